@@ -70,6 +70,12 @@ pub fn parse(items: &[String]) -> Vec<Flag> {
     flags
 }
 
+/// Whether a flag's value has commas, at which a list may have been split.
+#[must_use]
+pub fn has_split_value(items: &[String]) -> bool {
+    parse(items).iter().any(|flag| flag.value.contains(','))
+}
+
 /// Whether an item is the value of the bare flag before it, as in argv, and not a flag without dashes.
 fn is_value_of(flag: &str, item: &str) -> bool {
     let name = item.split(['=', ' ']).next().unwrap_or(item);

@@ -71,6 +71,13 @@ impl Findings<'_> {
                 ),
             );
         }
+        if (1..60).contains(&etcd.auto_compaction_period.0) {
+            let seconds = etcd.auto_compaction_period.0;
+            self.warn(
+                "etcd.auto_compaction_period",
+                format!("history is kept for only {seconds} s. The same number in etcd's own flag means hours"),
+            );
+        }
         if etcd.auto_compaction_period.0 > 0 && etcd.auto_compaction_revisions > 0 {
             self.refuse(
                 "etcd.auto_compaction_revisions",

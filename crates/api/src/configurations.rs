@@ -402,11 +402,25 @@ pub struct OptionChange {
     pub from: serde_json::Value,
     /// Its new value.
     pub to: serde_json::Value,
+    /// The unit of both values: `ms`, `s`, `bytes`, `MB`, `%` or `CPUs`. Absent if they have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
     /// `free`, `rolling_restart`, `resize`, `rolling_replace`, `scale`, `scheduler` or
     /// `refused`.
     pub class: String,
     /// The class in words.
     pub meaning: String,
+}
+
+impl OptionChange {
+    /// The old and the new value as text, each with its unit.
+    #[must_use]
+    pub fn values(&self) -> [String; 2] {
+        [&self.from, &self.to].map(|value| match &self.unit {
+            Some(unit) => format!("{value} {unit}"),
+            None => value.to_string(),
+        })
+    }
 }
 
 /// `PUT /v1/configurations/target`, when it was rejected. Nothing was changed.

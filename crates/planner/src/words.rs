@@ -300,6 +300,9 @@ impl From<&Interruption> for WaitingReason {
 pub const RENEWS_LEASES: &str =
     "The leader changes, so every lease gets its full time again.";
 
+/// etcd's default tokens are in each member's memory, and no snapshot has them (etcd#13134).
+pub const ENDS_PASSWORD_SESSIONS: &str = "Clients that log in with a password must log in again at a new member, unless etcd issues JWTs.";
+
 /// How rustls says that it does not know the CA of a certificate.
 pub const UNKNOWN_ISSUER: &str = "UnknownIssuer";
 

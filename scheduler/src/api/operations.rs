@@ -71,6 +71,10 @@ async fn list_updates(
             target_id: update.to.0.clone(),
             changes: changes
                 .iter()
+                // On DC/OS, each scheduler gets another port and sandbox, which nobody has asked for.
+                .filter(|change| {
+                    !change.is_host_specific() || change.class.restarts_members()
+                })
                 .map(Change::redacted)
                 .map(|change| option_change(&change))
                 .collect(),

@@ -231,7 +231,8 @@ fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
         @for option in &change.changes {
             div.panel {
                 h2 { (option.option) }
-                p { code { (option.from) } " becomes " code { (option.to) } }
+                @let [from, to] = option.values();
+                p { code { (from) } " becomes " code { (to) } }
                 p { "Meaning: " (option.meaning) "." }
             }
         }

@@ -215,10 +215,11 @@ pub(crate) fn changes(changes: &[OptionChange], paint: Paint) -> String {
         columns.saturating_sub(names + 4) / 2
     });
     let rows = changes.iter().map(|change| {
+        let [from, to] = change.values();
         [
             Cell::plain(&change.option),
-            Cell::shortened(&change.from.to_string(), longest),
-            Cell::shortened(&change.to.to_string(), longest),
+            Cell::shortened(&from, longest),
+            Cell::shortened(&to, longest),
             Cell::plain(one_line(&change.meaning)),
         ]
     });
@@ -245,6 +246,7 @@ mod tests {
                     option: (*option).to_owned(),
                     from: (*from).into(),
                     to: (*to).into(),
+                    unit: option.ends_with("mem").then(|| "MB".into()),
                     class: "rolling_restart".into(),
                     meaning: "members are restarted".into(),
                 })
@@ -272,8 +274,8 @@ mod tests {
         check(
             &change(false, &mem),
             &[
-                "option    from  to    what it means",
-                "node.mem  1024  2048  members are restarted",
+                "option    from     to       what it means",
+                "node.mem  1024 MB  2048 MB  members are restarted",
                 "",
                 "Members restart in this order: etcd-1, etcd-2, etcd-0",
                 "",
@@ -287,8 +289,8 @@ mod tests {
         check(
             &tried,
             &[
-                "option    from  to    what it means",
-                "node.mem  1024  2048  members are restarted",
+                "option    from     to       what it means",
+                "node.mem  1024 MB  2048 MB  members are restarted",
                 "",
                 "Warnings:",
                 "- node.mem: much",

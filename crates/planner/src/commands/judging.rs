@@ -204,7 +204,12 @@ fn preview_replacement(
 ) -> String {
     let preview = replacement::preview(model, pod, how, host);
     let addresses = client_impact::of_move(&model.state, preview.may_move.then_some(pod));
-    preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter())
+    let mut text =
+        preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter());
+    if model.state.is_authentication_enabled() {
+        text = format!("{text} {}", crate::words::ENDS_PASSWORD_SESSIONS);
+    }
+    text
 }
 
 /// Whether this service uses a reservation, or may still take it over from an earlier scheduler.

@@ -4,7 +4,10 @@ use axum::extract::{Extension, State};
 use etcd_api::configurations::{ConfigurationDiff, ConfigurationOptions, OptionChange};
 use etcd_api::requests::Scope;
 use etcd_api::requests::configurations::{DiffConfigurations, GetOptions};
-use etcd_config::{Change, Options, Schedule, Value, changes, redact_document};
+use etcd_config::{
+    Change, Kind, Options, Schedule, Value, changes, extra_flags, find_option,
+    redact_document,
+};
 use etcd_planner::model::state::TargetId;
 
 use super::etag;
@@ -27,10 +30,42 @@ pub(crate) fn option_change(change: &Change) -> OptionChange {
     });
     OptionChange {
         option: change.option.to_owned(),
-        from: change.from.to_json(),
-        to: change.to.to_json(),
+        from: shown_value(change.option, &change.from),
+        to: shown_value(change.option, &change.to),
+        unit: unit_of(change.option).map(str::to_owned),
         class: change.class.as_str().to_owned(),
         meaning: change.class.to_string() + &times.unwrap_or_default(),
+    }
+}
+
+/// A string of flags is stored cut at its commas, although a flag's value may have some.
+fn shown_value(option: &str, value: &Value) -> serde_json::Value {
+    match value {
+        Value::List(items)
+            if option == "etcd.extra_flags" && extra_flags::has_split_value(items) =>
+        {
+            extra_flags::parse(items)
+                .iter()
+                .map(ToString::to_string)
+                .collect()
+        }
+        _ => value.to_json(),
+    }
+}
+
+fn unit_of(option: &str) -> Option<&'static str> {
+    match find_option(option)?.kind {
+        Kind::Whole { unit: "", .. } => None,
+        Kind::Whole {
+            unit: "seconds", ..
+        } => Some("s"),
+        Kind::Whole {
+            unit: "milliseconds",
+            ..
+        } => Some("ms"),
+        Kind::Whole { unit, .. } => Some(unit),
+        Kind::Cpus { .. } => Some("CPUs"),
+        _ => None,
     }
 }
 
@@ -101,6 +136,25 @@ pub(super) async fn diff(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_have_their_unit_and_flags_their_commas() {
+        let mut new = Options::default();
+        new.etcd.auto_compaction_period.0 = 1;
+        new.etcd.extra_flags = ["--auth-token=jwt", "pub-key=/key"]
+            .map(str::to_owned)
+            .into();
+        let shown = changes(&Options::default(), &new)
+            .into_iter()
+            .map(|change| option_change(&change).values());
+        assert_eq!(
+            Vec::from_iter(shown),
+            [
+                ["0 s", "1 s"],
+                ["[]", r#"["--auth-token=jwt,pub-key=/key"]"#]
+            ]
+        );
+    }
 
     #[test]
     fn the_next_backups_are_shown() {

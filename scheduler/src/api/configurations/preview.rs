@@ -56,6 +56,7 @@ pub(super) async fn build(
         order: pods(|_| true),
         client_impact: client_impact::of(
             changes,
+            target,
             &rollout,
             &state.backups.context.members,
             published,

@@ -2,8 +2,10 @@
 
 use etcd_config::{Change, Value};
 use etcd_launch::SlotName;
-use etcd_planner::changes::rollout::{Outage, Rollout};
-use etcd_planner::words::RENEWS_LEASES;
+use etcd_planner::Target;
+use etcd_planner::changes::rollout::{Outage, Prerequisite, Rollout};
+use etcd_planner::model::target::LaunchConfig;
+use etcd_planner::words::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
 
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;
@@ -14,16 +16,24 @@ const UPDATE_LISTS: &str =
 /// One paragraph for each effect of these changes.
 pub(crate) async fn of(
     changes: &[Change],
+    target: &Target,
     rollout: &Rollout,
     client: &Client,
     published: &Published,
 ) -> Vec<String> {
     let mut impact = Vec::new();
-    for change in changes {
+    for change in changes
+        .iter()
+        .filter(|change| reaches_members(change, target, published))
+    {
         let text = match (change.option, &change.to) {
             ("etcd.auth_enabled", Value::Switch(true)) => {
                 Some(of_authentication(Box::pin(client.users(published)).await))
             }
+            ("etcd.tls_enabled", _) if change.from != Value::Unset => {
+                Some(of_tls(target, rollout))
+            }
+            ("etcd.client_port", _) => of_client_port(target, published),
             _ => of_change(change, published),
         };
         impact.extend(text.filter(|it| !impact.contains(it)));
@@ -34,14 +44,21 @@ pub(crate) async fn of(
             .iter()
             .any(|member| member.pod == pod && member.is_replaced)
     };
-    let retired = addresses(published, replaced);
-    let retires_all = changes
-        .iter()
-        .any(|change| change.option == "etcd.client_port");
-    if !retired.is_empty() && !retires_all {
+    let retired = addresses(published, |pod| {
+        replaced(pod) && has_client_port(published, pod, target)
+    });
+    if !retired.is_empty() {
         impact.push(format!(
             "These addresses may go away: {retired}. {UPDATE_LISTS}"
         ));
+    }
+    let gets_new_member = !rollout.added.is_empty()
+        || rollout.members.iter().any(|member| member.is_replaced);
+    if gets_new_member
+        && target.authentication
+        && published.state.is_authentication_enabled()
+    {
+        impact.push(ENDS_PASSWORD_SESSIONS.to_owned());
     }
     impact.extend(of_stops(rollout));
     let stopped = rollout.members.iter().map(|member| &member.pod);
@@ -52,6 +69,75 @@ pub(crate) async fn of(
         impact.push(RENEWS_LEASES.to_owned());
     }
     impact
+}
+
+/// Whether a member runs with another value than the new one. A change that is taken back may not have reached any.
+fn reaches_members(change: &Change, target: &Target, published: &Published) -> bool {
+    let new = &target.tuning;
+    let differs = |config: &LaunchConfig| match change.option {
+        "etcd.tls_enabled" => config.tls != target.tls,
+        "etcd.client_cert_auth" => config.tuning.client_cert_auth != new.client_cert_auth,
+        "etcd.tls_certificate" => config.tuning.certificate != new.certificate,
+        "etcd.enable_v2" => config.tuning.enable_v2 != new.enable_v2,
+        "etcd.max_request_bytes" => {
+            config.tuning.max_request_bytes != new.max_request_bytes
+        }
+        "etcd.max_txn_ops" => config.tuning.max_txn_ops != new.max_txn_ops,
+        "etcd.auto_compaction_period" | "etcd.auto_compaction_revisions" => {
+            config.tuning.auto_compaction != new.auto_compaction
+        }
+        _ => true,
+    };
+    !published.state.cluster().is_formed()
+        || published.state.launch_configs_in_use().any(differs)
+}
+
+fn of_tls(target: &Target, rollout: &Rollout) -> String {
+    let (need, old_scheme) = if target.tls.has_certificates() {
+        (
+            "Clients need https and the output of `tls authority`; most need a restart for it.",
+            "http",
+        )
+    } else {
+        (
+            "Access opens: traffic is no longer encrypted. Clients need http.",
+            "https",
+        )
+    };
+    if rollout
+        .prerequisites
+        .contains(&Prerequisite::ClientApproval)
+    {
+        format!("{need} {old_scheme} works until you run `plan resume switch-tls`.")
+    } else {
+        need.to_owned()
+    }
+}
+
+fn of_client_port(target: &Target, published: &Published) -> Option<String> {
+    let retired = addresses(published, |pod| !has_client_port(published, pod, target));
+    if retired.is_empty() {
+        return None;
+    }
+    let which = if retired == addresses(published, |_| true) {
+        "All"
+    } else {
+        "These"
+    };
+    Some(format!(
+        "{which} addresses go away: {retired}. {UPDATE_LISTS}"
+    ))
+}
+
+/// Whether the pod's member listens on the target's client port already.
+fn has_client_port(published: &Published, pod: SlotName, target: &Target) -> bool {
+    let placement = published
+        .state
+        .slots()
+        .get(pod)
+        .and_then(|slot| slot.placement());
+    placement
+        .is_some_and(|placement| placement.needs.client_port == target.needs.client_port)
 }
 
 fn of_stops(rollout: &Rollout) -> Option<String> {
@@ -100,10 +186,6 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
     Some(match (change.option, &change.from, &change.to) {
         ("etcd.tls_enabled" | "etcd.client_cert_auth", Value::Unset, _) => "Access opens: everyone who reaches the client port can read and \
             delete all keys.".to_owned(),
-        ("etcd.tls_enabled", _, Switch(true)) => "Clients need https and the output of `tls authority`; most need a restart for it. http works \
-            until you run `plan resume switch-tls`.".to_owned(),
-        ("etcd.tls_enabled", ..) => "Access opens: traffic is no longer encrypted. Clients need http. https works until you run \
-            `plan resume switch-tls`.".to_owned(),
         ("etcd.auth_enabled", _, Switch(false)) => "Access opens: users and roles are no longer checked, so every client that connects can read \
             and write all keys.".to_owned(),
         ("etcd.client_cert_auth", _, Switch(false)) => "Access opens: clients no longer need a certificate, so everyone who reaches the client \
@@ -112,7 +194,6 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
             the certificate first.".to_owned(),
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
             start, so restart them with it first.".to_owned(),
-        ("etcd.client_port", ..) => format!("All addresses go away: {}. {UPDATE_LISTS}", addresses_from(0)),
         ("node.count", Whole(from), Whole(to)) if to < from && !addresses_from(*to).is_empty() => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
@@ -168,6 +249,7 @@ mod tests {
     use etcd_config::load::Origin;
 
     use super::*;
+    use crate::options_gate::target::target;
     use crate::samples;
 
     #[tokio::test]
@@ -197,6 +279,7 @@ mod tests {
             model.target.needs.peer_port = new.etcd.peer_port.get();
             let impact = of(
                 &etcd_config::changes(&old, &new),
+                &target(&new, samples::target().program),
                 &etcd_planner::changes::rollout::predict(&model),
                 &Client::default(),
                 &published,
@@ -215,7 +298,6 @@ mod tests {
         for (option, expected) in [
             ("auth_enabled", "can read and write all keys"),
             ("client_cert_auth", "no longer need a certificate"),
-            ("tls_enabled", "no longer encrypted"),
         ] {
             let options = |is_on: bool| {
                 let file = serde_json::json!({"etcd": {option: is_on}}).to_string();
@@ -234,6 +316,61 @@ mod tests {
             );
             assert!(!impact(false, true).contains("Access opens"), "{option}");
         }
+    }
+
+    /// The impact of a change from the options `old` to those of the sample, on members that `prepare` has changed.
+    async fn of_cancel(
+        old: &str,
+        prepare: impl FnOnce(&mut etcd_planner::Model),
+    ) -> String {
+        let mut model = samples::healthy_model();
+        prepare(&mut model);
+        let old = GivenOptions::parse(old.as_bytes(), &Origin::Request)
+            .unwrap()
+            .applied_to(&samples::options());
+        let changes = etcd_config::changes(&old, &samples::options());
+        let rollout = etcd_planner::changes::rollout::predict(&model);
+        of(
+            &changes,
+            &model.target,
+            &rollout,
+            &Client::default(),
+            &samples::published(&model),
+        )
+        .await
+        .concat()
+    }
+
+    #[tokio::test]
+    async fn a_cancel_affects_only_the_members_that_the_update_has_reached() {
+        let new_port = r#"{"etcd": {"client_port": 31379}}"#;
+        let impact = of_cancel(new_port, |model| {
+            let slot = model.state.edit_slots().values_mut().next().unwrap();
+            slot.edit_placement().needs.client_port = 31379;
+        })
+        .await;
+        assert!(impact.starts_with("These addresses go away"), "{impact}");
+        assert!(
+            impact.contains(":31379") && !impact.contains(":2379"),
+            "{impact}"
+        );
+
+        let tls = r#"{"etcd": {"tls_enabled": true, "client_cert_auth": true}}"#;
+        for old in [new_port, tls] {
+            assert_eq!(of_cancel(old, |_| {}).await, "");
+        }
+        let impact = of_cancel(tls, |model| {
+            for slot in model.state.edit_slots().values_mut() {
+                slot.edit_launch_config().as_mut().unwrap().tls =
+                    etcd_launch::TlsStage::On;
+            }
+        })
+        .await;
+        assert!(
+            impact.starts_with("Access opens: traffic is no longer encrypted"),
+            "{impact}"
+        );
+        assert!(impact.contains("https works until"), "{impact}");
     }
 
     #[test]

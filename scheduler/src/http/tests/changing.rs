@@ -251,7 +251,7 @@ async fn a_change_and_what_is_told_of_it() {
         json!([
             {"option": "node.count", "from": 3, "to": 5, "class": "scale",
              "meaning": "members are added or removed, one at a time"},
-            {"option": "node.mem", "from": 1024, "to": 2048, "class": "resize",
+            {"option": "node.mem", "from": 1024, "to": 2048, "unit": "MB", "class": "resize",
              "meaning": "members are restarted in place, one at a time, if their agents have \
               enough resources"},
         ])

@@ -423,7 +423,7 @@ async fn back_to_the_previous_options() {
     let seen = writer.get("/page/options").await;
     assert!(seen.body.contains(BUTTON), "{}", seen.body);
     let shown = writer.post("/page/options", "previous=show").await.body;
-    let meaning = "<code>200</code> becomes <code>150</code>";
+    let meaning = "<code>200 ms</code> becomes <code>150 ms</code>";
     assert!(shown.contains(meaning), "{shown}");
     assert!(
         shown.contains("name=\"previous\" value=\"change\""),

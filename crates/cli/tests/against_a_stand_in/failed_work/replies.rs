@@ -68,6 +68,7 @@ pub(super) fn target_change() -> String {
         previous_id: "old".to_owned(),
         dry_run: false,
         changes: vec![OptionChange {
+            unit: None,
             option: "node.count".to_owned(),
             from: 3.into(),
             to: 5.into(),
