@@ -2,9 +2,13 @@
 
 use etcd_api::configurations::ChangeReason;
 use etcd_config::{ChangeClass, Kind, OptionRow, Options, Value, option_table, redact};
+use etcd_planner::model::state::TargetId;
 use maud::{Markup, html};
 
 use super::quantities::with_code;
+
+/// The hidden field with the ID of the target whose options the form shows.
+pub(super) const SHOWN_TARGET: &str = "shown";
 
 const SECTIONS: [&str; 4] = ["service", "node", "etcd", "backup"];
 const ONLY_AT_START: &str = "the scheduler reads this option only when it starts";
@@ -57,10 +61,16 @@ pub(super) fn written(row: &OptionRow, options: &Options) -> String {
 }
 
 /// Browsers would tell one mistake at a time, so the fields have no limits of their own.
-pub(super) fn all(present: &Options, entered: &Entered<'_>, may_change: bool) -> Markup {
+pub(super) fn all(
+    shown: &TargetId,
+    present: &Options,
+    entered: &Entered<'_>,
+    may_change: bool,
+) -> Markup {
     html! {
         (mistakes(&entered.mistakes))
         form method="post" action="options" {
+            input type="hidden" name=(SHOWN_TARGET) value=(shown.0);
             fieldset disabled[!may_change] {
                 legend.skip { "Options" }
                 @for name in SECTIONS { (section(name, present, entered)) }

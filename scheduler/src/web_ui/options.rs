@@ -10,13 +10,14 @@ use etcd_api::dcos_commands::DcosCommands;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{OptionsPage, SubmitOptions};
 use etcd_config::{Kind, Options};
+use etcd_planner::model::state::TargetId;
 use maud::{Markup, html};
 use serde_json::json;
 
 use super::document::Frame;
-use super::option_form::{self, Entered, changeable, written};
+use super::option_form::{self, Entered, SHOWN_TARGET, changeable, written};
 use crate::api::configurations::cancel::previous_options;
-use crate::api::configurations::options::current_options;
+use crate::api::configurations::options::stored_options;
 use crate::api::configurations::update::{Requested, UpdateRequest, update};
 use crate::api::refusal::Refused;
 use crate::api::{ApiState, Authorized};
@@ -41,12 +42,20 @@ fn read(kind: Kind, text: &str) -> serde_json::Value {
     }
 }
 
-/// What differs from the present options, as an options file.
-fn changed(present: &Options, fields: &[(String, String)]) -> serde_json::Value {
+/// The target whose options a form shows. A submitted form names it, since the current one may be another by then.
+fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
+    match fields.iter().find(|(name, _)| name == SHOWN_TARGET) {
+        Some((_, id)) => TargetId(id.clone()),
+        None => state.published().target_id.clone(),
+    }
+}
+
+/// The fields that differ from the options that the form has `shown`, as an options file.
+fn changed(shown: &Options, fields: &[(String, String)]) -> serde_json::Value {
     let mut changes = json!({});
     for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);
-        let sent = sent.filter(|(_, text)| *text != written(row, present));
+        let sent = sent.filter(|(_, text)| *text != written(row, shown));
         if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
         {
             changes[section][key] = read(row.kind, text);
@@ -71,7 +80,8 @@ async fn form(
     asked: &HeaderMap,
     entered: &Entered<'_>,
 ) -> Response {
-    let present = match current_options(state).await {
+    let shown = shown_target(state, entered.fields);
+    let present = match stored_options(state, &shown).await {
         Ok(present) => present.in_process_of(&state.started.options),
         Err(refused) => return explained(refused).await,
     };
@@ -97,7 +107,7 @@ async fn form(
                 button.plain { "Back to the previous options" }
             }
         }
-        (option_form::all(&present, entered, may_change))
+        (option_form::all(&shown, &present, entered, may_change))
     };
     framed(state, scope, asked, &content)
 }
@@ -135,9 +145,10 @@ pub(super) async fn change(
     if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
         headers.insert(header::IF_MATCH, target);
     }
-    let changes = match (field(CHANGES), current_options(&state).await) {
+    let shown = stored_options(&state, &shown_target(&state, &fields)).await;
+    let changes = match (field(CHANGES), shown) {
         (Some(changes), _) => changes.to_owned(),
-        (None, Ok(present)) => changed(&present, &fields).to_string(),
+        (None, Ok(shown)) => changed(&shown, &fields).to_string(),
         (None, Err(refused)) => return explained(refused).await,
     };
     let (wanted, dry_run, again) = match field(PREVIOUS) {

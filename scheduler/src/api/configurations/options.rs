@@ -97,16 +97,13 @@ pub(crate) async fn stored_target(
     stored.ok_or_else(|| Refused::not_found("Configuration", &id.0))
 }
 
-async fn stored_options(state: &ApiState, id: &TargetId) -> Result<Options, Refused> {
+pub(crate) async fn stored_options(
+    state: &ApiState,
+    id: &TargetId,
+) -> Result<Options, Refused> {
     let stored = stored_target(state, id).await?;
     let options = option_keys::read(&stored.options);
     options.map_err(|error| Refusal::OtherRelease(id.0.clone(), error.to_string()).into())
-}
-
-/// The options of the current target.
-pub(crate) async fn current_options(state: &ApiState) -> Result<Options, Refused> {
-    let id = state.published().target_id.clone();
-    stored_options(state, &id).await
 }
 
 pub(super) async fn diff(

@@ -435,6 +435,27 @@ async fn back_to_the_previous_options() {
 }
 
 #[tokio::test]
+async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
+    let service = healthy();
+    let writer = Browser {
+        service: &service,
+        token: Some("write-write-write"),
+    };
+    note_a_change(&service);
+    let form = writer.get("/page/options").await.body;
+    let current = &service.state.published().target_id.0;
+    assert!(
+        form.contains(&format!("name=\"shown\" value=\"{current}\"")),
+        "{form}"
+    );
+
+    let fields = "shown=before&etcd.heartbeat_interval=150&backup.keep_last=9";
+    let preview = writer.post("/page/options", fields).await.body;
+    assert!(preview.contains("<h2>backup.keep_last</h2>"), "{preview}");
+    assert!(!preview.contains("heartbeat_interval"), "{preview}");
+}
+
+#[tokio::test]
 async fn readers_see_no_buttons_and_change_nothing() {
     let mut service = healthy();
     let notes = taken(&mut service);
