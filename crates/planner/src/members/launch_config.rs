@@ -113,9 +113,10 @@ fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig
     })
 }
 
-/// Whether the update has a canary strategy, and no operator has approved the current target.
+/// Whether the update has a canary strategy, is no rollback, and no operator has approved the current target.
 pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
     model.target.update_strategy.has_canary()
+        && !state.previous_targets().is_rollback
         && state.overrides().update_approved.as_ref() != Some(&model.target_id)
 }
 

@@ -7,14 +7,15 @@ use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
 };
 use etcd_planner::model::state::TargetId;
-use etcd_planner::{Model, Target};
+use etcd_planner::{Model, PersistedState, Target};
 
 use super::options::option_change;
 use crate::adapters::mesos::agents::AgentList;
 use crate::adapters::store::StoredTarget;
-use crate::api::ApiState;
 use crate::api::conditions::{STORE_NOT_IN_FILE, role};
-use crate::controllers::options::client_impact;
+use crate::api::refusal::Refusal;
+use crate::api::{ApiState, from_store};
+use crate::controllers::options::{client_impact, rollback};
 use crate::options_gate::Permit;
 use crate::state::published::Published;
 
@@ -23,7 +24,7 @@ pub(super) async fn build(
     published: &Published,
     permit: &Permit,
     dry_run: bool,
-) -> ChangePreview {
+) -> Result<ChangePreview, Refusal> {
     let (changes, target, options) = (
         permit.changes(),
         permit.target(),
@@ -32,7 +33,26 @@ pub(super) async fn build(
     let id = StoredTarget::new(permit.configuration(), target.clone()).id();
     let is_on_dcos = state.started.marathon.app.is_some();
     let agents = state.agent_list.latest();
-    let rollout = predict(published, agents.as_deref(), permit, &id, is_on_dcos);
+    let (mut persisted, current, wanted) = (
+        published.state.clone(),
+        published.target.clone(),
+        target.clone(),
+    );
+    let persisted = from_store(state, move |store| {
+        persisted.assume_rollback(rollback::is_rollback(
+            store, &persisted, &current, &wanted,
+        )?);
+        Ok(persisted)
+    })
+    .await?;
+    let rollout = predict(
+        published,
+        persisted,
+        agents.as_deref(),
+        permit,
+        &id,
+        is_on_dcos,
+    );
     let pods = |is_listed: fn(&MemberChange) -> bool| {
         let members = rollout.members.iter().filter(|member| is_listed(member));
         members.map(|member| member.pod.to_string()).collect()
@@ -91,12 +111,13 @@ pub(super) async fn build(
     preview
         .waits_for
         .extend(exceeded_quota(state, published, target, &rollout));
-    preview
+    Ok(preview)
 }
 
 /// Asks the planner, with a model that has the proposed target.
 fn predict(
     published: &Published,
+    mut state: PersistedState,
     agents: Option<&AgentList>,
     permit: &Permit,
     id: &TargetId,
@@ -105,7 +126,7 @@ fn predict(
     if permit.changes().is_empty() {
         return Rollout::default();
     }
-    let (target, mut state) = (permit.target(), published.state.clone());
+    let target = permit.target();
     if restarts_scheduler {
         // To a start, the same archive at another URL is no change.
         for launch_config in state.launch_configs_mut() {

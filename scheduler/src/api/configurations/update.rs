@@ -160,7 +160,7 @@ pub(crate) async fn update(
         let permit =
             decision.map_err(|refusals| refused_by_gate(undoes.clone(), &refusals))?;
         let mut preview =
-            Box::pin(preview::build(state, &published, &permit, dry_run)).await;
+            Box::pin(preview::build(state, &published, &permit, dry_run)).await?;
         preview.replaces_unreadable = replaces_unreadable;
         preview.undoes = undoes;
         if dry_run {

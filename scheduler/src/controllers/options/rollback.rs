@@ -11,7 +11,7 @@ use etcd_config::{
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
 use etcd_planner::model::state::{PreviousTargets, Slot, TargetId};
-use etcd_planner::{Model, PersistedState, has_failed_update};
+use etcd_planner::{Model, PersistedState, Target, has_failed_update};
 use serde_json::Value;
 
 use super::start_options::StartOptions;
@@ -83,10 +83,43 @@ pub(crate) fn previous_targets(
         }
         _ => store.before_last_change(previous.before_last_change.as_ref(), old, new)?,
     };
+    let is_rollback = match store.target(new)? {
+        Some(stored) => {
+            is_rollback(store, &before.state, &before.target, &stored.target)?
+        }
+        None => false,
+    };
     Ok(PreviousTargets {
         rollback_point,
         before_last_change,
+        is_rollback,
     })
+}
+
+/// Whether `wanted` returns the members to the settings that all of them ran before `current`, or continues such a
+/// rollback. This compares the targets, since on DC/OS a cancel arrives as a start like any other update.
+pub(crate) fn is_rollback(
+    store: &Store,
+    state: &PersistedState,
+    current: &Target,
+    wanted: &Target,
+) -> Result<bool, StoreError> {
+    let previous = state.previous_targets();
+    if previous.is_rollback && has_same_member_settings(current, wanted) {
+        return Ok(true);
+    }
+    let Some(rollback_point) = &previous.rollback_point else {
+        return Ok(false);
+    };
+    let proven = store.target(rollback_point)?;
+    Ok(proven.is_some_and(|proven| has_same_member_settings(&proven.target, wanted)))
+}
+
+/// Whether a member of one target needs no update for the other. A switch of TLS has its own approval.
+fn has_same_member_settings(one: &Target, other: &Target) -> bool {
+    one.launch_config(TlsStage::Off) == other.launch_config(TlsStage::Off)
+        && (one.needs, &one.disk, &one.network, &one.user)
+            == (other.needs, &other.disk, &other.network, &other.user)
 }
 
 fn is_scale_in(

@@ -540,6 +540,42 @@ async fn cancel_ends_a_failure_that_an_unrelated_change_has_followed() {
 }
 
 #[tokio::test]
+async fn a_rollback_needs_no_approval_but_the_next_update_does() {
+    let service = Changing::new();
+    service
+        .set(json!({"service": {"update_strategy": "serial-canary"}}))
+        .await;
+    service.complete_update();
+    let tuned = json!({"etcd": {"heartbeat_interval": 170}});
+    let waits_for_approval = |answer: Answer| {
+        assert_eq!(answer.status, 200, "{}", answer.body);
+        let waits = answer.json()["waits_for"]
+            .to_string()
+            .contains("update resume");
+        assert_eq!(
+            service
+                .state
+                .published()
+                .state
+                .previous_targets()
+                .is_rollback,
+            !waits
+        );
+        waits
+    };
+    assert!(waits_for_approval(service.put("", None, &tuned).await));
+    service.change_model(|model| {
+        for slot in model.state.edit_slots().values_mut().take(2) {
+            *slot.edit_launch_config() =
+                Some(model.target.launch_config(model.target.tls));
+        }
+    });
+    assert!(!waits_for_approval(service.cancel().await));
+    let other = json!({"etcd": {"heartbeat_interval": 180}});
+    assert!(waits_for_approval(service.put("", None, &other).await));
+}
+
+#[tokio::test]
 async fn cancel_ends_the_failure_of_a_rollback() {
     let service = Changing::new();
     service.complete_update();

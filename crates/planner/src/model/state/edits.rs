@@ -38,6 +38,11 @@ impl PersistedState {
         self.previous_targets = previous;
     }
 
+    /// Says whether the target under which a preview runs this state would be a rollback.
+    pub fn assume_rollback(&mut self, is_rollback: bool) {
+        self.previous_targets.is_rollback = is_rollback;
+    }
+
     /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
     /// that was adopted without a running task.
     pub fn fill_missing_users(&mut self, user: &str) {

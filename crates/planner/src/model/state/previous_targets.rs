@@ -13,4 +13,7 @@ pub struct PreviousTargets {
     /// The target before the last change of options. `None` if that change was itself a rollback, or brought other
     /// binaries.
     pub before_last_change: Option<TargetId>,
+    /// Whether the current target returns the members to settings that all of them ran. That needs no canary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
 }

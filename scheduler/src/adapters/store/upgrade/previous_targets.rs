@@ -38,6 +38,7 @@ impl Store {
         Ok(PreviousTargets {
             rollback_point: point.map(|point| point.target),
             before_last_change: skip_if_damaged(self.find_target_before(current))?,
+            is_rollback: false,
         })
     }
 
