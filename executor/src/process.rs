@@ -1,5 +1,6 @@
 //! etcd's process: its binaries, arguments and limits.
 
+pub(crate) mod certificate_check;
 pub(crate) mod closed_directory;
 pub(crate) mod container_limits;
 pub(crate) mod etcd_arguments;

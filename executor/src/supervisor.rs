@@ -1,7 +1,6 @@
 //! Keeps one member running: checks before each start, restarts, certificates and reports.
 
 pub(crate) mod backoff;
-pub(crate) mod certificate_check;
 pub(crate) mod certificates;
 pub(crate) mod member;
 pub(crate) mod peer_comparison;

@@ -11,8 +11,8 @@ use etcd_launch::{ExecutorMessage, FORMAT, Identity, LaunchSpec};
 use tokio::time::{sleep, timeout};
 
 use crate::log::log_findings::LogFindings;
+use crate::process::certificate_check;
 use crate::process::process_state;
-use crate::supervisor::certificate_check;
 use crate::supervisor::reporter::MesosReporter;
 use crate::volume;
 
