@@ -23,7 +23,7 @@ use crate::log::log_tail::LogTail;
 use crate::log::messages::Finding;
 use crate::log::pipeline;
 use crate::process::etcd_arguments::etcd_arguments;
-use crate::process::{etcd_process, program_check};
+use crate::process::{certificate_check, etcd_process, program_check};
 use crate::volume::directories::Directories;
 
 /// The directory for the check, below the sandbox. Only one check runs at a time.
@@ -103,6 +103,9 @@ async fn try_in(
             return Ok(refused(why));
         }
     }
+    if let Err(why) = validate_certificate(launch_config, spec) {
+        return Ok(refused(why));
+    }
     let mut spec = trial_spec(launch_config, spec);
     let programs = match &launch_config.program {
         Some(program) => {
@@ -140,6 +143,21 @@ async fn try_in(
     let child = etcd_process::command(&program, &arguments, directory).spawn();
     let child = child.map_err(|error| format!("{}: {error}", program.display()))?;
     Ok(watch(child).await)
+}
+
+/// Checks pre-issued files that the member does not use yet against its address. The trial's etcd would start with a
+/// certificate for any name, and so would the member, which nobody could then verify.
+fn validate_certificate(
+    launch_config: &TrialConfig,
+    spec: &LaunchSpec,
+) -> Result<(), String> {
+    let Some(files) = &launch_config.tuning.certificate else {
+        return Ok(());
+    };
+    if spec.tls.has_certificates() && spec.tuning.certificate.as_ref() == Some(files) {
+        return Ok(());
+    }
+    certificate_check::validate(files, &spec.advertise_host).map_err(|error| error.cause)
 }
 
 /// Whether the member has data with which the new etcd does not start.

@@ -136,18 +136,22 @@ fn etcd_refuses_a_certificate_that_it_cannot_use() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
     let key = rcgen::KeyPair::generate().unwrap();
-    let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    fs::write(file("crt"), params.self_signed(&key).unwrap().pem()).unwrap();
     fs::write(file("key"), key.serialize_pem()).unwrap();
     let other = rcgen::KeyPair::generate().unwrap();
     fs::write(file("other"), other.serialize_pem()).unwrap();
-    for (name, expected) in [
-        ("key", "taken"),
-        ("other", "does not match"),
-        ("none", "no such file"),
+    for (key_file, other_host, expected) in [
+        ("key", None, "taken"),
+        ("key", Some("db.example.test"), "is not valid for"),
+        ("other", None, "does not match"),
+        ("none", None, "cannot be read"),
     ] {
-        let files = [file("crt"), file(name)];
-        check_tuning(|spec| spec.tuning.certificate = Some(files), expected);
+        let change = |spec: &mut LaunchSpec| {
+            let host = other_host.unwrap_or(&spec.advertise_host).to_owned();
+            let params = rcgen::CertificateParams::new([host]).unwrap();
+            fs::write(file("crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+            spec.tuning.certificate = Some([file("crt"), file(key_file)]);
+        };
+        check_tuning(change, expected);
     }
 }
 

@@ -235,3 +235,57 @@ fn a_retry_runs_a_new_trial_at_once() {
         "try etcd-1 t2/0, waits for trying_options"
     );
 }
+
+/// A service without TLS, whose target switches it on with pre-issued files.
+fn with_new_certificate_files() -> Model {
+    let mut model = untried(service(Parallel, 3), Serial);
+    model.target.tls = etcd_launch::TlsStage::On;
+    model.target.tuning.certificate = Some(["/member.crt".into(), "/member.key".into()]);
+    model
+}
+
+fn answer_of(model: &mut Model, pod: u16, verdict: TrialVerdict) {
+    let answer = TrialAnswer {
+        format: FORMAT,
+        id: "t2/0".into(),
+        pod: SlotName::of(pod),
+        generation: PodGeneration::default(),
+        verdict,
+    };
+    model.apply(Event::Tried(answer), NOW);
+}
+
+#[test]
+fn every_agent_tries_its_certificate_files_before_the_first_member_stops() {
+    let mut model = with_new_certificate_files();
+    let decision = plan(&model, &turn_at(NOW));
+    let has_files = |effect: &&Effect| matches!(effect, Effect::RunTrial { tuning, .. } if tuning.certificate.is_some());
+    assert_eq!(decision.effects.iter().filter(has_files).count(), 3);
+    turn(&mut model, NOW);
+    for pod in [1, 0] {
+        answer_of(&mut model, pod, TrialVerdict::Taken);
+        assert_eq!(turn(&mut model, later(1)), "waits for trying_options");
+    }
+
+    let mut refused = model.clone();
+    answer_of(
+        &mut refused,
+        2,
+        TrialVerdict::Refused {
+            why: "not valid for 10.0.0.2".into(),
+        },
+    );
+    assert!(!turn(&mut refused, later(12)).contains("kill"));
+    assert!(
+        refused.state.slots()[SlotName::of(2)]
+            .update_failure()
+            .is_some()
+    );
+    assert!(!turn(&mut refused, later(13)).contains("kill"));
+
+    answer_of(&mut model, 2, TrialVerdict::Taken);
+    assert_eq!(
+        turn(&mut model, later(12)),
+        "kill etcd-1, waits for stopping"
+    );
+}

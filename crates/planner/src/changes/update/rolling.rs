@@ -74,7 +74,16 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         procedure.launch_config(draft.model, &draft.state, draft.slot(index));
     // Begins the check early, since it takes some seconds in which the other members
     // settle.
-    let tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
+    let mut tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
+    let mut tried_on = index;
+    if !matches!(tried, Tried::Refused(_))
+        && let Some(other) = trial::try_certificates_of_others(draft, index, &due)
+    {
+        (tried_on, tried) = other;
+        if !matches!(tried, Tried::Refused(_)) {
+            draft.wait(index, WaitingReason::TryingOptions { not_had: None });
+        }
+    }
     // A member that moves serves until its successor has joined.
     let moves = plan == PlanName::Update
         && method(draft.model, draft.slot(index)) == Some(Method::Move);
@@ -85,10 +94,16 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
                 let why = cause!(
                     "the trial refused the new options before the member was changed: {why}"
                 );
-                failure::reject(draft, index, &why.to_string());
+                failure::reject(draft, tried_on, &why.to_string());
             }
             // Only an operator's certificate was tried, which can be corrected.
-            _ => draft.poll(index, WaitingReason::NoCertificates { why }),
+            _ if tried_on == index => {
+                draft.poll(index, WaitingReason::NoCertificates { why })
+            }
+            _ => {
+                let why = format!("on the agent of {tried_on}, {why}");
+                draft.poll(index, WaitingReason::NoCertificates { why });
+            }
         }
     } else if let Some(why) = obstacle(draft, index) {
         draft.wait(index, WaitingReason::WaitingForOthers { why });

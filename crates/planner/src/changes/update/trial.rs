@@ -11,6 +11,7 @@ use etcd_config::hide_url_passwords;
 use etcd_launch::{SlotName, TrialAnswer, TrialVerdict};
 
 use super::Plan;
+use super::rolling::Due;
 use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
@@ -123,6 +124,47 @@ pub(crate) fn run_trial(
     Tried::Waits
 }
 
+/// Has the members other than `next` try the target's certificate files, unless they use them already. Each agent has
+/// files of its own, so one that passes says nothing about the others.
+///
+/// Returns a member that has refused the files or, failing that, one that has not answered yet.
+pub(super) fn try_certificates_of_others(
+    draft: &mut Draft<'_>,
+    next: SlotName,
+    due: &[Due],
+) -> Option<(SlotName, Tried)> {
+    let target = &draft.model.target;
+    let files = target
+        .tuning
+        .certificate
+        .as_ref()
+        .filter(|_| target.tls.has_certificates())?;
+    // The restart of a member that is down costs nothing, and may be its repair.
+    if !draft.status(next).is_serving() {
+        return None;
+    }
+    let mut obstacle = None;
+    for other in due.iter().filter(|other| other.pod != next) {
+        let slot = draft.slot(other.pod);
+        let uses_files = slot.launch_config().is_some_and(|own| {
+            own.tls.has_certificates() && own.tuning.certificate.as_ref() == Some(files)
+        });
+        if uses_files {
+            continue;
+        }
+        let launch_config =
+            other
+                .procedure
+                .launch_config(draft.model, &draft.state, slot);
+        match run_trial(draft, other.pod, other.plan, launch_config.as_ref()) {
+            Tried::GoOn(_) => {}
+            refused @ Tried::Refused(_) => return Some((other.pod, refused)),
+            waits => obstacle = obstacle.or(Some((other.pod, waits))),
+        }
+    }
+    obstacle
+}
+
 /// Whether the member's executor may be able to run a trial.
 ///
 /// A task state that Mesos has not reported, or cannot know, does not prove a trial impossible. The member may serve,
@@ -218,7 +260,9 @@ fn request(
     mut launch_config: LaunchConfig,
 ) -> Option<Request> {
     let slot = draft.slot(index);
-    if !launch_config.tls.has_certificates() {
+    // The files are tried before the first round of a TLS switch, although only a later round uses them.
+    if !launch_config.tls.has_certificates() && !draft.model.target.tls.has_certificates()
+    {
         launch_config.tuning.certificate = None;
     }
     let running = slot.running();
