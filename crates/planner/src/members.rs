@@ -4,6 +4,7 @@ pub(crate) mod by_hand;
 pub(crate) mod ended_launches;
 pub(crate) mod giving_up;
 pub(crate) mod joining;
+pub(crate) mod launch_choice;
 pub(crate) mod launch_config;
 pub(crate) mod launching;
 pub(crate) mod own_places;

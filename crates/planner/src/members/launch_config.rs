@@ -83,113 +83,11 @@ pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<
     }
 }
 
-/// The launch configuration of a voter with the same resources, for a member that got less than the target has.
-fn of_same_size(draft: &Draft<'_>, index: SlotName) -> Option<LaunchConfig> {
-    let needs = draft.slot(index).placement()?.needs;
-    let mut voters = draft
-        .state
-        .slots()
-        .values()
-        .filter(|slot| slot.votes() && needs != draft.model.target.needs);
-    let voter =
-        voters.find(|slot| slot.placement().is_some_and(|place| place.needs == needs))?;
-    let tls = tls_of_new_members(draft.model, &draft.state);
-    Some(LaunchConfig {
-        tls,
-        ..proven(voter)?.clone()
-    })
-}
-
-/// The launch configuration for a new member while the update is stopped: the one that the failed member has returned to.
-fn before_failed_update(draft: &Draft<'_>, pod: SlotName) -> Option<LaunchConfig> {
-    let (failed_pod, _) = failed(draft.model, &draft.state)?;
-    if draft.slot(pod).updating().is_some() || !draft.state.cluster().is_formed() {
-        return None;
-    }
-    let tls = tls_of_new_members(draft.model, &draft.state);
-    Some(LaunchConfig {
-        tls,
-        ..proven(draft.slot(failed_pod))?.clone()
-    })
-}
-
 /// Whether the update has a canary strategy, is no rollback, and no operator has approved the current target.
 pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
     model.target.update_strategy.has_canary()
         && !state.previous_targets().is_rollback
         && state.overrides().update_approved.as_ref() != Some(&model.target_id)
-}
-
-/// The launch configuration for a new member while a canary awaits approval: that of a voter which is not updated yet.
-///
-/// Without a canary, the new member becomes it, since the previous options may be why it has not started so far. If several
-/// members have the target's options, as after `update cancel`, those are not new.
-pub(crate) fn before_approval(
-    model: &Model,
-    state: &PersistedState,
-    pod: SlotName,
-) -> Option<LaunchConfig> {
-    let is_updated = |slot: &&Slot| {
-        slot.name() != pod
-            && slot.launch_config().is_some()
-            && model.target.is_launch_config_of(slot)
-    };
-    let has_one_canary = state.slots().values().filter(is_updated).count() == 1;
-    if !has_one_canary || !lacks_approval(model, state) || !state.cluster().is_formed() {
-        return None;
-    }
-    let is_due = |slot: &&Slot| {
-        let is_forced = state.is_update_forced(slot);
-        slot.votes() && !is_forced && !model.target.is_launch_config_of(slot)
-    };
-    let previous = state.slots().values().filter(is_due).find_map(proven)?;
-    Some(LaunchConfig {
-        tls: tls_of_new_members(model, state),
-        ..previous.clone()
-    })
-}
-
-/// Chooses the launch configuration for a launch. A member that has run keeps its launch configuration. A member that
-/// has never run gets the launch configuration of new members. If the target has failed on another
-/// member, it is not tried on new ones.
-pub(crate) fn choose_launch_config(draft: &mut Draft<'_>, index: SlotName) {
-    let mut previous =
-        of_same_size(draft, index).filter(|_| draft.state.cluster().is_formed());
-    // A member that the update moves may be the canary.
-    if previous.is_none() && draft.slot(index).updating().is_none() {
-        previous = before_approval(draft.model, &draft.state, index);
-    }
-    let wanted = previous
-        .unwrap_or_else(|| launch_config_of_new_members(draft.model, &draft.state));
-    let target_fails = failed(draft.model, &draft.state).is_some();
-    let slot = draft.slot(index);
-    let has_run = slot.membership().enrolled().is_some_and(|it| it.started);
-    // Members that restore the same backup must not differ.
-    let restores = !has_run && draft.state.restore_source().is_some();
-    let slots = || draft.state.slots().values();
-    let first = slots()
-        .find_map(proven)
-        .or_else(|| slots().find_map(|slot| slot.launch_config()))
-        .cloned();
-    let own = if restores {
-        first
-    } else if !has_run && let Some(previous) = before_failed_update(draft, index) {
-        Some(previous)
-    } else {
-        slot.launch_config().cloned()
-    };
-    let launch_config = match own {
-        Some(own) if has_run => own,
-        Some(own) if target_fails => not_older_than_others(&draft.state, index, own),
-        _ => not_older_than_others(&draft.state, index, wanted),
-    };
-    let url = slot.membership().enrolled().map(|it| it.peer_url.as_str());
-    let url = url.filter(|_| !has_run);
-    let tls = url.map_or(launch_config.tls, |url| launch_config.tls.at_peer_url(url));
-    draft.slot_mut(index).set_launch_config(Some(LaunchConfig {
-        tls,
-        ..launch_config
-    }));
 }
 
 /// The pod on which the update has failed, and why.

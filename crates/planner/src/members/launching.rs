@@ -8,7 +8,7 @@ use etcd_launch::{
 use crate::floor::plan_order;
 use crate::health::other_clusters::{self, Hold};
 use crate::health::{member_list, quorum};
-use crate::members::{launch_config, peer_url};
+use crate::members::{launch_choice, peer_url};
 use crate::model::effect::{LaunchOrder, Operation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::retries::OperationKind;
@@ -217,11 +217,9 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     };
-    launch_config::choose_launch_config(draft, index);
-    let launch_config = draft.slot(index).launch_config();
-    let Some(programs) = launch_config.map(|it| it.program.clone()) else {
-        return;
-    };
+    let launch_config = launch_choice::choose(draft.model, &draft.state, index);
+    let programs = launch_config.program.clone();
+    draft.slot_mut(index).set_launch_config(Some(launch_config));
     if let Some(why) = draft.model.observed.why_not_at_hand(&programs) {
         draft.wait(
             index,

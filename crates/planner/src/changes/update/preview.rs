@@ -10,7 +10,7 @@ use crate::changes::rollout::{
 };
 use crate::changes::{self, decommission};
 use crate::health::assess;
-use crate::members::launch_config;
+use crate::members::{launch_choice, launch_config};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::state::{ClusterInput, Enrolled, Membership, Slot};
@@ -136,19 +136,16 @@ impl<'a> DryRun<'a> {
         let mut slot = learner.cloned().unwrap_or_else(|| {
             let mut slots = self.model.state.slots().values();
             let launch = slots.find_map(|slot| slot.launch().cloned());
-            let mut slot =
-                Slot::adopted(Default::default(), Membership::Absent, None, launch);
-            let previous =
-                launch_config::before_approval(&self.model, &self.model.state, pod);
-            let config = match previous {
-                Some(previous) => {
-                    launch_config::not_older_than_others(&self.model.state, pod, previous)
-                }
-                None => self.launch_config_of_new_member(pod),
-            };
-            slot.set_launch_config(Some(config));
-            slot
+            Slot::adopted(Default::default(), Membership::Absent, None, launch)
         });
+        if learner.is_none() {
+            self.model.state.slots_mut().insert(pod.pod(), slot.clone());
+            slot.set_launch_config(Some(launch_choice::choose(
+                &self.model,
+                &self.model.state,
+                pod,
+            )));
+        }
         slot.observe_membership(Membership::Voter(Enrolled {
             member_id: MemberId(0),
             peer_url: String::new(),
