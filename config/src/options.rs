@@ -144,7 +144,7 @@ section! {
         /// How an update is rolled out. Members are always updated one at a time, so that
         /// the cluster keeps quorum. With `serial-canary` and `parallel-canary`, the
         /// update waits once the first member is healthy. To continue, run `plan resume update`.
-        /// Until then, any other member that is added or replaced gets the previous etcd options.
+        /// Until then, any other member that is added, replaced or restored gets the previous etcd options.
         update_strategy: DeployStrategy = DeployStrategy::Serial,
             Kind::Word(DeployStrategy::WORDS), FREE;
 

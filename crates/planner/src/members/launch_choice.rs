@@ -7,6 +7,7 @@
 //! | has run | its own. Only an update gives it another, when it stops the member |
 //! | begins with restored data, while the update has failed | that of the first member that has proved one, like all others of the restore |
 //! | is new, while the update has failed | the one to which the failed member has returned, or else its own |
+//! | begins with restored data, while the update lacks approval | that of a member which is not updated yet, like all others of the restore |
 //! | has fewer resources than the target wants | that of a voter with the same resources |
 //! | is new, while a canary awaits approval | that of a voter which is not updated yet |
 //! | is any other new one | the target's, or that of the other voters until one of them has the target's etcd |
@@ -35,6 +36,7 @@ pub(crate) fn choose(
         return own.clone();
     }
     let chosen = while_update_has_failed(model, state, slot, has_run)
+        .or_else(|| restoring_before_approval(model, state))
         .or_else(|| of_same_size(model, state, slot))
         .or_else(|| before_approval(model, state, slot))
         .unwrap_or_else(|| launch_config_of_new_members(model, state));
@@ -71,6 +73,24 @@ fn while_update_has_failed(
         return Some(for_new_member(model, state, previous));
     }
     slot.launch_config().cloned()
+}
+
+/// A restore gives every pod a new member at once, so the target's options would reach all of them unapproved. The
+/// update chooses its canary again afterwards.
+fn restoring_before_approval(
+    model: &Model,
+    state: &PersistedState,
+) -> Option<LaunchConfig> {
+    if state.restore_source().is_none() || !lacks_approval(model, state) {
+        return None;
+    }
+    let is_due = |slot: &&Slot| {
+        slot.is_deployed()
+            && !state.is_update_forced(slot)
+            && !model.target.is_launch_config_of(slot)
+    };
+    let previous = state.slots().values().filter(is_due).find_map(proven)?;
+    Some(for_new_member(model, state, previous))
 }
 
 fn of_same_size(

@@ -812,6 +812,21 @@ fn each_pair_of_changes_ends() {
 }
 
 #[test]
+fn only_the_canary_runs_unapproved_options() {
+    check_seeds(
+        "only_the_canary_runs_unapproved_options",
+        seeds(100),
+        |seed| {
+            explained(
+                seed,
+                World::new(seed, service(3, 3), Faults::NONE),
+                |world| world.disturb_canary().map(|()| Ending::Well),
+            )
+        },
+    );
+}
+
+#[test]
 fn each_replacement_follows_its_preview() {
     check_seeds("each_replacement_follows_its_preview", seeds(300), |seed| {
         let case = world::ReplacementCase::of_seed(seed);

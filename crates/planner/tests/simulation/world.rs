@@ -39,6 +39,7 @@ use etcd_planner::{
 };
 
 mod advice;
+mod canaries;
 mod checks;
 mod deadlines;
 mod delays;

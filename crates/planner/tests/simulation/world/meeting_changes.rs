@@ -100,7 +100,7 @@ impl World {
         !is_stopping && self.current_cluster().unwrap().tolerates(1, &[], self.tick)
     }
 
-    fn begin(&mut self, change: Change) {
+    pub(super) fn begin(&mut self, change: Change) {
         self.note(|| format!("the operator begins: {change:?}"));
         let mut target = self.model.target.clone();
         match change {
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// What `status` advises, unless `service.replace_after` does it.
-    fn replace_dead_members(&mut self) {
+    pub(super) fn replace_dead_members(&mut self) {
         if self.model.target.replace_after_ms.is_some() {
             return;
         }

@@ -767,7 +767,7 @@ impl World {
     }
 
     /// Has a pod's retained volumes saved and deleted, and gives up those that cannot be saved.
-    fn release_volumes(&mut self, pod: SlotName) {
+    pub(super) fn release_volumes(&mut self, pod: SlotName) {
         let plan = PlanName::Decommission;
         let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
         let release = Command::TellPlan {

@@ -1,0 +1,130 @@
+//! An update waits for its approval while the operator restores, reseeds, grows and replaces.
+
+use std::collections::BTreeSet;
+
+use etcd_config::DeployStrategy;
+use etcd_launch::SlotName;
+use etcd_planner::model::command::Command;
+use etcd_planner::model::overrides::{PlanName, PlanPart};
+use etcd_planner::model::plan_command::PlanVerb;
+
+use super::World;
+use super::meeting_changes::Change;
+
+/// The heartbeat interval that awaits approval.
+const UNAPPROVED: u64 = 170;
+
+/// Five members can join and restart in this time.
+const ENDS_WITHIN: u64 = 2_500;
+
+impl World {
+    /// Begins a canary update, disturbs it, and then approves or cancels it.
+    pub(crate) fn disturb_canary(&mut self) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let approved = self.model.target.tuning.clone();
+        let mut target = self.model.target.clone();
+        target.update_strategy = DeployStrategy::SerialCanary;
+        target.tuning.heartbeat_interval_ms = UNAPPROVED;
+        self.start_with(target);
+
+        for _ in 0..3 {
+            let pause = self.chance.below(60);
+            self.pass_unapproved(pause)?;
+            match self.pick(4) {
+                0 if self.model.target.members == 3 => self.begin(Change::Grow),
+                0 | 1 => self.begin(Change::Replace),
+                _ if self.stored.is_restoring() => {}
+                _ => self.restore_a_backup(),
+            }
+        }
+        self.pass_unapproved(300)?;
+        if self.chance.once_in(2) {
+            self.lose_quorum_and_reseed()?;
+        }
+
+        let is_cancelled = self.chance.once_in(2);
+        if is_cancelled {
+            let mut target = self.model.target.clone();
+            target.tuning = approved;
+            // The scheduler derives this from the stored targets.
+            self.stored.edit_previous_targets().is_rollback = true;
+            self.start_with(target);
+        }
+        self.run_until(ENDS_WITHIN, |world| {
+            if world.tick.is_multiple_of(10) {
+                if !is_cancelled {
+                    world.tell_plan(PlanVerb::Continue, PlanPart::plan(PlanName::Update));
+                }
+                world.tell_plan(
+                    PlanVerb::Continue,
+                    PlanPart::plan(PlanName::Decommission),
+                );
+                let retained = world
+                    .model
+                    .state
+                    .left_volumes()
+                    .iter()
+                    .find(|volume| volume.awaits_operator());
+                if let Some(pod) = retained.map(|volume| volume.pod().slot()) {
+                    world.release_volumes(pod);
+                }
+                world.replace_dead_members();
+            }
+            world.is_well()
+        })
+    }
+
+    /// All hosts but one are lost, and that one may be the canary's.
+    fn lose_quorum_and_reseed(&mut self) -> Result<(), String> {
+        let survivor = SlotName::of(
+            u16::try_from(self.pick(self.model.target.members.into())).unwrap(),
+        );
+        let others = self
+            .tasks
+            .values()
+            .filter(|task| task.spec.pod.current() != survivor);
+        let (fenced, hosts): (Vec<SlotName>, Vec<usize>) = others
+            .map(|task| (task.spec.pod.current(), task.agent))
+            .unzip();
+        for host in hosts {
+            self.kill_host(host);
+            self.add_an_agent();
+        }
+        for _ in 0..600 {
+            self.pass_unapproved(1)?;
+            let reseed = Command::Reseed {
+                pod: survivor,
+                fenced: fenced.clone(),
+            };
+            if let Ok((event, _)) = reseed.judge(&self.model, "alice".into()) {
+                self.inbox.push(event);
+                return self.pass_unapproved(300);
+            }
+        }
+        Err("the reseed is refused".to_owned())
+    }
+
+    /// Lets time pass, and fails as soon as more than one pod runs the options that await approval.
+    fn pass_unapproved(&mut self, ticks: u64) -> Result<(), String> {
+        for _ in 0..ticks {
+            self.step()?;
+            let running = self
+                .tasks
+                .values()
+                .filter(|task| !self.agents[task.agent].is_dead)
+                // A reader starts no etcd.
+                .filter(|task| !task.spec.generation.is_reader());
+            let updated: BTreeSet<SlotName> = running
+                .filter(|task| task.spec.tuning.heartbeat_interval_ms == UNAPPROVED)
+                .map(|task| task.spec.pod.current())
+                .collect();
+            if updated.len() > 1 {
+                return Err(format!(
+                    "{updated:?} run options that no operator has approved"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
