@@ -1,4 +1,4 @@
-//! Reads what release 1.7.0 has left on a volume and in Mesos. The samples lie with the scheduler's.
+//! Reads what releases 1.7.0 and 2.0.0 have left on a volume and in Mesos. The samples lie with the scheduler's.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -62,4 +62,15 @@ fn the_report_of_a_stopped_member() {
     );
     assert!(matches!(report.phase, Phase::Stopped { .. }));
     assert!(report.binaries.unwrap().checksums.contains_key("etcdutl"));
+}
+
+#[test]
+fn the_guard_file_and_the_marker_of_2_0_0_open() {
+    let directory = sample("../2.0.0/executor");
+    let guard = volume::read_guard(&directory).unwrap().unwrap();
+    assert_eq!(guard.identity.cluster_id.to_string(), "a28b98e4363112c9");
+    assert_eq!((guard.wal_seen, guard.members), (true, Some(4)));
+    let kept = kept_data::read(&directory).unwrap().unwrap();
+    assert_eq!(kept.owner.cluster_id.to_string(), "77f8de9a41df50af");
+    assert_eq!((kept.log_end.term, kept.log_end.index), (3, 59));
 }

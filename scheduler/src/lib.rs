@@ -28,6 +28,9 @@ pub use start::process::main;
 #[path = "../tests/fixtures/release_1_7_0.rs"]
 mod release_1_7_0;
 #[cfg(test)]
+#[path = "../tests/fixtures/release_2_0_0.rs"]
+mod release_2_0_0;
+#[cfg(test)]
 mod sample_tests;
 #[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]

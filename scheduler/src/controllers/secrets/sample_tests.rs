@@ -45,3 +45,8 @@ fn a_token_that_1_7_0_has_revoked_stays_revoked() {
     );
     assert!(history.changed_since_kept().into_iter().eq([TOKENS]));
 }
+
+#[test]
+fn the_entry_of_2_0_0_opens_whole() {
+    crate::release_2_0_0::assert_entry_is_whole::<History>(KEY);
+}

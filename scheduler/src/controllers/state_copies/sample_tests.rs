@@ -30,3 +30,8 @@ async fn a_copy_of_1_7_0_has_the_cas_and_options() {
     assert!(state.cas.contains_key(&state.authority.number));
     assert!(state.cas == sealed::open(&encrypted[0], &keys[0]).unwrap());
 }
+
+#[test]
+fn the_entry_of_2_0_0_opens_whole() {
+    crate::release_2_0_0::assert_entry_is_whole::<Installation>(KEY);
+}

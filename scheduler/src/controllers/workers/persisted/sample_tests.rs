@@ -85,3 +85,8 @@ fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
     }
     assert_eq!(backups, [(2, BACKUP_OF_VOLUME.to_owned())]);
 }
+
+#[test]
+fn the_entry_of_2_0_0_opens_whole() {
+    crate::release_2_0_0::assert_entry_is_whole::<Persisted>(KEY);
+}

@@ -1,0 +1,173 @@
+//! What release 2.0.0 has stored opens whole. The controllers' entries are read in their modules' `sample_tests.rs`.
+
+use std::sync::Arc;
+
+use etcd_api::backups::PinReason;
+use etcd_api::sealed;
+use etcd_backup::Known;
+use etcd_keys::changes::Batch;
+use etcd_planner::Timestamp;
+use etcd_planner::model::state::TargetId;
+use futures_util::{StreamExt, TryStreamExt};
+use serde_json::Value;
+
+use super::coverage::files_below;
+use crate::adapters::store::Store;
+use crate::controllers::backups::stores::Stores;
+use crate::controllers::options::stored::configuration_of;
+use crate::controllers::state_copies::newest_readable;
+use crate::release_2_0_0::{self as release, MOMENTS, assert_whole};
+use crate::told::past::Past;
+
+const STORE: &str = "file:///srv/etcd-mesos/backups";
+const FIRST_CLUSTER: &str = "77f8de9a41df50af";
+const USERS_SAVED_AT_MS: u64 = 1_799_520_681_817;
+
+#[test]
+fn the_state_and_its_targets_open_whole_without_a_migration() {
+    for moment in MOMENTS {
+        let directory = release::state_directory(moment);
+        let store = Store::open(directory.path()).unwrap();
+        assert!(!store.needs_upgrade().unwrap());
+        let records = release::entries(moment, "records");
+        let state = store.load().unwrap().unwrap().state;
+        assert_whole(&records["current"]["record"], &state, moment);
+        assert_whole(
+            &records["start-options"],
+            &store.start_options().unwrap(),
+            moment,
+        );
+        assert_eq!(state.is_restoring(), moment == "restoring");
+
+        let targets = release::entries(moment, "targets");
+        assert!(targets.contains_key(&state.target().0));
+        for (id, mut entry) in targets {
+            let target = store.target(&TargetId(id.clone())).unwrap().unwrap();
+            entry.as_object_mut().unwrap().remove("format");
+            assert_whole(&entry, &target, &id);
+            assert_eq!(target.id().0, id);
+            assert!(configuration_of(&target).unwrap().options.etcd.auth_enabled);
+        }
+    }
+}
+
+#[test]
+fn each_entry_has_a_test() {
+    let keys = Vec::from_iter(release::entries("in-sandbox", "records").into_keys());
+    let expected = [
+        "backup-state",
+        "certificate-authorities",
+        "certificate-authorities-by-key",
+        "current",
+        "installation",
+        "partial-restore",
+        "secret-digests",
+        "start-options",
+    ];
+    assert_eq!(keys, expected);
+}
+
+#[tokio::test]
+async fn the_cas_the_prefix_restore_the_events_and_the_known_stores_open() {
+    let directory = release::state_directory("at-rest");
+    let store = Arc::new(Store::open(directory.path()).unwrap());
+    let keys = [release::read("throwaway-ca.key")];
+    let cas = sealed::open(&store.encrypted_cas().unwrap()[0], &keys[0]).unwrap();
+    let (copies, all) = newest_readable(&release::backup_store(), &keys, None)
+        .await
+        .unwrap();
+    assert_eq!(all.len(), 4);
+    assert!(copies[0].state.cas == cas);
+    assert_eq!(copies[0].state.options["node"]["count"], 1);
+
+    let restore = store.partial_restore().unwrap().unwrap();
+    assert_eq!(
+        (restore.order.prefix.as_str(), restore.state),
+        ("/app/", etcd_api::keys::PartialState::Complete)
+    );
+
+    let (events, _) = Past::read(&store)
+        .await
+        .unwrap()
+        .continued("next", Timestamp(1_799_521_000_000));
+    assert_eq!(events.after(None, usize::MAX).events.len(), 168);
+    assert!(Stores::read(directory.path()).has(STORE));
+}
+
+#[tokio::test]
+async fn every_file_of_the_backup_store_is_listed_and_read() {
+    let known = Arc::new(Known::read(&release::read("state/backup-manifests.json")));
+    let store = release::backup_store().knowing(&known);
+    let listed = store.look().await.unwrap();
+    let cache: Value = serde_json::from_slice(&known.changed().unwrap()).unwrap();
+    assert_eq!(listed.manifests.len(), 6);
+    for manifest in &listed.manifests {
+        let file = format!("etcd/{}/{}/manifest.json", manifest.cluster_id, manifest.id);
+        let stored =
+            serde_json::from_slice(&release::read(&format!("backups/{file}"))).unwrap();
+        assert_whole(&stored, manifest, &file);
+        assert_eq!(cache[STORE][&file]["manifest"], stored);
+        // The stream fails unless the archive matches its manifest.
+        let archive: Vec<_> = store
+            .read(manifest, 0)
+            .await
+            .unwrap()
+            .try_collect()
+            .await
+            .unwrap();
+        assert!(!archive.is_empty());
+    }
+
+    let pins = listed
+        .pins
+        .iter()
+        .map(|file| (file.pin.backup.as_str(), file.pin.reason, file.pin.ends_at_ms));
+    let pins = Vec::from_iter(pins);
+    for expected in [
+        ("20270109-185049", PinReason::Operator, None),
+        (
+            "20270109-185049",
+            PinReason::RestoreSource,
+            Some(1_799_607_082_088),
+        ),
+        (
+            "20270109-185126",
+            PinReason::SafetyBackup,
+            Some(1_800_730_286_996),
+        ),
+        ("20270109-185231", PinReason::RetainedVolume, None),
+    ] {
+        assert!(pins.contains(&expected), "{pins:?}");
+    }
+
+    let segments = store
+        .segments()
+        .await
+        .unwrap()
+        .remove(FIRST_CLUSTER)
+        .unwrap();
+    let mut revisions = Vec::new();
+    for (segment, content) in store
+        .read_segments(FIRST_CLUSTER, segments)
+        .collect::<Vec<_>>()
+        .await
+    {
+        revisions.push(
+            Batch::read(&content.unwrap(), segment.first, segment.last)
+                .unwrap()
+                .changes
+                .len(),
+        );
+    }
+    assert_eq!(revisions, [3, 2, 1]);
+
+    let users = store.read_users(USERS_SAVED_AT_MS).await.unwrap();
+    etcd_keys::auth::AuthData::from_bytes(&users).unwrap();
+    assert!(String::from_utf8_lossy(&users).contains("later"));
+
+    // Each backup has two files. There are also the pins, three segments, four copies of the state, and the users.
+    assert_eq!(
+        files_below(&release::path("backups")).len(),
+        2 * 6 + pins.len() + 3 + 4 + 1
+    );
+}
