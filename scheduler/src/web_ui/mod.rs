@@ -28,7 +28,7 @@ mod log;
 mod members;
 mod next_step;
 mod option_form;
-mod options;
+pub(crate) mod options;
 mod overview;
 mod plans;
 mod plots;

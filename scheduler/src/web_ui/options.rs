@@ -51,7 +51,7 @@ fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
 }
 
 /// The fields that differ from the options that the form has `shown`, as an options file.
-fn changed(shown: &Options, fields: &[(String, String)]) -> serde_json::Value {
+pub(crate) fn changed(shown: &Options, fields: &[(String, String)]) -> serde_json::Value {
     let mut changes = json!({});
     for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);

@@ -57,6 +57,8 @@ pub(super) fn stored_target(
     StoredTarget::new(&configuration, target(&configuration.options, programs))
 }
 
+mod every_way;
+mod exposure;
 mod hazardous;
 mod new_defaults;
 mod other_release;

@@ -1,0 +1,169 @@
+//! Options that would leave a new cluster open, or let others around its client certificates.
+
+use etcd_config::merged;
+use etcd_planner::model::target::MissingProtection::{
+    self, BackupEncryption, ClientCertificates, Tls, ZooKeeperCredentials,
+};
+
+use super::*;
+use crate::adapters::marathon::Marathon;
+
+/// A start under Marathon. `make up` keeps the scheduler's sandbox.
+fn on_dcos(options: &Value, keeps_sandbox: bool) -> StartOptions {
+    let zookeeper = json!({"scheduler": {"zookeeper": "zk://a:1"}, "etcd": {"tls_ca_key_uri": "https://a/key"}});
+    let marathon = Marathon::new(|name| match name {
+        "MARATHON_APP_ID" => Some("/etcd".to_owned()),
+        "MESOS_SANDBOX" => Some("/".to_owned()),
+        "SANDBOX_SURVIVES_RESTARTS" if keeps_sandbox => Some("true".to_owned()),
+        _ => None,
+    });
+    StartOptions {
+        marathon,
+        ..started(&merged(zookeeper, options))
+    }
+}
+
+fn with_certificates(options: &Value) -> Value {
+    merged(
+        json!({"etcd": {"tls_enabled": true, "client_cert_auth": true}}),
+        options,
+    )
+}
+
+fn missing_at_first_start(start: &StartOptions) -> Vec<MissingProtection> {
+    begin(&Service::new().store, start, &usual())
+        .unwrap()
+        .model
+        .target
+        .missing_protections
+}
+
+/// The refusals of a start with `next`, in a service whose members run with the options `current`.
+fn refusals(
+    current: &StartOptions,
+    next: &StartOptions,
+    findings: &Findings,
+) -> Vec<String> {
+    let service = Service::new();
+    let InitialState { model, version, .. } =
+        begin(&service.store, current, &usual()).unwrap();
+    let mut state = samples::formed_state();
+    *state.edit_target() = model.target_id;
+    service.store.save(&state, version).unwrap();
+    begin(&service.store, next, findings)
+        .unwrap()
+        .model
+        .observed
+        .target_errors
+}
+
+#[test]
+fn on_plain_mesos_a_new_cluster_is_open_only_by_name() {
+    for (etcd, expected) in [
+        (json!({}), &[Tls][..]),
+        (json!({"client_cert_auth": false}), &[Tls]),
+        (json!({"tls_enabled": true}), &[ClientCertificates]),
+        (json!({"tls_enabled": false}), &[]),
+        (json!({"tls_enabled": true, "client_cert_auth": false}), &[]),
+        (json!({"tls_enabled": true, "client_cert_auth": true}), &[]),
+    ] {
+        assert_eq!(
+            missing_at_first_start(&started(&json!({"etcd": etcd}))),
+            expected,
+            "{etcd}"
+        );
+    }
+    assert_eq!(missing_at_first_start(&on_dcos(&json!({}), false)), []);
+
+    let service = Service::new();
+    service.start(&json!({}));
+    let changed =
+        service.put(&json!({}), &json!({"etcd": {"tls_enabled": false}}), false);
+    assert_eq!(changed.unwrap(), "etcd.tls_enabled");
+    assert_eq!(
+        service.start(&json!({})).model.target.missing_protections,
+        []
+    );
+}
+
+#[test]
+fn on_dcos_a_first_start_goes_on_but_only_a_rebuild_or_make_up_may_bootstrap() {
+    let open = with_certificates(&json!({}));
+    assert_eq!(
+        missing_at_first_start(&on_dcos(&open, false)),
+        [ZooKeeperCredentials, BackupEncryption]
+    );
+    assert_eq!(missing_at_first_start(&on_dcos(&open, true)), []);
+    let rebuild = with_certificates(
+        &json!({"backup": {"restore_from": "latest", "store": "s3://b"}}),
+    );
+    assert_eq!(missing_at_first_start(&on_dcos(&rebuild, false)), []);
+}
+
+#[test]
+fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
+    let plain = on_dcos(&json!({}), false);
+    let state = json!({"scheduler": {"zookeeper_credentials": "secret:zookeeper"}});
+    let store = merged(state.clone(), &json!({"backup": {"store": "s3://b"}}));
+    let credentials = merged(
+        state.clone(),
+        &json!({"backup": {"credentials": "secret:backup"}}),
+    );
+    let without_key = Findings {
+        lacks_backup_key: true,
+        ..usual()
+    };
+    for (options, findings, expected) in [
+        (
+            &json!({}),
+            &usual(),
+            &["scheduler.zookeeper_credentials", "backup.store"][..],
+        ),
+        (&state, &usual(), &["backup.store"]),
+        (&credentials, &without_key, &["AGE_SECRET_KEY"]),
+        (&credentials, &usual(), &[]),
+        (&store, &usual(), &[]),
+    ] {
+        let refusals = refusals(
+            &plain,
+            &on_dcos(&with_certificates(options), false),
+            findings,
+        );
+        assert_eq!(refusals.len(), expected.len(), "{refusals:?}");
+        for (refusal, words) in refusals.iter().zip(expected) {
+            assert!(refusal.contains(words), "{refusal}");
+        }
+    }
+
+    let protected = on_dcos(&with_certificates(&store), false);
+    let without_store =
+        with_certificates(&merged(state, &json!({"backup": {"store": ""}})));
+    assert_eq!(
+        refusals(&protected, &on_dcos(&without_store, false), &usual()).len(),
+        1
+    );
+    let locally = |options: &Value| on_dcos(options, true);
+    assert_eq!(
+        refusals(
+            &locally(&json!({})),
+            &locally(&with_certificates(&json!({}))),
+            &usual()
+        ),
+        [""; 0]
+    );
+}
+
+#[test]
+fn on_dcos_a_service_that_is_exposed_already_runs_on_but_gets_no_authentication() {
+    let exposed = on_dcos(&with_certificates(&json!({})), false);
+    let other_executor = served("a", "3.5.30", "f");
+    for options in [json!({}), file(5, 150)] {
+        let next = on_dcos(&with_certificates(&options), false);
+        assert_eq!(refusals(&exposed, &next, &other_executor), [""; 0]);
+    }
+    let with_users = on_dcos(
+        &with_certificates(&json!({"etcd": {"auth_enabled": true}})),
+        false,
+    );
+    assert_eq!(refusals(&exposed, &with_users, &usual()).len(), 2);
+}
