@@ -361,13 +361,14 @@ section! {
         /// NOSPACE all the same. If etcd or a client compacts, it acts only at NOSPACE.
         reclaim_history: bool = true, Kind::Switch, FREE;
 
-        /// For how many seconds etcd keeps old revisions of keys. Watches and backups that need older
-        /// revisions fail. With 0, only `etcd.reclaim_history` limits their age.
+        /// For how many seconds etcd keeps old revisions of keys. Leave it at 0 unless a client needs a fixed
+        /// retention: etcd's own compaction then replaces the scheduler's, and can crash all members and lose keys
+        /// (etcd#22376). Watches and backups that need older revisions fail.
         auto_compaction_period: Seconds = Seconds(0),
             Kind::Whole { unit: "seconds", min: 0, max: 31_536_000 }, RESTART;
 
-        /// How many revisions etcd keeps. etcd checks every five minutes. With 0, only `etcd.reclaim_history`
-        /// limits their number. It cannot be combined with `etcd.auto_compaction_period`.
+        /// How many revisions etcd keeps. etcd checks every five minutes. Leave it at 0 unless a client needs a fixed
+        /// retention, since it has the risk of `etcd.auto_compaction_period`. The two cannot be combined.
         auto_compaction_revisions: u64 = 0,
             Kind::Whole { unit: "", min: 0, max: 1_000_000_000 }, RESTART;
 

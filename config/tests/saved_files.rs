@@ -68,3 +68,11 @@ fn broken_json_is_refused_with_its_file_line_and_column() {
         );
     }
 }
+
+/// etcd's own compaction replaces the scheduler's, and can lose keys (etcd#22376).
+#[test]
+fn no_example_enables_the_compaction_of_etcd() {
+    for example in EXAMPLES {
+        assert!(!example.contains("auto_compaction"), "{example}");
+    }
+}

@@ -34,12 +34,13 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["auto-compaction-mode"],
-        here: "set etcd.auto_compaction_period for periodic, or etcd.auto_compaction_revisions for \
-               revision",
+        here: "leave it out: the scheduler compacts history. Only if a client needs a fixed retention, set \
+               etcd.auto_compaction_period for periodic, or etcd.auto_compaction_revisions for revision",
     },
     OfEtcd {
         flags: &[RETENTION],
-        here: "set etcd.auto_compaction_period, in seconds. In etcd, 8 means 8 hours",
+        here: "leave it out: the scheduler compacts history. Only if a client needs a fixed retention, set \
+               etcd.auto_compaction_period, in seconds. In etcd, 8 means 8 hours",
     },
     OfEtcd {
         flags: &[
@@ -234,7 +235,8 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
                 .and_then(|hours: u64| hours.checked_mul(3600));
             hours.or_else(|| seconds_in(&text)).map(|seconds| {
                 format!(
-                    "set etcd.auto_compaction_period = {seconds}, in seconds. Only with \
+                    "leave it out: the scheduler compacts history. Only if a client needs a fixed retention, \
+                     set etcd.auto_compaction_period = {seconds}, in seconds. With \
                      auto-compaction-mode=revision, etcd.auto_compaction_revisions is meant"
                 )
             })
@@ -276,7 +278,8 @@ mod tests {
             let found = meant(name, &value).unwrap_or_default();
             assert!(found.starts_with(expected), "{name} = {value}: {found}");
         }
-        let period = "set etcd.auto_compaction_period = ";
+        let period = "leave it out: the scheduler compacts history. Only if a client needs a fixed \
+                      retention, set etcd.auto_compaction_period = ";
         check(
             "etcd.auto_compaction_retention",
             8.into(),
@@ -287,7 +290,7 @@ mod tests {
             "5m".into(),
             &format!("{period}300,"),
         );
-        check("auto-compaction-mode", "periodic".into(), "set etcd.auto_");
+        check("auto-compaction-mode", "periodic".into(), "leave it out");
         check(
             "etcd.quota_backend_bytes",
             8_589_934_592_u64.into(),

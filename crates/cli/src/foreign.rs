@@ -82,7 +82,7 @@ const WORDS: [(&str, &str); 9] = [
     ("scale", "To scale, run `update start --set node.count=5`."),
     (
         "compact",
-        "To compact, set the option etcd.auto_compaction_period.",
+        "The scheduler compacts history by itself. To compact all of it now, run `defragment --free-space`.",
     ),
     ("defrag", "To defragment, run `defragment`."),
     (

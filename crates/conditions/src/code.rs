@@ -329,6 +329,7 @@ codes! {
     NoVerifiedBackup = "no_verified_backup", Some(Serious), Healthy, Setup, "No backup has passed a test restore";
     UnencryptedBackups = "unencrypted_backups", Some(Warning), Healthy, Setup, "The store still has backups from a time without an encryption key";
     NoCompaction = "no_compaction", Some(Serious), Healthy, Setup, "History is never compacted, so the database will fill up";
+    UnsafeCompaction = "unsafe_compaction", Some(Warning), Healthy, Setup, "`etcd.auto_compaction_*` is set, and etcd's own compaction can lose keys";
     DatabaseExceedsMemory = "database_exceeds_memory", Some(Warning), Healthy, Setup, "The database is larger than `node.mem`";
     SelfSigned = "self_signed", Some(Serious), Healthy, Setup, "Members use self-signed certificates";
     NoTls = "no_tls", Some(Serious), Healthy, Setup, "Client and peer traffic is not encrypted";

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
 use etcd_config::Signer;
+use etcd_launch::spec::AutoCompaction;
 use etcd_launch::{SlotName, TlsStage};
+use etcd_planner::Target;
 use etcd_planner::health::alarms::megabytes;
 use etcd_planner::model::overrides::PlanName;
 
@@ -22,6 +24,7 @@ pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
             Action::set(&[("etcd.reclaim_history", "true")]),
         ));
     }
+    conditions.extend(unsafe_compaction(target));
     let (size, memory) = (
         megabytes(largest_database(facts.published)),
         target.needs.mem.0,
@@ -38,6 +41,23 @@ pub(super) fn database(facts: &Facts<'_>) -> Vec<Condition> {
         ));
     }
     conditions
+}
+
+/// etcd compacts at any revision, whereas the scheduler avoids those at which keys are lost.
+fn unsafe_compaction(target: &Target) -> Option<Condition> {
+    let option = match target.tuning.auto_compaction? {
+        AutoCompaction::Revisions(_) => "etcd.auto_compaction_revisions",
+        AutoCompaction::Seconds(_) => "etcd.auto_compaction_period",
+    };
+    let mut changes = vec![(option, "0")];
+    if target.keeps_history {
+        changes.push(("etcd.reclaim_history", "true"));
+    }
+    let cause = format!(
+        "{option} enables etcd's own compaction, which can crash all members and lose keys after a transaction \
+         that deletes with --from-key and puts the same keys again (etcd#22376). The scheduler's compaction avoids that bug"
+    );
+    Some(risk(Code::UnsafeCompaction, cause, Action::set(&changes)))
 }
 
 /// Each step needs the one before it.

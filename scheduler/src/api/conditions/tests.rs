@@ -73,6 +73,34 @@ fn with(options: &Options, file: &str) -> Options {
 }
 
 #[test]
+fn the_compaction_of_etcd_is_reported_where_it_is_set() {
+    let finding = |etcd: &str| {
+        let options = with(&samples::options(), &format!(r#"{{"etcd": {{{etcd}}}}}"#));
+        let mut findings = findings(&options).into_iter();
+        findings.find(|finding| finding.code == "unsafe_compaction")
+    };
+    assert_eq!(finding(""), None);
+    for (etcd, fix) in [
+        (
+            r#""auto_compaction_period": 3600"#,
+            "--set etcd.auto_compaction_period=0",
+        ),
+        (
+            r#""auto_compaction_revisions": 9"#,
+            "--set etcd.auto_compaction_revisions=0",
+        ),
+        (
+            r#""auto_compaction_period": 60, "reclaim_history": false"#,
+            "--set etcd.auto_compaction_period=0 --set etcd.reclaim_history=true",
+        ),
+    ] {
+        let finding = finding(etcd).expect(etcd);
+        assert!(format!("{finding:?}").contains("etcd#22376"), "{finding:?}");
+        assert!(finding.command.ends_with(fix), "{finding:?}");
+    }
+}
+
+#[test]
 fn each_command_is_accepted_and_removes_its_finding() {
     let file = r#"{"node": {"count": 1}, "etcd": {"tls_enabled": true, "use_auto_tls": true},
         "backup": {"schedule": ""}}"#;

@@ -352,6 +352,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     (Code::NoCompaction, |scenario| {
         scenario.change_target(|target| target.keeps_history = true);
     }),
+    (Code::UnsafeCompaction, |scenario| {
+        let compaction = etcd_launch::spec::AutoCompaction::Revisions(1000);
+        scenario.change_target(|target| target.tuning.auto_compaction = Some(compaction));
+    }),
     (Code::OtherCluster, list_task_of_later_cluster),
     (Code::NoBackupToRestore, |scenario| {
         // After a minute without offers, pods without a member would leave their agents.
