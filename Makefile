@@ -17,7 +17,7 @@ RUNS    ?= 20
 
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
-	@echo '                                             ETCD=3.6.17 make up runs another release of etcd'
+	@echo '                                             ETCD=3.6.18 make up runs another release of etcd'
 	@echo '                                             ISOLATION=linux make up enforces limits, as DC/OS does'
 	@echo '                                             INSTALL=0 make up leaves dcos package install etcd to you'
 	@echo 'make status [VERBOSE=1]                     how the cluster is; with VERBOSE=1 all plans and warnings'

@@ -20,7 +20,7 @@ fn the_unit_keeps_backups_and_restarts_after_trouble_with_disks() {
 #[test]
 fn a_release_needs_an_etcd_archive_with_its_checksum() {
     let directory = tempfile::tempdir().unwrap();
-    let archive = "etcd-v3.7.4-linux-amd64.tar.gz";
+    let archive = "etcd-v3.7.5-linux-amd64.tar.gz";
     fs::write(directory.path().join(archive), "").unwrap();
     for (name, checksum, expected) in [
         (archive, "", "and its ETCD_SHA256"),

@@ -153,6 +153,16 @@ const BEFORE_3_7: AffectedLine = AffectedLine {
     fixed_in: EtcdVersion::new(3, 7, 0),
 };
 
+/// The versions before 3.5.37, 3.6.18 and 3.7.5. etcd 3.4 never got those fixes.
+const BEFORE_DECEMBER_2026: &[AffectedLine] = &[
+    AffectedLine {
+        first: EtcdVersion::new(3, 4, 0),
+        fixed_in: EtcdVersion::new(3, 5, 37),
+    },
+    line(6, 0, 18),
+    line(7, 0, 5),
+];
+
 /// All listed bugs, roughly from worst to mildest.
 pub const DATA_BUGS: &[DataBug] = &[
     DataBug {
@@ -223,6 +233,12 @@ pub const DATA_BUGS: &[DataBug] = &[
         text: "after a power failure, a member that had just caught up by \
                snapshot can miss the file",
         affected: &[line(5, 0, 35), line(6, 0, 15), line(7, 0, 2)],
+    },
+    DataBug {
+        id: "etcd#22998",
+        text: "after a power failure, a member that had just been defragmented can \
+               lose its later writes",
+        affected: BEFORE_DECEMBER_2026,
     },
     DataBug {
         id: "etcd#22636",
@@ -324,6 +340,12 @@ pub const DATA_BUGS: &[DataBug] = &[
         affected: &[line(4, 0, 44), line(5, 0, 30), line(6, 0, 11)],
     },
     DataBug {
+        id: "etcd#22867",
+        text: "with authentication on, a request with an empty range_end can reach \
+               keys that the role of the user forbids",
+        affected: BEFORE_DECEMBER_2026,
+    },
+    DataBug {
         id: "GHSA-3wh4-j44w-pg92",
         text: "revoked client certificates are accepted when \
                listen-client-http-urls is set",
@@ -356,25 +378,28 @@ mod tests {
         }
         check(
             "3.4.23",
-            "etcd#20653 etcd#17780 etcd#18667 etcd#18475 etcd#20418 etcd#15247 etcd#20616 \
-             etcd#15548 CVE-2026-33413 CVE-2026-33343 CVE-2026-44283",
+            "etcd#20653 etcd#17780 etcd#18667 etcd#18475 etcd#22998 etcd#20418 etcd#15247 \
+             etcd#20616 etcd#15548 CVE-2026-33413 CVE-2026-33343 CVE-2026-44283 etcd#22867",
         );
         check(
             "3.5.16",
-            "etcd#20653 etcd#18799 etcd#18667 etcd#22378 etcd#22636 etcd#20418 etcd#22652 \
-             etcd#20616 etcd#19557 etcd#20995 etcd#20339 etcd#22685 etcd#21694 etcd#22386 \
-             CVE-2026-33413 CVE-2026-33343 CVE-2026-44283 GHSA-3wh4-j44w-pg92 \
-             GHSA-xg4h-6gfc-h4m8 GHSA-6vch-q96h-7gc3",
+            "etcd#20653 etcd#18799 etcd#18667 etcd#22378 etcd#22998 etcd#22636 etcd#20418 \
+             etcd#22652 etcd#20616 etcd#19557 etcd#20995 etcd#20339 etcd#22685 etcd#21694 \
+             etcd#22386 CVE-2026-33413 CVE-2026-33343 CVE-2026-44283 etcd#22867 \
+             GHSA-3wh4-j44w-pg92 GHSA-xg4h-6gfc-h4m8 GHSA-6vch-q96h-7gc3",
         );
         check(
             "3.5.30",
-            "etcd#18667 etcd#22378 etcd#22636 etcd#22652 etcd#22685 etcd#21694 etcd#22386 \
-             GHSA-3wh4-j44w-pg92 GHSA-xg4h-6gfc-h4m8 GHSA-6vch-q96h-7gc3",
+            "etcd#18667 etcd#22378 etcd#22998 etcd#22636 etcd#22652 etcd#22685 etcd#21694 \
+             etcd#22386 etcd#22867 GHSA-3wh4-j44w-pg92 GHSA-xg4h-6gfc-h4m8 GHSA-6vch-q96h-7gc3",
         );
-        check("3.5.36", "etcd#18667");
-        check("3.6.17", "etcd#18667");
-        check("3.7.3", "etcd#22685");
-        check("3.7.4", "");
+        check("3.5.36", "etcd#18667 etcd#22998 etcd#22867");
+        check("3.5.37", "etcd#18667");
+        check("3.6.17", "etcd#18667 etcd#22998 etcd#22867");
+        check("3.6.18", "etcd#18667");
+        check("3.7.3", "etcd#22998 etcd#22685 etcd#22867");
+        check("3.7.4", "etcd#22998 etcd#22867");
+        check("3.7.5", "");
     }
 
     #[test]
@@ -420,11 +445,12 @@ mod tests {
             assert_eq!(found.as_deref(), expected, "{version}");
         }
         check("3.4.23", Some("3.4.44"));
-        check("3.5.30", Some("3.5.36"));
-        check("3.5.36", Some("3.7.4"));
-        check("3.6.17", Some("3.7.4"));
-        check("3.7.0", Some("3.7.4"));
-        check("3.7.4", None);
+        check("3.5.30", Some("3.5.37"));
+        check("3.5.37", Some("3.7.5"));
+        check("3.6.17", Some("3.6.18"));
+        check("3.6.18", Some("3.7.5"));
+        check("3.7.4", Some("3.7.5"));
+        check("3.7.5", None);
     }
 
     #[test]
@@ -457,5 +483,7 @@ mod tests {
         check("3.5.30", None);
         check("3.6.4", Some("etcd#20653"));
         check("3.6.5", None);
+        // etcd#22998 also needs a power failure, so it is only reported.
+        check("3.7.4", None);
     }
 }

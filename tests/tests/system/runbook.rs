@@ -36,7 +36,7 @@ fn prepare_packages(host: &Host) {
     assert!(built.status.success(), "{built:?}");
     let packed = Command::new("tar")
         .args(["-I", "gzip -1", "--transform", "s,^,release/,", "-chf"])
-        .arg(host.path("/root/etcd-v3.7.4-linux-amd64.tar.gz"))
+        .arg(host.path("/root/etcd-v3.7.5-linux-amd64.tar.gz"))
         .args(["etcd", "etcdctl", "etcdutl"])
         .current_dir(programs::etcd_directory().unwrap())
         .status();

@@ -83,7 +83,7 @@ pub fn ensure(
         }
         .with_context(|| {
             format!(
-                "ETCD={text} names no etcd. Set it to a version such as 3.6.17, or to a \
+                "ETCD={text} names no etcd. Set it to a version such as 3.6.18, or to a \
                  directory with etcd and etcdctl"
             )
         });
@@ -238,7 +238,7 @@ fn version_in(output: &str) -> Option<(String, EtcdVersion)> {
     Some((version.to_owned(), numbers?))
 }
 
-/// Whether this is a version that can be built, such as 3.6.17 or 3.8.0-alpha.0.
+/// Whether this is a version that can be built, such as 3.6.18 or 3.8.0-alpha.0.
 fn is_release(text: &str) -> bool {
     version_in(&format!("etcd Version: {text}")).is_some()
 }

@@ -124,7 +124,7 @@ fn each_command_is_accepted_and_removes_its_finding() {
                     "http://a/etcd.tar.gz"
                 }
                 "SHA256" => &sum,
-                "3.6.NEWEST_PATCH" => "3.6.17",
+                "3.6.NEWEST_PATCH" => "3.6.18",
                 value => value,
             };
             file[section][key] = serde_json::from_str(value).unwrap_or(json!(value));
