@@ -18,7 +18,7 @@
 use etcd_launch::SlotName;
 
 use crate::floor::{guard, stopping};
-use crate::health::defragmenting::DEFRAGMENT_AGAIN_AFTER;
+use crate::health::defragmenting::{DEFRAGMENT_AGAIN_AFTER, UnsafeVersion};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::effect::{CompactionScope, Effect, Outcome};
 use crate::model::overrides::PlanName;
@@ -65,6 +65,8 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
     pending.retain(|pod| !absent.contains(pod));
     if let Some(why) = gave_up(draft) {
         end(draft, Some(why.into()));
+    } else if let Some(version) = unsafe_automatic_step(draft) {
+        end(draft, Some(version.to_string()));
     } else if !is_compacted(draft) && !steps(draft, is_to_be_done).is_empty() {
         if let Some(first) = choose(draft, &pending) {
             compact(draft, first);
@@ -78,6 +80,17 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
     {
         finish(draft, &absent);
     }
+}
+
+/// The version of a member that an automatic round has yet to defragment, if that is unsafe. No such round begins, but
+/// an earlier release may have begun it, or the member may have changed its version since.
+fn unsafe_automatic_step(draft: &Draft<'_>) -> Option<UnsafeVersion> {
+    let round = draft.state.maintenance().open()?;
+    let automatic = [reclaim::BY_OPTION, schedule::BY_SCHEDULE, schedule::BY_CRON];
+    if !automatic.contains(&round.by.as_str()) {
+        return None;
+    }
+    defragmenting::unsafe_version(draft.model, steps(draft, is_to_be_done))
 }
 
 /// The next member whose disk has enough room. For the others, reports what is missing.

@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, SlotName};
 
-use crate::health::{answers, member_list, quorum};
+use crate::health::{answers, defragmenting, member_list, quorum};
 use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
@@ -232,9 +232,23 @@ pub(crate) fn full_databases(
             report: Report::Usage,
         },
     );
+    let (cause, advice) = match defragmenting::unsafe_version(
+        model,
+        quorum::voters(state),
+    ) {
+        None => (cause, format!("Run {free}, which deletes old revisions")),
+        Some(version) => (
+            format!("{cause}. {version}"),
+            format!(
+                "Stop the clients that delete keys or hold leases, and run {free}, which deletes old revisions. Then \
+                 upgrade to etcd {} or later",
+                version.fixed_in
+            ),
+        ),
+    };
     Some(
         Condition::of_service(Code::NoSpace, cause).with([
-            Remedy::new(format!("Run {free}, which deletes old revisions"), [free]),
+            Remedy::new(advice, [free]),
             Remedy::new(
                 format!(
                     "Only if {usage} shows few of them, delete keys, or raise etcd.quota"

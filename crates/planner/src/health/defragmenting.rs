@@ -1,9 +1,10 @@
 //! Whether a member's database is being defragmented. The member does not serve
 //! meanwhile.
 
+use std::fmt;
 use std::time::Duration;
 
-use etcd_launch::SlotName;
+use etcd_launch::{EtcdVersion, SlotName};
 
 use crate::health::answers;
 use crate::model::Model;
@@ -11,6 +12,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::MemberAnswer;
 use crate::model::state::{PersistedState, Stage};
 use crate::model::time::Timestamp;
+use crate::model::versions;
 
 /// Wait before the next attempt.
 pub(crate) const DEFRAGMENT_AGAIN_AFTER: Duration = Duration::from_secs(30);
@@ -65,4 +67,50 @@ pub(crate) fn seen_after(
 ) -> Option<&MemberAnswer> {
     let probe = model.seen(index).last_probe()?;
     answers::current(model, index).filter(|answer| probe.at > at && answer.linearizable)
+}
+
+/// An etcd version that only an operator may have defragmented.
+///
+/// Its bugs need changes during the defragmentation. NOSPACE does not rule those out, since etcd still applies deletions
+/// and expires leases, and only an operator can stop the clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct UnsafeVersion {
+    version: EtcdVersion,
+    pub(crate) fixed_in: EtcdVersion,
+}
+
+impl fmt::Display for UnsafeVersion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            formatter,
+            "etcd {} is not defragmented automatically, since that can corrupt its data (etcd#20653, fixed in {})",
+            self.version, self.fixed_in
+        )
+    }
+}
+
+/// The oldest unsafe version that one of these members runs. A member that does not answer counts with the version that
+/// it was launched with.
+pub(crate) fn unsafe_version(
+    model: &Model,
+    pods: impl IntoIterator<Item = SlotName>,
+) -> Option<UnsafeVersion> {
+    let of_member = |pod| {
+        let version = match answers::current(model, pod) {
+            Some(answer) => EtcdVersion::parse(&answer.version)?,
+            None => {
+                model
+                    .state
+                    .slots()
+                    .get(pod)?
+                    .last_launch_config()?
+                    .program
+                    .version?
+            }
+        };
+        let fixed_in = versions::defragmentation_fixed_in(version)?;
+        Some(UnsafeVersion { version, fixed_in })
+    };
+    let found = pods.into_iter().filter_map(of_member);
+    found.min_by_key(|found| found.version)
 }

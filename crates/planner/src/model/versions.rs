@@ -47,6 +47,24 @@ const GOES_BACK_FROM: [(EtcdVersion, &str); 1] = [
 /// stays at 3.5, and 3.4 ends on its data (tried with 3.5.30 and 3.4.23).
 const HAS_DOWNGRADE: (u16, u16) = (3, 6);
 
+/// The first patch of a minor version that can be defragmented while it applies changes. Earlier ones have etcd#20653,
+/// and those before 3.5.6 also etcd#14685.
+const SAFE_DEFRAGMENTATION_FROM: [EtcdVersion; 3] = [
+    EtcdVersion::new(3, 4, 38),
+    EtcdVersion::new(3, 5, 23),
+    EtcdVersion::new(3, 6, 5),
+];
+
+/// The patch release to upgrade to, if a defragmentation can corrupt the data of a member with this version.
+#[must_use]
+pub fn defragmentation_fixed_in(version: EtcdVersion) -> Option<EtcdVersion> {
+    SAFE_DEFRAGMENTATION_FROM.into_iter().find(|fixed_in| {
+        let is_same_minor =
+            (fixed_in.major, fixed_in.minor) == (version.major, version.minor);
+        is_same_minor && version < *fixed_in
+    })
+}
+
 /// How members get another version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {

@@ -528,6 +528,22 @@ fn on_a_schedule() {
 }
 
 #[test]
+fn a_schedule_skips_versions_that_a_defragmentation_can_corrupt() {
+    let mut cared = Cared::of(3);
+    cared.model.target.defragment = round_when(45);
+    cared.all_say(|answer| {
+        if answer.member_id == member_id(1) {
+            answer.version = "3.5.22".into();
+        }
+    });
+    cared.turn();
+    cared.wait(60);
+    cared.turn();
+    let round = cared.model.state.maintenance().round.clone().unwrap();
+    assert!(round.steps.into_keys().eq([0, 2].map(SlotName::of)));
+}
+
+#[test]
 fn on_a_cron_schedule_unless_its_time_is_long_past() {
     const DAY: u64 = 24 * 3600;
     for (seconds_after_two, starts) in

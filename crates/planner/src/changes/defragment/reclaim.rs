@@ -21,7 +21,7 @@ use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// The name under which operators see automatic rounds.
-const BY_OPTION: &str = "etcd.reclaim_history";
+pub(super) const BY_OPTION: &str = "etcd.reclaim_history";
 
 /// An older reading may lack a prefix restore that has begun since.
 const READING_COUNTS_FOR: Duration = Duration::from_secs(5);
@@ -117,7 +117,9 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
     let mut readings = model.all_readings();
     let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
     let last = draft.state.maintenance().reclaim.round;
+    let voters = quorum::voters(&draft.state);
     Some(Alarm {
+        has_unsafe_version: defragmenting::unsafe_version(model, voters).is_some(),
         fits_quota: readings.all(|(_, it)| it.db_size_bytes() <= limit),
         failed_round: last.map(|last| FailedRound {
             count: last.count,

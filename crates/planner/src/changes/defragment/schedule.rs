@@ -3,16 +3,16 @@
 
 use std::time::Duration;
 
-use crate::health::quorum;
+use crate::health::{defragmenting, quorum};
 use crate::model::state::{Round, Step};
 use crate::model::target::DefragmentWhen;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
 /// The name under which operators see scheduled rounds.
-const BY_SCHEDULE: &str = "etcd.defragment_every";
+pub(super) const BY_SCHEDULE: &str = "etcd.defragment_every";
 
-const BY_CRON: &str = "etcd.defragment_schedule";
+pub(super) const BY_CRON: &str = "etcd.defragment_schedule";
 
 /// A night's round that was missed must not pause members during the day.
 const SKIPPED_AFTER: Duration = Duration::from_secs(3600);
@@ -52,7 +52,10 @@ pub(super) fn begin_round(draft: &mut Draft<'_>) {
         let Some(answer) = draft.model.readings(*index) else {
             return;
         };
-        if is_worth_it(answer.db_size_bytes(), answer.db_size_in_use_bytes(), when) {
+        let is_safe = defragmenting::unsafe_version(draft.model, [*index]).is_none();
+        if is_safe
+            && is_worth_it(answer.db_size_bytes(), answer.db_size_in_use_bytes(), when)
+        {
             steps.insert(*index, Step::default());
         }
     }

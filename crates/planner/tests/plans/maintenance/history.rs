@@ -365,3 +365,62 @@ fn a_round_that_has_not_compacted_ends_with_the_option() {
     cluster.run(300, IDLE);
     assert_eq!((cluster.oldest, cluster.acts()), (1, (0, 0)));
 }
+
+#[test]
+fn only_an_operator_frees_space_on_a_version_that_a_defragmentation_can_corrupt() {
+    for (version, fixed_in) in [
+        ("3.4.23", "3.4.38"),
+        ("3.5.5", "3.5.23"),
+        ("3.6.4", "3.6.5"),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster
+            .cared
+            .all_say(|answer| answer.version = version.into());
+        cluster.run(600, Writer::filling_in(1, 10));
+        assert!(cluster.has_alarm, "{version}");
+        assert_eq!(cluster.cared.model.state.maintenance().round, None);
+
+        let decision = plan(&cluster.cared.model, &turn_at(cluster.cared.now));
+        let advice = decision.service_waiting.unwrap().to_string();
+        for expected in [
+            "defragment --free-space",
+            &format!("upgrade to etcd {fixed_in}"),
+        ] {
+            assert!(advice.contains(expected), "{advice}");
+        }
+
+        cluster.cared.ask(None, Some(0));
+        cluster.run(120, IDLE);
+        assert!(!cluster.has_alarm, "{version}");
+    }
+}
+
+/// etcd#22998 also needs a power failure.
+#[test]
+fn a_version_that_does_not_sync_its_directory_still_gets_its_writes_back() {
+    let mut cluster = Cluster::new();
+    cluster
+        .cared
+        .all_say(|answer| answer.version = "3.7.4".into());
+    cluster.run(3, Writer::filling_in(1, 10));
+    cluster.run(120, IDLE);
+    assert_eq!((cluster.has_alarm, cluster.rounds), (false, 1));
+}
+
+/// Release 2.0.0 begins such a round on every version.
+#[test]
+fn an_automatic_round_ends_before_it_defragments_an_unsafe_version() {
+    let mut cluster = Cluster::new();
+    cluster.run(4, Writer::filling_in(1, 10));
+    assert!(cluster.cared.model.state.maintenance().open().is_some());
+    let files = cluster.files;
+    cluster
+        .cared
+        .all_say(|answer| answer.version = "3.5.22".into());
+    cluster.run(600, IDLE);
+    assert_eq!((cluster.has_alarm, cluster.files), (true, files));
+    let round = cluster.cared.model.state.maintenance().round.clone();
+    let why = round.unwrap().end.unwrap().why.unwrap();
+    assert!(why.contains("fixed in 3.5.23"), "{why}");
+}

@@ -440,7 +440,22 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
 }
 
 #[test]
-fn an_old_version_is_defragmented_only_while_it_takes_no_writes() {
+fn the_planner_knows_each_version_that_a_defragmentation_can_corrupt() {
+    for (minor, patch) in
+        (4..=8).flat_map(|minor| (0..60).map(move |patch| (minor, patch)))
+    {
+        let version = etcd_launch::EtcdVersion::new(3, minor, patch);
+        let bug = etcd_admin::known_bugs::triggered_by_defragmentation(version);
+        assert_eq!(
+            etcd_planner::model::versions::defragmentation_fixed_in(version),
+            bug.and_then(|bug| bug.fixed_in(version)),
+            "{version}"
+        );
+    }
+}
+
+#[test]
+fn an_old_version_is_defragmented_only_while_it_is_full() {
     let is_safe = |version, errors| {
         versions::for_defragment(&status(version, errors), &Versions::unknown()).is_ok()
     };

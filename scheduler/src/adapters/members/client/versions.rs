@@ -165,7 +165,8 @@ pub(super) fn for_password(
     }
 }
 
-/// The known bugs need writes during the defragmentation, and a full database takes none.
+/// The known bugs need changes during the defragmentation. A full database still takes deletions, but nothing else makes
+/// space in it, so an operator may ask for one there. The planner begins none by itself on these versions.
 pub(super) fn for_defragment(
     member: &MemberStatus,
     _: &Versions,

@@ -20,8 +20,9 @@ async fn the_next_step_follows_the_headline() {
     assert!(!body.contains("Next step"), "{body}");
     let mut model = samples::healthy_model();
     for probe in model.observed.probes_mut() {
-        probe.answer.as_mut().unwrap().errors =
-            vec!["memberID:177 alarm:NOSPACE ".into()];
+        let answer = probe.answer.as_mut().unwrap();
+        answer.errors = vec!["memberID:177 alarm:NOSPACE ".into()];
+        answer.version = "3.7.5".into();
     }
     let service = Service::of(&model);
     let body = writer(&service).get("/page/").await.body;

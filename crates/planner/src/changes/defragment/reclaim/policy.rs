@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `etcd.reclaim_history` is off, or other work has the database | none |
 //! | NOSPACE, and the databases fit the configured quota | none: the alarm is cleared without a compaction |
+//! | NOSPACE, and a defragmentation can corrupt the data of a voter's etcd version | none: an operator has to decide |
 //! | NOSPACE, and no round has failed against this alarm | `FreeSpace` |
 //! | NOSPACE, and keys were deleted since that round, or it could not compact | `FreeSpace`, after a backoff |
 //! | NOSPACE otherwise | none: live keys fill the database, or an operator has stopped the round |
@@ -58,6 +59,8 @@ pub(super) struct Facts {
 /// A NOSPACE alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Alarm {
+    /// Whether a voter runs an etcd that only an operator may have defragmented.
+    pub(super) has_unsafe_version: bool,
     /// Whether all databases have space under `etcd.quota`, which the members may be about to get.
     pub(super) fits_quota: bool,
     /// The last automatic round that has ended without clearing this alarm.
@@ -155,7 +158,7 @@ pub(super) fn decide(facts: &Facts) -> Option<Action> {
 }
 
 fn needs_round(alarm: Alarm) -> bool {
-    if alarm.fits_quota {
+    if alarm.fits_quota || alarm.has_unsafe_version {
         return false;
     }
     let Some(failed) = alarm.failed_round else {

@@ -120,6 +120,7 @@ fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
     let frees = |fits_quota, failed_round| {
         let facts = facts(|facts, database| {
             facts.alarm = Some(Alarm {
+                has_unsafe_version: false,
                 fits_quota,
                 failed_round,
             });
