@@ -37,7 +37,6 @@ pub(crate) enum JobKind {
     NewestBackup,
     StateCopy,
     Comparison,
-    Usage,
 }
 
 impl JobKind {
@@ -82,7 +81,6 @@ impl fmt::Display for JobKind {
             JobKind::NewestBackup => "reading the newest backup",
             JobKind::StateCopy => "copying the CAs and options",
             JobKind::Comparison => "comparing the members' data",
-            JobKind::Usage => "measuring the database",
         })
     }
 }

@@ -144,9 +144,6 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
     supervisor.spawn("snapshot-comparison", &api.backups, |backups| async move {
         backups.comparison.compare_large_databases().await
     });
-    supervisor.spawn("usage", &api.backups.usage, |usage| async move {
-        usage.watch_usage().await
-    });
     supervisor.spawn("revisions", &api.backups, Backups::watch_revisions);
     supervisor.spawn("history", api, |api| {
         api.history

@@ -444,21 +444,14 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
     for number in 0..456 {
         put(client, &format!("/logs/web/{}", number % 300), &value).await;
     }
-    let names_it = |status: &ServiceStatus| {
+    let warns = |status: &ServiceStatus| {
         let mut warnings = status.warnings.iter();
-        warnings.any(|it| it.contains("The largest prefix is /logs/web/"))
+        warnings.any(|it| it.contains("`usage` shows what fills it"))
     };
     service
-        .wait_for("the largest prefix is named", names_it)
+        .wait_for("the nearly full database is reported", warns)
         .await
         .unwrap();
-    assert!(
-        operator
-            .succeed("status")
-            .await
-            .unwrap()
-            .contains("/logs/web/")
-    );
 
     let usage: Usage = json(operator, "usage").await;
     let largest = &usage.prefixes[0];
@@ -467,6 +460,12 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
         (&*largest.prefix, largest.keys, values),
         ("/logs/web/", 300, [300, 156])
     );
+    // A `read:` token may see these.
+    for path in ["/v1/status", "/v1/diagnostic", "/v1/events"] {
+        let (code, body) = service.get(path).await.unwrap();
+        assert_eq!(code, 200, "{path}");
+        assert!(!body.contains("/logs/"), "{path}: {body}");
+    }
     let below = operator.succeed("usage /app/ --depth 1").await.unwrap();
     assert!(
         below.contains("\n/app/lease/ ") && !below.contains("/logs/"),

@@ -110,7 +110,7 @@ const COUNTERS: [(&str, &str); 5] = [
 ];
 
 /// A task, what gives it work, and a command that succeeds once that is done. The rows run in this order.
-const WORK: [(&str, &str, &str); 21] = [
+const WORK: [(&str, &str, &str); 20] = [
     (
         "fault-events",
         "",
@@ -197,14 +197,9 @@ const WORK: [(&str, &str, &str); 21] = [
         "grep 'cannot list the backups' $LOG",
     ),
     (
-        "usage",
+        "snapshot-comparison",
         "for key in $(seq 80); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; \
          [ $(etcdctl endpoint status -w json | jq '.[0].Status.dbSize') -lt 85000000 ] || break; done",
-        "dcos-etcd status --json | grep 'largest prefix is /large/'",
-    ),
-    (
-        "snapshot-comparison",
-        "",
         "[ $(metric 'grpc_server_started_total{grpc_method=\"Snapshot\"') -gt 0 ]",
     ),
     (

@@ -1,34 +1,28 @@
-//! Which prefixes fill the database: on request, for the page, and for `status` near the quota.
+//! Which prefixes fill the database: on request, and for the page. Also the warning of `status` near the quota.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use etcd_api::keys::{Usage, size};
+use etcd_api::keys::Usage;
 use etcd_keys::Wanted;
 use etcd_launch::SlotName;
 use etcd_planner::health::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{KeyReader, aside};
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoKeys;
-use crate::controllers::jobs::{Job, JobKind};
+use crate::controllers::jobs::Job;
 use crate::state::clock;
 use crate::state::published::Published;
 
-/// From this share of the quota on, `status` names the largest prefix.
+/// From this share of the quota on, `status` warns.
 const WARNS_FROM_PERCENT: u64 = 80;
-/// Characters of that prefix.
-const LONGEST_NAME: usize = 200;
-const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Each measurement reads all data of a member, so it is used for at least this long.
 const FRESH_FOR: Duration = Duration::from_secs(60);
 /// The same if it has failed.
 const FAILED_FOR: Duration = Duration::from_secs(10);
-/// A database that stays nearly full is measured again after this time, or after such a change.
-const STALE_AFTER: Duration = Duration::from_secs(6 * 3600);
-const CHANGE_PERCENT: u64 = 5;
 /// The page waits so long, and then shows the progress.
 const PAGE_WAITS: Duration = Duration::from_secs(3);
 
@@ -60,8 +54,6 @@ pub(crate) struct Usages {
     recent: BTreeMap<String, Measured>,
     /// The one measurement that pages wait for.
     running: Option<Job>,
-    /// For `status`, and how full the database was then.
-    of_full: Option<(Measured, Fill)>,
 }
 
 /// How full the database of a member is, in bytes.
@@ -103,34 +95,10 @@ impl Fill {
         self.file * 100 / self.quota.max(1)
     }
 
-    fn needs_measuring(&self, before: Option<&(Measured, Fill)>) -> bool {
-        before.is_none_or(|(measured, then)| {
-            let change = self.in_use.abs_diff(then.in_use);
-            let has_changed = change * 100 >= self.quota * CHANGE_PERCENT;
-            let is_stale =
-                measured.usage.is_err() || measured.at.elapsed() >= STALE_AFTER;
-            !measured.is_fresh() && (has_changed || is_stale)
-        })
-    }
-
-    /// All who may read the status see this, so it names a prefix, but never a key.
-    fn warning(&self, usage: Option<&Result<Usage, String>>) -> String {
-        let largest = match usage.map(|it| it.as_ref().map(|it| it.prefixes.first())) {
-            None => "The scheduler is looking for the largest prefix".to_owned(),
-            Some(Err(why)) => format!("The largest prefix is not known: {why}"),
-            Some(Ok(None)) => "It has no keys".to_owned(),
-            Some(Ok(Some(it))) => {
-                let name: String = it.prefix.chars().take(LONGEST_NAME).collect();
-                let what = match it.is_group() {
-                    true => format!("prefix is {name}"),
-                    false => "part is a single key".to_owned(),
-                };
-                let (now, old) = (size(it.bytes), size(it.old_bytes));
-                format!("The largest {what}: {now} now, and {old} of old revisions")
-            }
-        };
+    /// All who may read the status see this, so it names no key and no prefix.
+    fn warning(&self) -> String {
         format!(
-            "The database of {} fills {} % of etcd.quota ({} MB, {} MB in use). {largest}. See `usage`",
+            "The database of {} fills {} % of etcd.quota ({} MB, {} MB in use). `usage` shows what fills it",
             self.pod,
             self.percent(),
             megabytes(self.quota),
@@ -211,39 +179,15 @@ impl UsageMeter {
         usages.recent.get(prefix).cloned().ok_or_else(step)
     }
 
-    /// Measures a database that is nearly full, for as long as the scheduler runs.
-    pub(crate) async fn watch_usage(&self) {
-        loop {
-            sleep(LOOK_EVERY).await;
-            self.context.fence.wait().await;
-            let Some(fill) = Fill::near_quota(&self.context.published.borrow()) else {
-                self.state().of_full.take_if(|it| !it.0.is_fresh());
-                continue;
-            };
-            if fill.needs_measuring(self.state().of_full.as_ref()) {
-                let measured = self
-                    .context
-                    .jobs
-                    .run(JobKind::Usage, &Job::default(), |job| async move {
-                        self.measure("", &job).await
-                    })
-                    .await;
-                self.state().of_full = measured.ok().zip(Some(fill));
-            }
-        }
-    }
-
     /// What `status` says of a database that is nearly full.
     pub(crate) fn usage_warning(&self) -> Option<String> {
         let fill = Fill::near_quota(&self.context.published.borrow())?;
-        let state = self.state();
-        Some(fill.warning(state.of_full.as_ref().map(|it| &it.0.usage)))
+        Some(fill.warning())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_api::keys::PrefixUsage;
     use etcd_planner::model::state::Compaction;
 
     use super::*;
@@ -260,29 +204,13 @@ mod tests {
     }
 
     #[test]
-    fn from_80_percent_on_a_prefix_is_named_but_never_a_key() {
+    fn status_warns_from_80_percent_on() {
         assert!(filled(79).is_none());
-        let warning = |prefix: &str| {
-            let largest = PrefixUsage {
-                prefix: prefix.into(),
-                bytes: 900 << 20,
-                old_bytes: 20 << 10,
-                ..PrefixUsage::default()
-            };
-            let usage = Usage {
-                prefixes: vec![largest],
-                ..Usage::default()
-            };
-            filled(80).unwrap().warning(Some(&Ok(usage)))
-        };
-        let named = warning("/app/logs/");
+        let warning = filled(80).unwrap().warning();
         assert!(
-            named.starts_with("The database of etcd-1 fills 80 %"),
-            "{named}"
+            warning.starts_with("The database of etcd-1 fills 80 %"),
+            "{warning}"
         );
-        let largest = "prefix is /app/logs/: 900 MB now, and 20 kB of old revisions";
-        assert!(named.contains(largest), "{named}");
-        assert!(!warning("session-4711").contains("4711"));
     }
 
     #[test]
@@ -303,27 +231,6 @@ mod tests {
         for keeps_history in [false, true] {
             published.target.keeps_history = keeps_history;
             assert_eq!(Fill::near_quota(&published).is_some(), keeps_history);
-        }
-    }
-
-    #[test]
-    fn a_full_database_is_not_read_again_and_again() {
-        let then = filled(80).unwrap();
-        assert!(then.needs_measuring(None));
-        for (percent, seconds, has_failed, expected) in [
-            (84, 61, false, false),
-            (86, 1, false, false),
-            (86, 61, false, true),
-            (80, 1, true, false),
-            (80, 11, true, true),
-        ] {
-            let usage = (!has_failed).then(Usage::default).ok_or_else(String::new);
-            let mut measured = Measured::now(usage);
-            measured.at -= Duration::from_secs(seconds);
-            let is_due = filled(percent)
-                .unwrap()
-                .needs_measuring(Some(&(measured, then)));
-            assert_eq!(is_due, expected, "{percent} % after {seconds} s");
         }
     }
 }
