@@ -121,16 +121,16 @@ fn enable_tls(machine: &Machine, shell: &Shell) {
 fn back_up_with_curl(shell: &Shell) {
     shell.run("etcdctl put /curl saved");
     shell.run_from_readme(
-        r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -o etcd.db $DCOS_URL/service/etcd/v1/snapshot"#,
+        r#"(umask 077; curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -o etcd-$(date -u +%Y%m%d-%H%M%S).db $DCOS_URL/service/etcd/v1/snapshot)"#,
     );
-    shell.run("dcos-etcd backup get etcd.db /curl | grep saved && rm etcd.db");
+    let check_and_remove = || {
+        assert_eq!(shell.run("stat -c %a etcd-20*.db"), "600\n");
+        shell.run("dcos-etcd backup get etcd-20*.db /curl | grep saved; rm etcd-20*.db");
+    };
+    check_and_remove();
     let requests = block_below("Try curl on the local cluster", BACKUP_PAGE);
     let started: Backup = serde_json::from_str(&shell.run(requests)).unwrap();
-    assert!(
-        shell
-            .run("dcos-etcd backup get etcd.db /curl")
-            .contains("saved")
-    );
+    check_and_remove();
     shell.wait_for(&format!("dcos-etcd backup show {}", started.id), |text| {
         text.contains("state: complete")
     });
