@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
@@ -14,10 +13,7 @@ use etcd_tests::Service;
 use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE};
 use etcd_tests::service::{is_healthy, member_ids};
 use etcd_tests::witness::client_urls;
-use reqwest::{Certificate, Client, Identity};
 use serde_json::{Value, json};
-
-use crate::tls::etcdctl;
 
 const DASHBOARD: &str = include_str!("../../../docs/monitoring/dashboard.json");
 const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
@@ -42,15 +38,6 @@ fn names(text: &str) -> BTreeSet<String> {
 fn measured(page: &str) -> BTreeSet<String> {
     let first_words = page.lines().filter_map(|it| it.split(['{', ' ']).next());
     first_words.map(str::to_owned).collect()
-}
-
-fn prometheus(directory: &Path) -> Client {
-    let read = |name: &str| fs::read(directory.join(name)).unwrap();
-    let identity = [read("metrics.crt"), read("metrics.key")].concat();
-    let client = Client::builder()
-        .tls_certs_only([Certificate::from_pem(&read("ca.crt")).unwrap()])
-        .identity(Identity::from_pem(&identity).unwrap());
-    client.no_proxy().timeout(PATIENCE).build().unwrap()
 }
 
 async fn targets(service: &Service) -> Vec<String> {
@@ -131,14 +118,6 @@ async fn dashboard_and_alerts_have_their_metrics() {
     service.set_option("backup", "store", json!(store_url));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
-    let directory = service.root().join("prometheus");
-    let issue = format!("tls issue --cn=metrics --out={}", directory.display());
-    service
-        .command_line()
-        .unwrap()
-        .succeed(&issue)
-        .await
-        .unwrap();
 
     let seen = replace(&mut service, &before).await;
     // The metric of backup trouble exists only while there is some.
@@ -152,38 +131,16 @@ async fn dashboard_and_alerts_have_their_metrics() {
     let urls = targets(&service).await;
     assert_ne!(urls, client_urls(&before));
 
-    let files = [
-        ("cacert", "ca.crt"),
-        ("cert", "metrics.crt"),
-        ("key", "metrics.key"),
-    ];
-    let flags =
-        files.map(|(flag, file)| format!("--{flag}={}", directory.join(file).display()));
-    for words in [&["get", "a"][..], &["put", "a", "1"]] {
-        // Users are switched on a little after the cluster has formed.
-        let started = Instant::now();
-        loop {
-            let said = etcdctl(&urls, &flags, words).await;
-            if String::from_utf8_lossy(&said.stderr).contains("permission denied") {
-                break;
-            }
-            assert!(started.elapsed() < PATIENCE, "not refused: {said:?}");
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-    }
-
-    let prometheus = prometheus(&directory);
-    for url in &urls {
-        let page = async || {
-            let answer = prometheus.get(format!("{url}/metrics")).send().await;
-            answer.unwrap().text().await.unwrap()
-        };
+    // The guide's relabelling turns the label `pod` of each target into this path.
+    let (_, body) = service.get("/v1/metrics/targets").await.unwrap();
+    let listed: Vec<ScrapeTarget> = serde_json::from_str(&body).unwrap();
+    assert_eq!(listed.len(), 3);
+    for target in listed {
+        let path = format!("/v1/pod/{}/metrics", target.labels["pod"]);
+        let page = async || service.get(&path).await.unwrap().1;
         has_all(&of_members, &page).await;
         // 64 MB. Alerts divide by it.
         let quota = "\netcd_server_quota_backend_bytes 6.7108864e+07\n";
-        assert!(page().await.contains(quota), "{url}");
+        assert!(page().await.contains(quota), "{path}");
     }
-    let without_certificate =
-        async || service.get("/v1/pod/etcd-1/metrics").await.unwrap().1;
-    has_all(&of_members, without_certificate).await;
 }

@@ -34,20 +34,21 @@ impl Site {
         client
     }
 
-    /// `curl` is a stand-in for Prometheus, with the same token, CAs and certificate.
+    /// `curl` is a stand-in for Prometheus, with the same token and CA.
     fn assert_clients_work(&self, client: &Host) {
         client.wait_for(
             "etcdctl get /app/hello | grep world && etcdctl put /app/again yes",
         );
         let api = format!(
-            "curl -fsS --cacert /etc/etcd-mesos/api-ca.crt -H 'Authorization: Bearer {READ_TOKEN}' https://{}:8080/v1/metrics",
+            "curl -fsS --cacert /etc/etcd-mesos/api-ca.crt -H 'Authorization: Bearer {READ_TOKEN}' https://{}:8080/v1",
             self.hosts[0].address
         );
         client.run(&format!(
-            "{api}/prometheus | grep 'etcd_scheduler_active 1'"
+            "{api}/metrics/prometheus | grep 'etcd_scheduler_active 1'"
         ));
-        client.run(&format!("curl -fsS --cacert app/ca.crt --cert app/app.crt --key app/app.key \
-             https://$({api}/targets | grep -o '[0-9.]*:2379' | tail -n 1)/metrics | grep '^etcd_server_has_leader 1'"));
+        client.run(&format!(
+            "{api}/pod/etcd-0/metrics | grep '^etcd_server_has_leader 1'"
+        ));
     }
 
     async fn lose_schedulers_and_zookeeper(&mut self) {
