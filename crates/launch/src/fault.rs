@@ -8,9 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::Refusal;
 
 /// `EPERM`, `EIO` and `EROFS`.
-pub(crate) const UNWRITABLE: [i32; 3] = [1, 5, 30];
+const UNWRITABLE: [i32; 3] = [1, 5, 30];
 /// `EAGAIN`, `ENOMEM`, `EACCES`, `ENFILE`, `EMFILE`, `EFBIG`, `ENOSPC` and `EDQUOT` of Linux.
 const OF_HOST: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
+
+/// The number of the first error of the system among an error and its sources.
+pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
+    let own = error.downcast_ref::<io::Error>();
+    own.and_then(io::Error::raw_os_error)
+        .or_else(|| errno(error.source()?))
+}
 
 /// Where the cause of a failure is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,11 +47,13 @@ impl Fault {
         }
     }
 
-    /// By a refusal alone. This is the only place that interprets the text of an executor before 1.5.0.
+    /// By a refusal alone.
     #[must_use]
     pub fn of_refusal(refusal: &Refusal) -> Self {
         match refusal {
-            _ if refusal.is_volume_unwritable() => Fault::UnwritableVolume,
+            Refusal::VolumeUnusable {
+                errno: Some(errno), ..
+            } if UNWRITABLE.contains(errno) => Fault::UnwritableVolume,
             Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => Fault::Data,
             Refusal::PortTaken { .. } | Refusal::AddressUnusable { .. } => Fault::Host,
             _ => Fault::Unknown,
@@ -71,16 +80,30 @@ mod tests {
     fn a_refusal_and_its_error_agree_on_an_unwritable_volume() {
         for number in 1..130 {
             let error = io::Error::from_raw_os_error(number);
-            let old = Fault::of_refusal(&Refusal::VolumeUnusable {
-                why: error.to_string(),
+            let of_refusal = Fault::of_refusal(&Refusal::VolumeUnusable {
+                why: String::new(),
+                errno: errno(&error),
             });
-            for fault in [old, Fault::of_error(&error)] {
+            for fault in [of_refusal, Fault::of_error(&error)] {
                 assert_eq!(
                     fault == Fault::UnwritableVolume,
                     [1, 5, 30].contains(&number)
                 );
             }
         }
+    }
+
+    /// Executors of 1.7.0 and 2.0.0 send this during a rolling upgrade.
+    #[test]
+    fn a_report_without_an_error_number_keeps_its_fault_and_its_text_is_not_parsed() {
+        let json = r#"{"format":1,"pod":0,"generation":0,"phase":{"Refused":{"VolumeUnusable":{"why":"Read-only file system (os error 30)"}}},"fault":"unwritable_volume"}"#;
+        let report: Report = serde_json::from_str(json).unwrap();
+        assert_eq!(report.fault, Some(Fault::UnwritableVolume));
+        assert_eq!(serde_json::to_string(&report).unwrap(), json);
+        let Phase::Refused(refusal) = report.phase else {
+            panic!("{report:?}");
+        };
+        assert_eq!(Fault::of_refusal(&refusal), Fault::Unknown);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Fault, UNWRITABLE};
+use crate::fault::Fault;
 use crate::ids::{ClusterId, MemberId, PodGeneration, Sha256, SlotName};
 use crate::reuse::ReusableBinaries;
 use crate::spec::LogPosition;
@@ -207,16 +207,11 @@ pub enum Refusal {
     VolumeUnusable {
         /// The error message of the system.
         why: String,
+        /// The system's error number, if it has given one. Executors before 2.1.0 send none, so the scheduler decides
+        /// by [`Report::fault`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        errno: Option<i32>,
     },
-}
-
-impl Refusal {
-    /// Whether not even root could change the volume: `EPERM`, `EIO` or `EROFS`. Executors of all releases
-    /// pass on the number of the error in the text.
-    pub fn is_volume_unwritable(&self) -> bool {
-        let errors = UNWRITABLE.map(|number| format!("(os error {number})"));
-        matches!(self, Refusal::VolumeUnusable { why } if errors.iter().any(|error| why.contains(error)))
-    }
 }
 
 impl fmt::Display for Phase {

@@ -62,6 +62,7 @@ pub(crate) fn missing_directory() -> Refusal {
         why: format!(
             "the directory {DATA_DIRECTORY} is missing, so the volume is not mounted"
         ),
+        errno: None,
     }
 }
 
@@ -242,6 +243,7 @@ fn foreign(found: &str) -> Gate {
 fn damaged(damage: &WalDamage) -> Gate {
     Gate::Refuse(Refusal::VolumeUnusable {
         why: format!("{}: {}", damage.file.display(), damage.problem),
+        errno: None,
     })
 }
 

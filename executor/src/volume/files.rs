@@ -113,7 +113,6 @@ pub(crate) fn remove_dir_all(directory: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::Refusal;
     use etcd_launch::fault::Fault;
     use rustix::io::Errno;
 
@@ -135,11 +134,6 @@ mod tests {
             assert_eq!(
                 (error.kind(), Fault::of_error(&error)),
                 (plain.kind(), fault)
-            );
-            // Schedulers before 1.5.0 read the text.
-            assert_eq!(
-                Refusal::VolumeUnusable { why }.is_volume_unwritable(),
-                fault == Fault::UnwritableVolume
             );
         }
     }

@@ -70,7 +70,7 @@ fn the_error_of_an_unwritable_volume_names_the_file() {
     let sandbox = Sandbox::new();
     let _read_only = Restricted::new(&sandbox.data(), 0o500);
     let refusal = start_unprivileged(&sandbox, &sandbox.spec("foreign-3")).refusal();
-    let Refusal::VolumeUnusable { why } = refusal else {
+    let Refusal::VolumeUnusable { why, .. } = refusal else {
         panic!("{refusal:?}")
     };
     let file = format!(

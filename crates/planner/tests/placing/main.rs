@@ -455,6 +455,7 @@ fn check_refused(refusal: Refusal, etcd_was_started: bool, expected: &str) {
 fn a_volume_that_cannot_be_used_is_left_unless_data_may_be_on_it() {
     let refusal = || Refusal::VolumeUnusable {
         why: "read-only".into(),
+        errno: None,
     };
     check_refused(refusal(), false, "0@b");
     check_refused(refusal(), true, "0@a");

@@ -4,7 +4,7 @@ use std::io;
 
 use etcd_admin::EtcdError;
 use etcd_launch::Refusal;
-use etcd_launch::fault::Fault;
+use etcd_launch::fault::{self, Fault};
 use etcd_launch::volume_jobs::NEW_WAL_BYTES;
 
 use crate::jobs::error::JobError;
@@ -25,15 +25,48 @@ pub(super) enum MemberError {
 
 impl MemberError {
     pub(super) fn into_report(self) -> (Fault, Refusal) {
-        let why = self.to_string();
+        let (why, errno) = (self.to_string(), fault::errno(&self));
         match self {
             Self::Refused(refusal) => (Fault::of_refusal(&refusal), refusal),
             Self::Restore(error) => {
                 let why = error.fault().annotate(why);
                 (error.fault(), Refusal::NotRestored { why })
             }
-            Self::DiskFull { .. } => (Fault::Host, Refusal::VolumeUnusable { why }),
-            _ => (Fault::of_error(&self), Refusal::VolumeUnusable { why }),
+            Self::DiskFull { .. } => {
+                (Fault::Host, Refusal::VolumeUnusable { why, errno })
+            }
+            _ => (
+                Fault::of_error(&self),
+                Refusal::VolumeUnusable { why, errno },
+            ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use rustix::io::Errno;
+
+    use super::*;
+    use crate::volume::files::PathContext;
+
+    #[test]
+    fn the_report_has_the_error_number_as_a_field() {
+        let failed =
+            Err::<(), _>(Errno::ROFS).with_path("write", Path::new("/volume/db"));
+        let (fault, refusal) = MemberError::from(failed.unwrap_err()).into_report();
+        assert_eq!(fault, Fault::UnwritableVolume);
+        assert!(
+            matches!(
+                refusal,
+                Refusal::VolumeUnusable {
+                    errno: Some(30),
+                    ..
+                }
+            ),
+            "{refusal:?}"
+        );
     }
 }

@@ -99,7 +99,10 @@ impl World {
             self.end_task(
                 id,
                 TaskEnd::Failed,
-                Some(Phase::Refused(Refusal::VolumeUnusable { why })),
+                Some(Phase::Refused(Refusal::VolumeUnusable {
+                    why,
+                    errno: Some(30),
+                })),
             );
             return Ok(());
         }
@@ -115,6 +118,7 @@ impl World {
         if self.faults.until > self.tick && self.chance.once_in(40) {
             let refusal = Refusal::VolumeUnusable {
                 why: "No space left on device (os error 28)".into(),
+                errno: Some(28),
             };
             self.end_task(id, TaskEnd::Failed, Some(Phase::Refused(refusal)));
             return Ok(());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
-use etcd_launch::{FORMAT, MemberId, Phase, SlotName, TlsStage};
+use etcd_launch::{FORMAT, MemberId, SlotName, TlsStage};
 use etcd_planner::Event;
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::event::TaskStatus;
@@ -407,10 +407,8 @@ impl World {
     }
 
     pub(super) fn note_read_only(&mut self, status: &TaskStatus) {
-        if let Some(Phase::Refused(refusal)) =
-            status.report.as_ref().map(|report| &report.phase)
-            && refusal.is_volume_unwritable()
-        {
+        let fault = status.report.as_ref().and_then(|report| report.fault);
+        if fault == Some(etcd_launch::fault::Fault::UnwritableVolume) {
             let mut slots = self.model.state.slots().values();
             let slot = slots.find(|slot| {
                 slot.running()
