@@ -49,7 +49,7 @@ pub enum SchedulerMessage {
     EndDrain,
     /// The jobs to do on the volume.
     Volume(Box<crate::volume_jobs::VolumeRequest>),
-    /// The executor has to send its health report now. Those before 1.4.0 ignore this.
+    /// The executor has to send its health report now.
     ReportHealth,
 }
 

@@ -10,7 +10,7 @@ use crate::{MemberId, PodGeneration, SlotName};
 /// How often an executor repeats its report. It reports a change of a link at once.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Executors before 1.2.0 send none.
+/// What an executor repeats every [`REPORT_INTERVAL`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// See [`crate::FORMAT`].
@@ -23,8 +23,7 @@ pub struct HealthReport {
     pub links: PeerLinks,
     /// Whether etcd runs on a database or WAL that is no longer on the volume.
     pub is_data_deleted: bool,
-    /// Empty from executors before 1.4.0.
-    #[serde(default)]
+    /// What may explain a failure.
     pub diagnostics: Diagnostics,
 }
 
@@ -40,18 +39,18 @@ pub struct Diagnostics {
     pub repeated_error: Option<String>,
     /// Set if the kernel keeps etcd from running.
     pub process: Option<ProcessState>,
-    /// Set if the pre-issued certificate files are wrong. Executors before 1.5.0 do not check them.
+    /// Set if the pre-issued certificate files are wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_error: Option<CertificateError>,
     /// For how many milliseconds the member has served each of its executor's reads without delay. Unset if the last read
-    /// has failed or is late, and from executors before 1.6.0.
+    /// has failed or is late.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving_for_ms: Option<u64>,
     /// The peers that do not answer etcd's heartbeats, whatever the state of their links. Only the leader sends
     /// those.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<MemberId>,
-    /// Whether the running etcd waits for the lock of its database file. Never set by executors before 1.7.0.
+    /// Whether the running etcd waits for the lock of its database file.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_database_lock: bool,
 }

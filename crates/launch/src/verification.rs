@@ -61,7 +61,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// A `compact_revision` that etcd never reports, so that 1.0.0 too compares only the count.
+    /// A `compact_revision` that etcd never reports. Stored manifests have it too.
     const NOT_HASHED: i64 = -2;
 
     /// Keys that were only counted.

@@ -209,11 +209,8 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
             Remedy::manual(format!(
                 "Check the Mesos agent and the process etcd-executor on {host}"
             )),
-            Remedy::command(
-                "If both run, or the executor is older than 1.2.0, run",
-                restart,
-            )
-            .only_if(Precondition::NothingElseHelps),
+            Remedy::command("If both run, run", restart)
+                .only_if(Precondition::NothingElseHelps),
         ]),
     )
 }

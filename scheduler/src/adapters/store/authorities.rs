@@ -1,4 +1,5 @@
-//! The CAs, encrypted once with each key. Releases before 1.4.0 read and write only the first ciphertext.
+//! The CAs, encrypted once with each key. The first ciphertext also has an entry of its own, which is rewritten with them:
+//! the store deletes no entry, and a retired key would open an outdated one.
 
 use serde::{Deserialize, Serialize};
 

@@ -116,7 +116,6 @@ fn bugs_of(version: EtcdVersion) -> Option<Condition> {
         1 => (format!("etcd {version} has 1 known bug"), "it"),
         count => (format!("etcd {version} has {count} known bugs"), "them"),
     };
-    // A CLI before 1.3.0 recognizes these lines by their wording.
     let mut details: Vec<String> = bugs
         .iter()
         .map(|bug| format!("etcd {version} has a known data bug: {bug}"))

@@ -181,7 +181,7 @@ impl RestoreChecker {
         is_usable.then_some(manifest)
     }
 
-    /// The restore's check of the disks, with the reports since `asked_at`. Earlier executors send none on request.
+    /// The restore's check of the disks, with the reports since `asked_at`.
     pub(crate) async fn check_disks(
         &self,
         asked_at: Timestamp,

@@ -13,7 +13,7 @@ use crate::model::state::{Restore, RestoreSource};
 use crate::model::target::Target;
 use crate::turn::draft::Draft;
 
-/// Executors before 1.4.0 report only every 30 s.
+/// The request for a report can be lost, so this allows for two of the periodic ones.
 const REPORTED_WITHIN: Duration = Duration::from_secs(70);
 
 /// The size of the largest backup that the members of a target restore without a second copy, in bytes.

@@ -29,7 +29,7 @@ pub(crate) fn status(status: &v1::TaskStatus) -> Option<TaskStatus> {
     })
 }
 
-/// Whether etcd has been started and has not answered yet. Executors before 1.1.0 say `TASK_STARTING` then.
+/// Whether etcd has been started and has not answered yet.
 pub(super) fn is_not_ready(status: &v1::TaskStatus) -> bool {
     let check = status
         .check_status
