@@ -2,7 +2,7 @@
 //! moment of the continuous backup, then perhaps `_unleased`, then perhaps `_users-MILLISECONDS` for the users that a
 //! restore has saved at that time.
 //!
-//! The request for a restore may instead end with a [`UserChoice`], which is no part of an id.
+//! The request for a restore may instead end with `_leased` and with a [`UserChoice`], which are no part of an id.
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
@@ -15,6 +15,9 @@ use etcd_keys::rewriting::Leases;
 pub const LATEST: &str = "latest";
 /// Appended to an id for the same data without leases and their keys.
 pub const UNLEASED: &str = "_unleased";
+
+/// Appended to the request for a restore with `--with-leased`, before its [`UserChoice`].
+pub const WITH_LEASED: &str = "_leased";
 
 /// Precedes a [`UserChoice`], or the time of saved users.
 const USERS: &str = "_users-";
@@ -71,6 +74,15 @@ pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
 #[must_use]
 pub fn split_user_choice(request: &str) -> (&str, Option<UserChoice>) {
     split_users(request, UserChoice::parse)
+}
+
+/// The id or URL in a request without its [`UserChoice`], and whether the operator has chosen to keep leased keys.
+#[must_use]
+pub fn split_with_leased(request: &str) -> (&str, bool) {
+    match request.strip_suffix(WITH_LEASED) {
+        Some(id) => (id, true),
+        None => (request, false),
+    }
 }
 
 /// The id of the same keys with the users that were saved at this time, in milliseconds since 1970.

@@ -1,4 +1,4 @@
-//! Writes keys that nobody else has changed.
+//! Grants and compares leases, and writes keys that nobody else has changed.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use etcd_keys::report::KeyRemark;
@@ -22,6 +22,25 @@ impl MemberClient {
             )
             .await?
             .id())
+    }
+
+    /// Whether each of these keys exists with its lease, as far as this member has applied the log. No value is sent.
+    ///
+    /// # Errors
+    ///
+    /// Any refusal of etcd, for example of more keys than a transaction may have.
+    pub async fn are_keys_leased(
+        &self,
+        keys: &[(Vec<u8>, i64)],
+    ) -> Result<bool, EtcdError> {
+        let conditions: Vec<_> = keys
+            .iter()
+            .map(|(key, lease)| Compare::lease(&key[..], CompareOp::Equal, *lease))
+            .collect();
+        let mut kv = self.client.kv_client();
+        let compared = kv.txn(Txn::new().when(conditions));
+        let answer = self.bounded("txn", self.limits.quorum, compared).await?;
+        Ok(answer.succeeded())
     }
 
     /// Carries out all writes, or none of them and says why.

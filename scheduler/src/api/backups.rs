@@ -31,7 +31,7 @@ use super::jobs;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking, download, plan_starts};
-use crate::controllers::backups::restoring::Checked;
+use crate::controllers::backups::restoring::{Checked, Choices};
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::NoBackup;
 use crate::state::commands::{Actor, Command};
@@ -217,11 +217,14 @@ async fn check(
     let checker = &state.backups.restore;
     let asked_at = crate::state::clock::now();
     let mut source = None;
-    let choice = request.users;
+    let choices = Choices {
+        users: request.users,
+        has_chosen_leases: request.drop_leased_keys || request.with_leased,
+    };
     let checked = if let Some(id) = &request.backup {
         let Checked {
             manifest, users, ..
-        } = checker.check_stored(id, choice).await?;
+        } = checker.check_stored(id, choices).await?;
         source = Some(manifest.id);
         RestoreCheck {
             etcd_version: manifest.etcd_version,
@@ -233,7 +236,7 @@ async fn check(
         }
     } else {
         upload::receive(body, None, |upload| {
-            Box::pin(checker.check_upload(upload, choice))
+            Box::pin(checker.check_upload(upload, choices))
         })
         .await?
     };
@@ -242,7 +245,8 @@ async fn check(
         backup: request.backup.unwrap_or_default(),
         delete_old_data: request.delete_old_data,
         without_saving_present_data: request.without_saving_present_data,
-        drop_leased_keys: false,
+        drop_leased_keys: request.drop_leased_keys,
+        with_leased: request.with_leased,
         users: request.users,
         fenced: request.fenced,
     })

@@ -5,6 +5,7 @@ use axum::extract::{Extension, State};
 use etcd_api::operations::{
     Operation, OperationProgress, OperationStage, OperationState, OptionsUpdate,
 };
+use etcd_api::requests::Scope;
 use etcd_api::requests::operations::{
     AnnounceTarget, AwaitTarget, GetOperation, ListOperations, ListUpdates,
 };
@@ -40,9 +41,26 @@ async fn list(_: Authorized<ListOperations>, State(state): State<ApiState>) -> A
 async fn show(
     Authorized(GetOperation { id }): Authorized<GetOperation>,
     State(state): State<ApiState>,
+    Extension(scope): Extension<Scope>,
 ) -> Answer {
-    let number = id.parse().map_err(|_| Refusal::UnknownOperation(id))?;
-    Ok(answer::ok(&find(&state, OperationId(number))?))
+    let id = OperationId(id.parse().map_err(|_| Refusal::UnknownOperation(id))?);
+    let mut operation = find(&state, id)?;
+    if scope >= Scope::Write
+        && operation.state == OperationState::Failed
+        && let Some(cause) = refusal_with_keys(&state, id)
+    {
+        operation.cause = Some(cause);
+    }
+    Ok(answer::ok(&operation))
+}
+
+/// Why a restore was refused, if that names keys. The stored cause names none, since every token can read it.
+fn refusal_with_keys(state: &ApiState, id: OperationId) -> Option<String> {
+    let published = state.published();
+    let Goal::Restore { number, .. } = published.state.operations().get(id)?.goal else {
+        return None;
+    };
+    state.backups.restore.refusal_with_keys(number)
 }
 
 async fn list_updates(

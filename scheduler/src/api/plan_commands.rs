@@ -85,6 +85,7 @@ async fn control(
     {
         // The URL may have a password, and all can see what is restored.
         let (url, _) = backup_id::split_user_choice(backup);
+        let (url, _) = backup_id::split_with_leased(url);
         let url = url.strip_suffix(UNLEASED).unwrap_or(url);
         state.backups.full.preempt().await;
         let begun = state.backups.full.fetch(url, &by.to_string())?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_api::backup_id::{self, UNLEASED};
+use etcd_api::backup_id::{self, UNLEASED, WITH_LEASED};
 use etcd_api::requests::plan_starts::{Defragment, PlanStart, Reseed, Restore};
 use etcd_api::requests::{Scope, parameters};
 use etcd_conditions::Pod;
@@ -84,11 +84,14 @@ pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
 
 /// # Errors
 ///
-/// If the name of a fenced pod is invalid.
+/// If the name of a fenced pod is invalid, or leased keys are to be both dropped and kept.
 pub(crate) fn restore(request: &Restore) -> Result<Command, String> {
     let mut backup = request.backup.clone();
-    if request.drop_leased_keys {
-        backup.push_str(UNLEASED);
+    match (request.drop_leased_keys, request.with_leased) {
+        (true, true) => return Err("DROP_LEASED_KEYS excludes WITH_LEASED".to_owned()),
+        (true, false) => backup.push_str(UNLEASED),
+        (false, true) => backup.push_str(WITH_LEASED),
+        (false, false) => {}
     }
     Ok(Command::Restore {
         backup: backup_id::with_user_choice(&backup, request.users),
@@ -184,6 +187,19 @@ mod tests {
         assert_eq!(
             refused.unwrap_err(),
             "USERS must be current or backup, not \"all\""
+        );
+    }
+
+    #[test]
+    fn leased_keys_are_either_dropped_or_kept() {
+        let body = r#"{"BACKUP": "7", "WITH_LEASED": "true", "USERS": "backup"}"#;
+        let command = start(PlanName::Restore, body).unwrap();
+        assert_eq!(command.to_string(), "restore backup 7_leased_users-backup");
+        let body =
+            r#"{"BACKUP": "7", "WITH_LEASED": "true", "DROP_LEASED_KEYS": "true"}"#;
+        assert_eq!(
+            start(PlanName::Restore, body).unwrap_err(),
+            "DROP_LEASED_KEYS excludes WITH_LEASED"
         );
     }
 

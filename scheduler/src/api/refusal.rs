@@ -278,6 +278,8 @@ impl Refusal {
                 | NoBackup::DamagedSegment { .. }
                 | NoBackup::GivesAccess(_)
                 | NoBackup::UsersUnknown(..)
+                | NoBackup::ReleasedKeys(_)
+                | NoBackup::LeasesUnknown(_)
                 | NoBackup::NotImported(_)
                 | NoBackup::Restored(_),
             ) => (StatusCode::CONFLICT, "not_now"),

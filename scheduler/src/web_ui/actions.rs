@@ -4,7 +4,7 @@
 use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::backup_id::{self, UNLEASED, UserChoice};
+use etcd_api::backup_id::{self, UNLEASED, UserChoice, WITH_LEASED};
 use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{PreviewAction, SubmitAction};
@@ -78,6 +78,7 @@ pub(super) async fn ask(
     let mut outage = None;
     if matches!(action.command, Some(Command::Restore { .. })) {
         let (id, _) = backup_id::split_user_choice(&asked.on);
+        let (id, _) = backup_id::split_with_leased(id);
         let backup = state
             .backups
             .monitor
@@ -116,14 +117,20 @@ pub(super) async fn ask(
 
 fn restore_impact(request: &str, scope: Scope) -> Markup {
     let (id, choice) = backup_id::split_user_choice(request);
-    let unleased = backup_id::with_user_choice(&format!("{id}{UNLEASED}"), choice);
+    let choose = |suffix, label| {
+        let request = backup_id::with_user_choice(&format!("{id}{suffix}"), choice);
+        button(scope, "restore", &request, label)
+    };
     html! {
         p.panel { (RESTORE_IMPACT) }
         @if id.ends_with(UNLEASED) {
             p.panel { "Leased keys are left out, so locks are free." }
-        } @else {
+        } @else if id.ends_with(WITH_LEASED) {
             p.panel { "Leased keys return to their former owners, even locks that others hold now." }
-            (button(scope, "restore", &unleased, "Leave out leased keys"))
+        } @else {
+            p.panel { "Leased keys return to their former owners. If one was released and its lease is still alive, the restore is refused until you choose." }
+            (choose(UNLEASED, "Leave out leased keys"))
+            (choose(WITH_LEASED, "Keep all leased keys"))
         }
     }
 }
@@ -203,9 +210,11 @@ mod tests {
 
     #[test]
     fn the_choices_of_a_restore_combine_in_either_order() {
-        let both = r#"value="7_unleased_users-current""#;
-        let users_first = restore_impact("7_users-current", Scope::Write);
-        let leases_first = user_choice("7_unleased", Scope::Write);
-        assert!(users_first.0.contains(both) && leases_first.0.contains(both));
+        for leases in ["7_unleased", "7_leased"] {
+            let both = format!(r#"value="{leases}_users-current""#);
+            let users_first = restore_impact("7_users-current", Scope::Write);
+            let leases_first = user_choice(leases, Scope::Write);
+            assert!(users_first.0.contains(&both) && leases_first.0.contains(&both));
+        }
     }
 }

@@ -73,6 +73,7 @@ mod restore_checks;
 mod restore_faults;
 mod restore_phases;
 mod restore_refusals;
+mod restored_leases;
 mod restored_users;
 mod retained_volumes;
 mod roles;

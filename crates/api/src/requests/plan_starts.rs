@@ -57,10 +57,15 @@ pub struct Restore {
     #[arg(long, conflicts_with = "delete_old_data")]
     #[serde(default)]
     pub without_saving_present_data: bool,
-    /// Leave out the backup's leases and their keys, so that no lock returns to a former owner.
+    /// Leave out the backup's leases and their keys, so that no lock returns to a former owner. This or --with-leased is
+    /// needed if the backup has a key that was released since, and whose lease is still alive.
     #[arg(long)]
     #[serde(default)]
     pub drop_leased_keys: bool,
+    /// Restore all leased keys, even those that were released since and whose lease is still alive.
+    #[arg(skip)]
+    #[serde(default)]
+    pub with_leased: bool,
     /// `current` keeps the cluster's users, passwords and roles, and `backup` takes the backup's. Needed if the backup
     /// would give access that the cluster does not give now.
     #[arg(long, value_name = "WHOSE")]

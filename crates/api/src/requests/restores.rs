@@ -26,6 +26,12 @@ pub struct CheckRestore {
     #[serde(default)]
     pub without_saving_present_data: bool,
     /// As for `restore`.
+    #[serde(default)]
+    pub drop_leased_keys: bool,
+    /// As for `restore`.
+    #[serde(default)]
+    pub with_leased: bool,
+    /// As for `restore`.
     pub users: Option<UserChoice>,
     /// As for `restore`.
     pub fenced: Option<String>,

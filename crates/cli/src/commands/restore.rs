@@ -275,6 +275,8 @@ async fn check(
         backup: id.map(str::to_owned),
         delete_old_data: restore.delete_old_data,
         without_saving_present_data: restore.without_saving_present_data,
+        drop_leased_keys: restore.drop_leased_keys,
+        with_leased: restore.with_leased,
         users: restore.users,
         fenced: restore.fenced.clone(),
     });

@@ -25,6 +25,7 @@ pub(crate) mod monitor;
 pub(crate) mod newest;
 pub(crate) mod pins;
 pub(crate) mod recorder;
+mod released_keys;
 pub(crate) mod repository;
 
 pub(crate) mod restored_users;

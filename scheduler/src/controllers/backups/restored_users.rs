@@ -53,9 +53,20 @@ fn no_keys() -> Wanted {
     }
 }
 
-fn is_seen_serving(published: &Published) -> bool {
+pub(super) fn is_seen_serving(published: &Published) -> bool {
     let mut voters = published.serving.values();
     voters.any(|serving| matches!(serving, Serving::Seen(_)))
+}
+
+/// Whether the cluster serves, now or after the time of an election.
+pub(super) async fn serves_after_election(context: &Context) -> bool {
+    freshness::wait_for_probes(&context.published).await;
+    let mut published = context.published.clone();
+    if !published.borrow().state.cluster().is_formed() {
+        return false;
+    }
+    let serves = published.wait_for(|published| is_seen_serving(published));
+    matches!(timeout(ELECTS_WITHIN, serves).await, Ok(Ok(_)))
 }
 
 impl RestoredUsers {
@@ -191,13 +202,10 @@ impl RestoredUsers {
 
     async fn serves_with_authentication(&self) -> bool {
         freshness::wait_for_probes(&self.context.published).await;
-        let mut published = self.context.published.clone();
-        let is_formed = published.borrow().state.cluster().is_formed();
-        if !is_formed || !self.has_authentication().await {
-            return false;
-        }
-        let serves = published.wait_for(|published| is_seen_serving(published));
-        matches!(timeout(ELECTS_WITHIN, serves).await, Ok(Ok(_)))
+        let is_formed = self.context.published.borrow().state.cluster().is_formed();
+        is_formed
+            && self.has_authentication().await
+            && serves_after_election(&self.context).await
     }
 
     /// Whether the scheduler has enabled authentication, or an operator by hand.

@@ -9,7 +9,9 @@ use etcd_api::backup_id::{LATEST, UserChoice};
 use etcd_api::backups::RestoreCheck;
 use etcd_api::{What, backup_id};
 use etcd_backup::Manifest;
-use etcd_backup::catalog::{Defect, Latest, RecoveryPoint};
+use etcd_backup::catalog::{BackupKind, Defect, Latest, RecoveryPoint};
+use etcd_keys::Database;
+use etcd_keys::rewriting::Leases;
 use etcd_launch::SNAPSHOT_FILE;
 use etcd_planner::changes::restore::disk_space;
 use etcd_planner::health::alarms::megabytes;
@@ -24,6 +26,7 @@ use uuid::Uuid;
 use super::decision::SpaceClaim;
 use super::full::FullBackups;
 use super::full::importing::{Scanned, Upload};
+use super::released_keys;
 use super::repository::{PageScan, Repository, page_damage};
 use super::restored_users::RestoredUsers;
 use super::snapshots::Snapshots;
@@ -40,6 +43,14 @@ use crate::told::history::largest_database;
 
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
 
+/// What the operator has chosen where a restore would otherwise be refused.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Choices {
+    pub(crate) users: Option<UserChoice>,
+    /// Whether `--drop-leased-keys` or `--with-leased` was given.
+    pub(crate) has_chosen_leases: bool,
+}
+
 pub(crate) struct RestoreChecker {
     context: Arc<Context>,
     repository: Arc<Repository>,
@@ -48,6 +59,8 @@ pub(crate) struct RestoreChecker {
     pub(crate) users: Arc<RestoredUsers>,
     /// The backup whose check began last.
     candidate: Mutex<Option<RestoreSource>>,
+    /// The number of the last restore that was refused for released keys, and the refusal with their names.
+    refusal_with_keys: Mutex<Option<(u32, String)>>,
 }
 
 impl RestoreChecker {
@@ -63,6 +76,7 @@ impl RestoreChecker {
             snapshots,
             full,
             candidate: Mutex::default(),
+            refusal_with_keys: Mutex::default(),
         }
     }
 
@@ -79,10 +93,38 @@ impl RestoreChecker {
         without_saving: bool,
     ) -> Result<RestoreSource, NoBackup> {
         let check = |job| self.check_source(request, must_save, without_saving, job);
-        self.context
+        let checked = self
+            .context
             .jobs
             .run(JobKind::RestoreCheck, &Job::default(), check)
-            .await?
+            .await?;
+        let Err(refusal @ NoBackup::ReleasedKeys(_)) = &checked else {
+            return checked;
+        };
+        // The result goes into the state, the log and the events, which `read:` tokens can see.
+        let number = self
+            .context
+            .published
+            .borrow()
+            .state
+            .restore()
+            .map(|restore| restore.number);
+        *self
+            .refusal_with_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) =
+            number.map(|number| (number, format!("Nothing was restored: {refusal}")));
+        Err(NoBackup::ReleasedKeys(None))
+    }
+
+    /// Why the restore with this number was refused, if that names keys. Only `write:` tokens may see it.
+    pub(crate) fn refusal_with_keys(&self, number: u32) -> Option<String> {
+        let refusal = self
+            .refusal_with_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (refused, why) = refusal.as_ref()?;
+        (*refused == number).then(|| why.clone())
     }
 
     async fn check_source(
@@ -92,7 +134,12 @@ impl RestoreChecker {
         without_saving: bool,
         job: Job,
     ) -> Result<RestoreSource, NoBackup> {
-        let (id, choice) = backup_id::split_user_choice(request);
+        let (id, users) = backup_id::split_user_choice(request);
+        let (id, has_chosen_leases) = backup_id::split_with_leased(id);
+        let choices = Choices {
+            users,
+            has_chosen_leases,
+        };
         let (backup, _) = backup_id::split(id);
         self.full.preempt().await;
         // It may still be on its way from a URL.
@@ -103,7 +150,7 @@ impl RestoreChecker {
         {
             return Err(NoBackup::NotImported(why));
         }
-        let id = &match choice {
+        let id = &match users {
             Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
             _ => id.to_owned(),
         };
@@ -118,7 +165,7 @@ impl RestoreChecker {
                 passed_over: None,
                 users: Vec::new(),
             },
-            None => self.check_announcing(id, choice, &announce, &job).await?,
+            None => self.check_announcing(id, choices, &announce, &job).await?,
         };
         let Checked {
             manifest,
@@ -279,8 +326,9 @@ impl RestoreChecker {
     pub(crate) async fn check_upload(
         &self,
         upload: Upload,
-        choice: Option<UserChoice>,
+        choices: Choices,
     ) -> Result<RestoreCheck, NoKeys> {
+        let choice = choices.users;
         let Scanned {
             mut contents,
             damage,
@@ -305,13 +353,21 @@ impl RestoreChecker {
             let users = database.as_ref().map(|database| database.auth.clone());
             self.users.check_upload(users, choice).await?
         };
-        let contents = aside(move || {
-            Ok(database
-                .as_ref()
-                .map(etcd_keys::looks::counts)
-                .transpose()?)
+        let (contents, database) = aside(move || {
+            let counts = database.as_ref().map(etcd_keys::looks::counts);
+            Ok((counts.transpose()?, database))
         })
         .await?;
+        if !choices.has_chosen_leases {
+            let database =
+                database.ok_or_else(|| "the snapshot cannot be parsed".to_owned());
+            Box::pin(released_keys::validate(
+                &self.context,
+                database,
+                &Job::default(),
+            ))
+            .await?;
+        }
         Ok(RestoreCheck {
             etcd_version,
             database_bytes: bytes,
@@ -326,12 +382,12 @@ impl RestoreChecker {
     pub(crate) async fn check_stored(
         &self,
         id: &str,
-        choice: Option<UserChoice>,
+        choices: Choices,
     ) -> Result<Checked, NoBackup> {
         let checked = self
-            .check_announcing(id, choice, &|_| {}, &Job::default())
+            .check_announcing(id, choices, &|_| {}, &Job::default())
             .await?;
-        if choice == Some(UserChoice::Current) {
+        if choices.users == Some(UserChoice::Current) {
             self.check_can_keep_users(checked.manifest.database_bytes)
                 .await?;
         }
@@ -350,21 +406,27 @@ impl RestoreChecker {
     async fn check_announcing(
         &self,
         id: &str,
-        choice: Option<UserChoice>,
+        choices: Choices,
         announce: &(dyn Fn(&Manifest) + Sync),
         job: &Job,
     ) -> Result<Checked, NoBackup> {
         job.wait_for(self.repository.look()).await?;
+        let choice = choices.users;
+        let drops_leases = matches!(backup_id::parse(id), Some((_, _, Leases::Drop)));
+        let reads_keys = !choices.has_chosen_leases
+            && !drops_leases
+            && Box::pin(released_keys::needs_keys(&self.context, job)).await;
         let Intact {
             manifest,
             scan,
+            keys,
             skipped,
-        } = match self.read_intact(id, announce, job).await {
+        } = match self.read_intact(id, reads_keys, announce, job).await {
             Err(NoBackup::Damaged {
                 id: damaged,
                 mut why,
             }) if !id.starts_with(LATEST) => {
-                if let Ok(good) = self.read_intact(LATEST, &|_| {}, job).await {
+                if let Ok(good) = self.read_intact(LATEST, false, &|_| {}, job).await {
                     why += &format!(
                         ". The newest good backup is {0}. To restore it, type `restore {0}`",
                         good.manifest.id
@@ -431,6 +493,15 @@ impl RestoreChecker {
                 .check_stored(&manifest, has_authentication, choice, job)
                 .await?
         };
+        // The leased keys of a migration are held in its source, whatever an earlier attempt has left here.
+        let is_migration = BackupKind::of(&manifest) == BackupKind::Import
+            && self.users.is_migration_running();
+        if let Some(keys) = keys
+            && !is_migration
+        {
+            let keys = keys.map_err(|why| why.to_string());
+            Box::pin(released_keys::validate(&self.context, keys, job)).await?;
+        }
         Ok(Checked {
             manifest,
             passed_over: (!skipped.is_empty()).then(|| skipped.join("; ")),
@@ -442,6 +513,7 @@ impl RestoreChecker {
     async fn read_intact(
         &self,
         id: &str,
+        reads_keys: bool,
         announce: &(dyn Fn(&Manifest) + Sync),
         job: &Job,
     ) -> Result<Intact, NoBackup> {
@@ -451,8 +523,16 @@ impl RestoreChecker {
                 job.wait_for(self.repository.fetch_first(id)).await;
                 let manifest = self.snapshots.find_listed(id, job).await?;
                 announce(&manifest);
+                let (scan, keys) = if reads_keys {
+                    let (scan, keys) =
+                        self.repository.check_with_keys(&manifest, job).await?;
+                    (scan, Some(keys))
+                } else {
+                    (self.repository.check(&manifest, job).await?, None)
+                };
                 Ok(Intact {
-                    scan: self.repository.check(&manifest, job).await?,
+                    scan,
+                    keys,
                     skipped: self.snapshots.resolve_listed(id).await?.skipped,
                     manifest,
                 })
@@ -501,6 +581,8 @@ pub(crate) struct Checked {
 struct Intact {
     manifest: Manifest,
     scan: PageScan,
+    /// `None` unless they were asked for.
+    keys: Option<Result<Database, NoKeys>>,
     skipped: Vec<(RecoveryPoint, Defect)>,
 }
 

@@ -107,6 +107,19 @@ pub(crate) enum NoBackup {
         "cannot read the users of {0}: {1}. To take the backup's users and roles, restore with --users=backup"
     )]
     UsersUnknown(&'static str, String),
+    /// The backup has keys that their live leases no longer have. Their names are left out where a `read:` token can see them.
+    #[error(
+        "the backup would bring back released keys, such as locks, whose leases are still alive, so they would not expire{}. \
+         Restore with --drop-leased-keys to leave out all leased keys, or with --with-leased to keep them",
+        .0.as_ref().map_or(". `restore --dry-run` names them".to_owned(), |names| format!(": {names}"))
+    )]
+    ReleasedKeys(Option<String>),
+    /// Why the leased keys of the backup cannot be compared with those of the cluster.
+    #[error(
+        "cannot check whether the backup would bring back released locks: {0}. Restore with --drop-leased-keys to leave out \
+         all leased keys, or with --with-leased to keep them"
+    )]
+    LeasesUnknown(String),
     /// The store does not take the users that a restore is to keep.
     #[error("--users=current needs a backup store that takes writes: {0}")]
     UsersNotSaved(BackupError),

@@ -208,7 +208,7 @@ async fn a_rebuild_from_the_former_store_learns_where_the_backups_went() {
     let rebuilt = Service::new(&new_etcd, &former, 60 * MINUTE).await.backups;
     let refusal = rebuilt
         .restore
-        .check_stored(LATEST, None)
+        .check_stored(LATEST, Default::default())
         .await
         .unwrap_err()
         .to_string();

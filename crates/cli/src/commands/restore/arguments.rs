@@ -12,11 +12,10 @@ use crate::commands::{Context, partial_restore};
 use crate::failure::Failure;
 
 /// The arguments that only a restore of keys has.
-const FOR_KEYS: [&str; 9] = [
+const FOR_KEYS: [&str; 8] = [
     "prefix",
     "all_keys",
     "only_missing",
-    "with_leased",
     "skip_leased",
     "overwrite_leased",
     "delete_new",
@@ -47,6 +46,7 @@ const FOR_CLUSTER: [&str; 5] = [
     // The two kinds never mix, since one of them would be dropped in silence.
     mut_args = |arg| match arg.get_id().as_str() {
         "prefix" => arg.conflicts_with_all(FOR_CLUSTER),
+        "with_leased" => arg.conflicts_with("drop_leased_keys"),
         id if FOR_KEYS.contains(&id) => arg.conflicts_with_all(FOR_CLUSTER).requires("keys"),
         _ => arg,
     },
@@ -108,6 +108,7 @@ pub(crate) async fn run(
         args.at_revision.or(args.revision),
     )?;
     args.request.fenced = args.fenced.take();
+    args.request.with_leased = args.keys.with_leased;
     super::restore(
         &context.client()?,
         &args,

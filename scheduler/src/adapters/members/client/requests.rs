@@ -1,5 +1,6 @@
 //! Every request that the scheduler sends to a member, and what it can break.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_admin::member::KvHash;
@@ -71,6 +72,8 @@ requests! {
     Read,   always,                    Constant    => members_as_this_one_knows() -> Vec<Member>;
     Read,   always,                    Constant    => check_retained(revision: i64) -> ();
     Read,   always,                    Constant    => granted_ttl(lease: i64) -> Option<i64>;
+    Read,   always,                    Constant    => lease_ids() -> BTreeSet<i64>;
+    Read,   always,                    Constant    => are_keys_leased(keys: &[(Vec<u8>, i64)]) -> bool;
     Read,   always,                    Grows(Hash) => hash_kv(revision: i64) -> KvHash;
     Read,   always,                    Grows(Hash) => count_keys(revision: i64) -> u64;
     Read,   always,                    Grows(Hash) => content(revision: i64) -> Content;

@@ -244,6 +244,13 @@ async fn without_the_lock_every_read_works_and_nothing_is_committed() {
     member.members().await.unwrap();
     member.check_retained(revision).await.unwrap();
     member.granted_ttl(1).await.unwrap();
+    member.lease_ids().await.unwrap();
+    assert!(
+        !member
+            .are_keys_leased(&[(b"lock".to_vec(), 1)])
+            .await
+            .unwrap()
+    );
     member.content(revision).await.unwrap();
     member.snapshot().await.map(drop).unwrap();
     let checked =

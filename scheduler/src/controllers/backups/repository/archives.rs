@@ -13,7 +13,7 @@ use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{BackupError, Manifest, Store, manifest};
 use etcd_keys::report::KeyCounts;
-use etcd_keys::{KeysError, Wanted};
+use etcd_keys::{Database, KeysError, Wanted};
 use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
@@ -81,9 +81,34 @@ impl Repository {
         manifest: &Manifest,
         job: &Job,
     ) -> Result<PageScan, NoBackup> {
+        self.check_into(manifest, None, job).await
+    }
+
+    /// [`Self::check`], which also reads the keys in the same pass.
+    pub(crate) async fn check_with_keys(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<(PageScan, Result<Database, NoKeys>), NoBackup> {
+        let (parser, database) = spawn_parser(
+            format!("backup {}", manifest.id),
+            false,
+            Wanted::default(),
+            self.context.scratch.clone(),
+        );
+        let scan = self.check_into(manifest, Some(parser), job).await?;
+        Ok((scan, job.wait_for(database).await))
+    }
+
+    async fn check_into(
+        &self,
+        manifest: &Manifest,
+        parser: Option<mpsc::Sender<Bytes>>,
+        job: &Job,
+    ) -> Result<PageScan, NoBackup> {
         let manifest = &self.fetched_copy(manifest);
         let is_proven = self.is_proven(manifest);
-        let checked = check(&self.store().await?, manifest, is_proven, job).await;
+        let checked = check(&self.store().await?, manifest, is_proven, parser, job).await;
         if let Err(NoBackup::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
                 .await;
@@ -254,10 +279,12 @@ async fn unpack(
 /// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
 ///
 /// The snapshot's own checksum costs most of the time, and is left out if it [is proven](Repository::is_proven).
+/// `parser` gets the unpacked snapshot.
 async fn check(
     store: &Store,
     manifest: &Manifest,
     is_proven: bool,
+    parser: Option<mpsc::Sender<Bytes>>,
     job: &Job,
 ) -> Result<PageScan, NoBackup> {
     let damaged = |why: String| NoBackup::Damaged {
@@ -271,7 +298,7 @@ async fn check(
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
     let mut unpacker = Unpacker::for_agents();
     // This takes about as long as decompression, so it gets a thread of its own.
-    let (sender, mut receiver) = mpsc::channel::<Vec<u8>>(1);
+    let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
     let inspected = spawn_blocking(move || {
         let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
         while let Some(data) = receiver.blocking_recv() {
@@ -289,7 +316,11 @@ async fn check(
             Some(piece) => unpacker.unpack(piece),
             None => unpacker.finish(),
         };
-        let data = data.map_err(|why| damaged(why.to_string()))?;
+        let data = Bytes::from(data.map_err(|why| damaged(why.to_string()))?);
+        if let Some(parser) = &parser {
+            // A parser that has ended says why.
+            let _ = parser.send(data.clone()).await;
+        }
         // Fails only if the thread has panicked, which its result reports.
         let _ = sender.send(data).await;
         if piece.is_none() {

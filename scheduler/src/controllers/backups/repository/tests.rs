@@ -194,7 +194,11 @@ async fn the_check_of_a_restore_lists_the_store_once() {
     backups.repository.ensure_listed().await.unwrap();
 
     let before = backups.repository.manifests.heard();
-    backups.restore.check_stored("latest", None).await.unwrap();
+    backups
+        .restore
+        .check_stored("latest", Default::default())
+        .await
+        .unwrap();
     // The backup has two files.
     assert_eq!(backups.repository.manifests.heard() - before, 2);
 }

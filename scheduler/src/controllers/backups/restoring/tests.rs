@@ -1,9 +1,9 @@
 use std::fs;
-use std::io::Write;
+use std::io::{Read, Seek, Write};
 use std::time::Duration;
 
 use etcd_admin::pages::Pages;
-use etcd_admin::pages::sample::{PAGE, database};
+use etcd_admin::pages::sample::{PAGE, database, write_buckets};
 use etcd_backup::catalog::BackupKind;
 use etcd_launch::TlsStage;
 use etcd_planner::health::serving::{Serving, Witness};
@@ -107,18 +107,23 @@ async fn damaged_pages_stop_no_serving_cluster() {
         data: stream::iter([Ok(snapshot.clone().into())]).boxed(),
         length: Some(snapshot.len() as u64),
     };
+    // Damaged pages also hide the leased keys.
+    let with_leased = Choices {
+        users: None,
+        has_chosen_leases: true,
+    };
     let serving = samples::published(&samples::healthy_model());
     for (published, is_refused) in [(serving, true), (without_data(), false)] {
         let state = tempfile::tempdir().unwrap();
         let backups = samples::backups(state.path(), published);
-        let uploaded = backups.restore.check_upload(upload(), None).await;
+        let uploaded = backups.restore.check_upload(upload(), with_leased).await;
         let id = backups
             .full
             .import(upload(), "alice", false)
             .await
             .unwrap()
             .id;
-        let stored = backups.restore.check_stored(&id, None).await;
+        let stored = backups.restore.check_stored(&id, with_leased).await;
         let refusals = [
             uploaded.err().map(|why| why.to_string()),
             stored.err().map(|why| why.to_string()),
@@ -134,10 +139,14 @@ async fn damaged_pages_stop_no_serving_cluster() {
             .repository
             .note_verified(manifest.clone(), failure)
             .await;
-        let after_failure = backups.restore.check_stored(&id, None).await;
+        let after_failure = backups.restore.check_stored(&id, with_leased).await;
         assert_eq!(after_failure.is_err(), is_refused, "{after_failure:?}");
         backups.repository.note_verified(manifest, None).await;
-        backups.restore.check_stored(&id, None).await.unwrap();
+        backups
+            .restore
+            .check_stored(&id, with_leased)
+            .await
+            .unwrap();
     }
 }
 
@@ -357,7 +366,11 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         let backups = samples::backups(state.path(), published);
         let id = write_good_backups(&backups, 1).await.remove(0).id;
         let request = backup_id::with_user_choice(&id, choice);
-        let dry_run = backups.restore.check_stored(&id, choice).await.map(drop);
+        let choices = Choices {
+            users: choice,
+            ..Choices::default()
+        };
+        let dry_run = backups.restore.check_stored(&id, choices).await.map(drop);
         let real_run = backups
             .restore
             .prepare_restore(&request, false, false)
@@ -371,6 +384,67 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
                 }
                 Err(error) => panic!("{error}"),
             }
+        }
+    }
+}
+
+/// The sample's members do not exist, so their leases cannot be read.
+#[tokio::test]
+async fn unreadable_leases_need_a_choice_unless_the_quorum_is_lost() {
+    let lost = Serving::Absent("it has no leader".to_owned());
+    let out_of_reach = Serving::Seen(Witness::Executor);
+    let mut file = tempfile::tempfile().unwrap();
+    // The record has only the ID 7.
+    let lease = (7_i64.to_be_bytes().to_vec(), vec![8, 7]);
+    let buckets = [("lease".to_owned(), [lease].into())].into();
+    write_buckets(file.try_clone().unwrap(), &buckets, PAGE).unwrap();
+    let mut snapshot = Vec::new();
+    file.rewind().unwrap();
+    file.read_to_end(&mut snapshot).unwrap();
+    snapshot.extend(Sha256::digest(&snapshot));
+    let upload = || Upload {
+        data: stream::iter([Ok(snapshot.clone().into())]).boxed(),
+        length: Some(snapshot.len() as u64),
+    };
+    for (serving, has_chosen_leases, is_accepted) in [
+        (&out_of_reach, false, false),
+        (&out_of_reach, true, true),
+        (&lost, false, true),
+    ] {
+        let mut published = without_data();
+        for voter in published.serving.values_mut() {
+            *voter = serving.clone();
+        }
+        let state = tempfile::tempdir().unwrap();
+        let backups = samples::backups(state.path(), published);
+        let id = backups
+            .full
+            .import(upload(), "alice", false)
+            .await
+            .unwrap()
+            .id;
+        let suffix = if has_chosen_leases {
+            backup_id::WITH_LEASED
+        } else {
+            ""
+        };
+        let request = format!("{id}{suffix}");
+        let choices = Choices {
+            users: None,
+            has_chosen_leases,
+        };
+        let (of_file, dry_run, real_run) = tokio::join!(
+            backups.restore.check_upload(upload(), choices),
+            backups.restore.check_stored(&id, choices),
+            backups.restore.prepare_restore(&request, false, false),
+        );
+        for refusal in [
+            of_file.err().map(|why| why.to_string()),
+            dry_run.err().map(|why| why.to_string()),
+            real_run.err().map(|why| why.to_string()),
+        ] {
+            assert_eq!(refusal.is_none(), is_accepted, "{serving:?}: {refusal:?}");
+            assert!(refusal.is_none_or(|why| why.contains("--with-leased")));
         }
     }
 }
