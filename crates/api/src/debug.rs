@@ -174,7 +174,8 @@ pub struct UnusedReservation {
     /// The Mesos framework of the service that made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub framework_id: Option<String>,
-    /// A service may need it: Mesos does not list the framework among those that it has removed.
+    /// A service may need it: it has another service's name, or Mesos does not list the framework among those that it
+    /// has removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
 }

@@ -127,7 +127,7 @@ async fn ports_are_added_to_an_agent_and_left_over_ones_are_freed() {
     second.start_scheduler(None).unwrap();
     let left =
         format!("port 2379 is reserved for role etcd-role by service etcd on {host}");
-    reason(&mut second, &[&left, "run `debug reservations --release`"]).await;
+    reason(&mut second, &[&left, "add the ID of its reservation"]).await;
     let operator = second.command_line().unwrap();
     let listed = operator.run("debug reservations").await.unwrap();
     let row = format!("{host}  etcd-role  etcd etcd-0");
@@ -135,7 +135,13 @@ async fn ports_are_added_to_an_agent_and_left_over_ones_are_freed() {
     // Programs find in the output what they found in earlier releases.
     let own: serde_json::Value = serde_json::from_str(&listed.out).unwrap();
     assert_eq!(own, json!({}));
-    let refused = operator.run("debug reservations --release").await.unwrap();
+    // The service of another name may only be shut down, although Mesos has removed its framework.
+    let freed = operator.run("debug reservations --release --yes").await;
+    let freed = freed.unwrap();
+    assert_eq!(freed.out.trim(), "Nothing was freed.", "{freed:?}");
+    let framework = status.framework_id.unwrap();
+    let unconfirmed = format!("debug reservations --release {framework}");
+    let refused = operator.run(&unconfirmed).await.unwrap();
     assert!(
         refused.code == 75 && refused.error.contains("--yes"),
         "{refused:?}"
@@ -151,7 +157,6 @@ async fn ports_are_added_to_an_agent_and_left_over_ones_are_freed() {
     let freed = operator.run("debug reservations --release --yes").await;
     let freed = freed.unwrap();
     assert_eq!(freed.out.trim(), "Nothing was freed.", "{freed:?}");
-    let framework = status.framework_id.unwrap();
     assert!(freed.error.contains(&framework), "{freed:?}");
     let named = format!("debug reservations --release {framework} --yes");
     let freed = operator.succeed(&named).await;

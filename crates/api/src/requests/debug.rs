@@ -89,10 +89,10 @@ impl ApiRequest for ListReservations {
     type Response = Reservations;
 }
 
-/// Reservations that removed services like this one have left on agents.
+/// Reservations that a removed service of this name has left on agents.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ListUnusedReservations {
-    /// Also reservations that a service may need.
+    /// Also reservations that a service may need, which includes all those of other services.
     #[serde(default)]
     pub in_doubt: bool,
 }
@@ -114,7 +114,7 @@ impl ApiRequest for ListUnusedReservations {
 pub struct FreeReservation {
     /// The id of the reservation.
     pub id: String,
-    /// Also reservations that a service may need.
+    /// Also reservations that a service may need, which includes all those of other services.
     #[serde(default)]
     pub in_doubt: bool,
 }

@@ -19,18 +19,19 @@ const UNUSED: &str = "No service uses these reservations:";
 const IN_DOUBT: &str =
     "A service may need these reservations, though no task uses them now:";
 
-const NAME_THEM: &str = "Mesos does not list their framework as removed. If their service is permanently gone, \
-     name each reservation or framework: debug reservations --release ID...";
+const NAME_THEM: &str = "They are of another service, or Mesos does not list their framework as removed. A service that \
+     is shut down has its only data there. If their service is permanently gone, name each reservation or framework: \
+     debug reservations --release ID...";
 
 #[derive(Debug, Args)]
 pub(crate) struct ReservationsArgs {
     #[command(flatten)]
     request: ListReservations,
-    /// Free the reservations that no service uses. This deletes their volumes.
+    /// Free the reservations that an earlier service of this name has left. This deletes their volumes.
     #[arg(long)]
     release: bool,
-    /// Free only these. An ID is that of a reservation, or of the framework that made it. Needed for reservations that a
-    /// service may need.
+    /// Free only these. An ID is that of a reservation, or of the framework that made it. Needed for reservations of
+    /// another service, and for those whose framework Mesos does not list as removed.
     #[arg(value_name = "ID", requires = "release")]
     ids: Vec<String>,
     /// Do not ask for confirmation.

@@ -106,7 +106,9 @@ impl PortCause {
                 service: Some(service),
                 ..
             } => deleting(
-                format!("If service {service} is gone, run"),
+                format!(
+                    "If service {service} is permanently gone, add the ID of its reservation to"
+                ),
                 Action::ReleaseReservations,
             ),
             PortCause::LeftOver => deleting(

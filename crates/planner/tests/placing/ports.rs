@@ -93,7 +93,8 @@ fn the_cause_and_what_helps_are_named() {
         &[&[OPEN, ("etcd-role", Some("etcd-prod"), 2379, 2380, false)]],
         &format!(
             "port 2379 is reserved for role etcd-role by service etcd-prod on a. If service \
-             etcd-prod is gone, run `debug reservations --release`. Or s{other_ports}"
+             etcd-prod is permanently gone, add the ID of its reservation to \
+             `debug reservations --release`. Or s{other_ports}"
         ),
     );
     check(

@@ -3,6 +3,9 @@
 //! Nobody says that a service needs a reservation: its members may have stopped, and its scheduler may
 //! be away. After a change of the leading master, Mesos does not even know its framework until that
 //! scheduler subscribes again. So only what Mesos says of the framework can prove that it is gone.
+//!
+//! A removed framework is no proof for another service: an operator may have torn it down to shut that service down,
+//! and then its volumes have its only data. Such a reservation is in doubt until an operator names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +39,7 @@ pub(crate) struct Idle {
     pub(crate) volume: Megabytes,
     /// The framework that it was made for.
     pub(crate) framework_id: Option<String>,
-    /// Mesos lists this framework among those that it has removed.
+    /// Whether it has this service's name, and Mesos lists its framework among those that it has removed.
     is_removed: bool,
     resources: Vec<v1::Resource>,
 }
@@ -73,6 +76,7 @@ pub(crate) fn find(
         let mut removed = known.completed_frameworks.iter();
         let mut registered = known.frameworks.iter();
         shows_all
+            && found.service == service
             && of.is_some()
             && of != own
             && of != made_for
@@ -151,7 +155,7 @@ fn as_taken(resource: &v1::Resource) -> v1::Resource {
 }
 
 impl Idle {
-    /// If Mesos has removed the framework of its service.
+    /// Returns it if it is of an earlier service of this name, whose framework Mesos has removed.
     pub(crate) fn if_removed(self) -> Option<Unused> {
         self.is_removed.then_some(Unused(self))
     }
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_mesos_has_removed_is_known_to_be_unused() {
+    fn only_a_removed_service_of_the_same_name_is_known_to_be_unused() {
         let mut state = samples::formed_state();
         *state.edit_framework_id() = Some(FrameworkId("ours".into()));
         *state.edit_reserved_as() = Some(FrameworkId("taken-over".into()));
@@ -279,9 +283,14 @@ mod tests {
         };
         let own = ("etcd", &state);
         let found = find(&agents, &known, own);
+        let in_doubt = ["came-back", "earlier", "left", "not-on-record"];
+        assert_eq!(sorted(found), [&[][..], &in_doubt]);
+
+        // A scheduler of the removed service's name may release its reservation.
+        let own = ("etcd-gone", &state);
+        let found = find(&agents, &known, own);
         let left = found.iter().find(|it| it.id.0 == "left").unwrap().clone();
-        let in_doubt = ["came-back", "earlier", "not-on-record"];
-        assert_eq!(sorted(found), [&["left"][..], &in_doubt]);
+        assert_eq!(sorted(found)[0], ["left"]);
 
         assert_eq!((left.role.as_str(), left.volume.0), (ROLE, 5120));
         let left = left.if_removed().unwrap();
