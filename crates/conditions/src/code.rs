@@ -339,7 +339,7 @@ codes! {
     RunsAsRoot = "runs_as_root", Some(Warning), Healthy, Setup, "etcd runs as root";
     OneMember = "one_member", Some(Serious), Healthy, Setup, "The cluster has a single member";
     OneZone = "one_zone", Some(Warning), Healthy, Setup, "A majority of members is, or may be, in one zone";
-    SharedRole = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and are offered its idle volumes";
+    SharedRole = "shared_role", Some(Warning), Healthy, Setup, "Other frameworks have the service's role, and may destroy volumes that release 2.0.0 or earlier has reserved";
     StateOnOneDisk = "state_on_one_disk", Some(Warning), Healthy, Setup, "The scheduler's state is not in ZooKeeper";
     NoStateCopy = "no_state_copy", Some(Warning), Healthy, Setup, "The CAs and options are in no backup, for lack of a store or a key";
     KeptFilesOutdated = "kept_files_outdated", Some(Warning), Healthy, Setup, "A rebuild needs files that have changed since you copied them";

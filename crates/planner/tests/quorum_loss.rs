@@ -23,8 +23,8 @@ use etcd_planner::model::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
 use etcd_planner::model::state::{
-    Cluster, Enrolled, Incarnation, Launch, Membership, Placement, PlacementStage, Slot,
-    SlotFields,
+    Cluster, Enrolled, IdLabel, Incarnation, Launch, Membership, Placement,
+    PlacementStage, Slot, SlotFields,
 };
 use etcd_planner::{Event, Model, Timestamp};
 
@@ -229,6 +229,7 @@ fn voter(index: u16) -> Slot {
             hostname: Hostname(address.clone()),
             address,
             reservation_id: ReservationId(format!("r-{index}")),
+            id_label: IdLabel::EtcdReservationId,
             volume_id: VolumeId(format!("v-{index}")),
             needs: target("").needs,
             disk: None,

@@ -7,7 +7,7 @@ use etcd_api::sealed;
 use etcd_backup::Known;
 use etcd_keys::changes::Batch;
 use etcd_planner::Timestamp;
-use etcd_planner::model::state::TargetId;
+use etcd_planner::model::state::{STATE_FORMAT, TargetId};
 use futures_util::{StreamExt, TryStreamExt};
 use serde_json::Value;
 
@@ -24,12 +24,14 @@ const FIRST_CLUSTER: &str = "77f8de9a41df50af";
 const USERS_SAVED_AT_MS: u64 = 1_799_520_681_817;
 
 #[test]
-fn the_state_and_its_targets_open_whole_without_a_migration() {
+fn the_state_and_its_targets_open_whole() {
     for moment in MOMENTS {
         let directory = release::state_directory(moment);
         let store = Store::open(directory.path()).unwrap();
-        assert!(!store.needs_upgrade().unwrap());
-        let records = release::entries(moment, "records");
+        assert!(store.needs_upgrade().unwrap());
+        store.upgrade().unwrap();
+        let mut records = release::entries(moment, "records");
+        records.get_mut("current").unwrap()["record"]["format"] = STATE_FORMAT.into();
         let state = store.load().unwrap().unwrap().state;
         assert_whole(&records["current"]["record"], &state, moment);
         assert_whole(

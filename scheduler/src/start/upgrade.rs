@@ -1,4 +1,4 @@
-//! Checks the first start after an upgrade, while release 1.7.0 can still open the state.
+//! Checks the first start after an upgrade, while the earlier release can still open the state.
 
 use mesos_v1::Masters;
 

@@ -4,7 +4,6 @@ use etcd_api::ServiceStatus;
 use etcd_local::cluster::{ClusterOptions, Host};
 use etcd_tests::Service;
 use etcd_tests::service::{is_healthy, pod};
-use etcd_tests::stranger::{Stranger, StrangerOptions};
 use serde_json::json;
 
 use crate::shell::Shell;
@@ -51,16 +50,4 @@ async fn a_member_grows_without_a_free_cpu_and_a_quota_is_named() {
         .wait_for("the member has moved", has_moved)
         .await
         .unwrap();
-
-    let neighbour = StrangerOptions {
-        role: "etcd-role",
-        rounds: 1,
-        hold_seconds: 120.0,
-    };
-    let _stranger =
-        Stranger::start(service.cluster.master_address(), service.root(), &neighbour)
-            .unwrap();
-    shell.wait_for("dcos-etcd doctor || true", |report| {
-        report.contains("shares its role with")
-    });
 }

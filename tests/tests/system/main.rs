@@ -69,6 +69,7 @@ mod real_dcos;
 mod relaunch;
 mod repair_recipe;
 mod replace;
+mod reservation_labels;
 mod restore_checks;
 mod restore_faults;
 mod restore_phases;

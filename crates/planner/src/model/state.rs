@@ -66,7 +66,8 @@ pub use operations::{
     Goal, Operation, OperationId, OperationResult, Operations, PodGoal, UpdateGoal,
 };
 pub use placement::{
-    AvoidedAgent, Holds, PlaceNotes, Placement, PlacementStage, Resize, ResizeStage,
+    AvoidedAgent, Holds, IdLabel, PlaceNotes, Placement, PlacementStage, Resize,
+    ResizeStage,
 };
 pub use pods::{SlotId, Slots};
 pub use previous_targets::PreviousTargets;
@@ -87,7 +88,7 @@ pub use volume::{Decision, Departure, Owner, Retention, Volume};
 pub use volume_fault::VolumeFault;
 
 /// The format of the state that this release writes. The scheduler's state store converts the earlier ones.
-pub const STATE_FORMAT: u32 = 5;
+pub const STATE_FORMAT: u32 = 6;
 
 /// ZooKeeper, where the state can be stored, refuses values of 1 MB. A quarter of that
 /// leaves time to react when the state grows.

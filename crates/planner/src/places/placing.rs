@@ -32,7 +32,7 @@ use crate::model::offer::{AgentFacts, Disk, Offer, ReservationId, VolumeId};
 use crate::model::refusal::OfferRefusal;
 use crate::model::retries::OperationKind;
 use crate::model::state::{
-    MembersPhase, Membership, NewPlace, Placement, PlacementStage,
+    IdLabel, MembersPhase, Membership, NewPlace, Placement, PlacementStage,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -365,6 +365,7 @@ fn take(
         reservation_id: ReservationId(
             draft.names.next_at(draft.model.to_calendar(draft.turn.now)),
         ),
+        id_label: IdLabel::EtcdReservationId,
         volume_id: VolumeId(draft.names.next()),
         needs: target.needs,
         disk,

@@ -80,7 +80,7 @@ use etcd_planner::model::offer::{
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::state::{
-    Cluster, EndKind, Enrolled, Incarnation, Launch, LaunchEnd, Membership,
+    Cluster, EndKind, Enrolled, IdLabel, Incarnation, Launch, LaunchEnd, Membership,
     PersistedState, Placement, PlacementStage, Slot, SlotFields, TargetId, UpdateFailure,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
@@ -205,6 +205,7 @@ fn pod(index: u16) -> Slot {
             hostname: Hostname(address.clone()),
             address,
             reservation_id: ReservationId(format!("r-{index}")),
+            id_label: IdLabel::EtcdReservationId,
             volume_id: VolumeId(format!("v-{index}")),
             needs: needs(),
             disk: None,

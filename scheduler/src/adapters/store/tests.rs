@@ -303,11 +303,11 @@ fn a_newer_record_is_refused() {
     // Of a newer format nothing but the place of the number is promised.
     put_raw(
         &directory,
-        &json!({"record": {"format": 6, "pods": "elsewhere"}}),
+        &json!({"record": {"format": 7, "pods": "elsewhere"}}),
     );
     let error = Store::open(directory.path()).err().unwrap();
     assert!(
-        matches!(error, StoreError::Newer { found: 6, .. }),
+        matches!(error, StoreError::Newer { found: 7, .. }),
         "{error}"
     );
     assert!(error.to_string().contains("newer release"), "{error}");

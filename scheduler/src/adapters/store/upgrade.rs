@@ -31,12 +31,20 @@ use crate::state::clock;
 /// Earlier releases created this empty table. Its node in ZooKeeper is still ours to protect and delete.
 pub(super) const UNUSED_TABLE: &str = "properties";
 
+/// This format lacks only the key of each reservation's ID. Release 2.0.0 would ignore that field, and take a volume
+/// with the new key for lost, so the next format makes it refuse the state.
+const FORMAT_OF_2_0_0: u32 = 5;
+
 impl Store {
     /// Whether an earlier release wrote the state, so that [`Store::upgrade`] has to precede any other write.
     pub(crate) fn needs_upgrade(&self) -> Result<bool, StoreError> {
+        self.has_format_before(STATE_FORMAT)
+    }
+
+    fn has_format_before(&self, format: u32) -> Result<bool, StoreError> {
         let stored: Option<FormatOfStateEntry> =
             self.value(STATE_KEY, "the persisted state")?;
-        Ok(stored.is_some_and(|stored| stored.state.format < STATE_FORMAT))
+        Ok(stored.is_some_and(|stored| stored.state.format < format))
     }
 
     /// Converts the state if it needs that, and returns the version of the state. The caller holds the lock.
@@ -47,9 +55,11 @@ impl Store {
         if !self.needs_upgrade()? {
             return Ok(stored.version);
         }
-        skip_if_damaged(self.upgrade_partial_restore())?;
-        skip_if_damaged(self.upgrade_secret_digests())?;
-        self.upgrade_backup_state(clock::now().0)?;
+        if self.has_format_before(FORMAT_OF_2_0_0)? {
+            skip_if_damaged(self.upgrade_partial_restore())?;
+            skip_if_damaged(self.upgrade_secret_digests())?;
+            self.upgrade_backup_state(clock::now().0)?;
+        }
 
         let version = self.save(&stored.state, stored.version)?;
         info!("converted the state store; earlier releases cannot open it any more");

@@ -1,24 +1,49 @@
 //! The service's Mesos role: its quota, and who shares it.
 
-use etcd_conditions::{Code, Condition, Remedy};
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
+use etcd_planner::model::state::IdLabel;
 use etcd_planner::model::target::Needs;
 
 use super::Facts;
 use crate::adapters::mesos::role::RoleFacts;
 
+/// Names the members whose volumes another framework of the role may destroy.
 pub(super) fn neighbours(facts: &Facts<'_>) -> Vec<Condition> {
     // Marathon subscribes with the role of each group, but leaves volumes alone.
     let names = facts.scheduler.role.neighbours.values().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| *name != "marathon").collect();
-    if names.is_empty() {
+    let mut exposed = Vec::new();
+    for (pod, slot) in facts.published.state.slots().iter() {
+        let id_label = slot.placement().map(|placement| placement.id_label);
+        // A member that is leaving has a successor already.
+        if id_label == Some(IdLabel::ResourceId) && !pod.is_leaving() {
+            exposed.push(pod);
+        }
+    }
+    if names.is_empty() || exposed.is_empty() {
         return Vec::new();
     }
+
+    let pods: Vec<String> = exposed.iter().map(ToString::to_string).collect();
     let cause = format!(
-        "The service shares its role with {}. A service built on DC/OS SDK 0.57.0 to 0.57.2 destroys the volumes of stopped members in its role",
-        names.join(", ")
+        "The service shares its role with {}, and release 2.0.0 or earlier has reserved the resources of {}. A service \
+         built on DC/OS SDK 0.57.0 to 0.57.2 destroys such a volume while its member is stopped",
+        names.join(", "),
+        pods.join(", ")
     );
-    let remedy = Remedy::manual("Upgrade such a service, or move it to another role");
-    vec![Condition::of_service(Code::SharedRole, cause).with([remedy])]
+    let moves: Vec<Action> = exposed
+        .into_iter()
+        .map(|pod| Action::ReplacePod {
+            pod: Pod(pod),
+            elsewhere: true,
+        })
+        .collect();
+    let commands: Vec<String> = moves.iter().map(ToString::to_string).collect();
+    let text = format!(
+        "Provide a spare agent, and move one member at a time to a new reservation: {}",
+        commands.join(", then ")
+    );
+    vec![Condition::of_service(Code::SharedRole, cause).with([Remedy::new(text, moves)])]
 }
 
 /// What a member needs of a resource, in the unit of quotas.

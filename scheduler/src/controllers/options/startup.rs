@@ -48,7 +48,7 @@ pub(crate) enum StartupError {
     /// convert the state, and the operator could not return to the earlier release.
     #[error(
         "the upgrade is refused, and the state store is unchanged:\n{}\nThe members keep running. Correct this \
-         and start again, or start release 1.7.0",
+         and start again, or start the previous release",
         .0.join("\n")
     )]
     NotUpgraded(Vec<String>),

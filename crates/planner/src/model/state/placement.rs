@@ -20,6 +20,9 @@ pub struct Placement {
     pub address: String,
     /// The label on the reserved resources.
     pub reservation_id: ReservationId,
+    /// The key of that label. It never changes, because Mesos compares resources with their labels.
+    #[serde(default)]
+    pub id_label: IdLabel,
     /// The persistent volume.
     pub volume_id: VolumeId,
     /// The reserved amounts.
@@ -58,6 +61,30 @@ pub struct Placement {
     pub over_since: Option<Timestamp>,
     /// What has happened there.
     pub notes: PlaceNotes,
+}
+
+/// The key of the label that has a reservation's ID.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IdLabel {
+    /// The DC/OS SDK's key, which releases up to 2.0.0 used. A service on SDK 0.57.0 to 0.57.2 takes any idle
+    /// reservation of its role with this key for its own leftover, and destroys it.
+    #[default]
+    ResourceId,
+    /// The key of new reservations, which no other framework knows.
+    EtcdReservationId,
+}
+
+impl IdLabel {
+    /// All keys that a reservation may have.
+    pub const ALL: [IdLabel; 2] = [IdLabel::EtcdReservationId, IdLabel::ResourceId];
+
+    /// The key as Mesos has it.
+    pub fn key(self) -> &'static str {
+        match self {
+            IdLabel::ResourceId => "resource_id",
+            IdLabel::EtcdReservationId => "etcd_reservation_id",
+        }
+    }
 }
 
 /// What is known of a place as long as a slot has it.
@@ -277,6 +304,7 @@ impl Placement {
             hostname: Hostname("h".into()),
             address: "10.0.0.1".into(),
             reservation_id: ReservationId(reservation.into()),
+            id_label: IdLabel::EtcdReservationId,
             volume_id: VolumeId("v".into()),
             needs: Needs {
                 cpus: MilliCpus(1),

@@ -312,6 +312,7 @@ impl Site {
             hostname: Hostname(self.hostname.clone()),
             address,
             reservation_id,
+            id_label: offers::id_label(top)?,
             volume_id: volume.map_or(VolumeId(String::new()), |(id, _)| id.clone()),
             needs: match volume {
                 Some((_, size)) => needs_found(&bundle.resources, *size, &target.needs),

@@ -10,10 +10,11 @@ use etcd_planner::model::offer::{
     MilliCpus, Offer, OfferId, PortRange, ReservationId, ReservedBundle, ReservedFor,
     VolumeId,
 };
+use etcd_planner::model::state::IdLabel;
 use mesos_v1::v1;
 use mesos_v1::v1::resource::ReservationInfo;
 
-use super::reservations::{FRAMEWORK_ID, POD, RESOURCE_ID, SERVICE};
+use super::reservations::{FRAMEWORK_ID, POD, SERVICE};
 use super::{agents, bases, disks};
 
 /// Which of the resources that Mesos offers are for this service.
@@ -94,9 +95,10 @@ impl Claims {
 /// `marathon_framework_id`.
 fn belongs_to_a_framework(reservation: &ReservationInfo) -> bool {
     let labels = reservation.labels.iter().flat_map(|labels| &labels.labels);
-    labels
-        .into_iter()
-        .any(|label| label.key == RESOURCE_ID || label.key.ends_with(FRAMEWORK_ID))
+    id_label(reservation).is_some()
+        || labels
+            .into_iter()
+            .any(|label| label.key.ends_with(FRAMEWORK_ID))
 }
 
 /// Resources under one and the same stack of reservations.
@@ -234,13 +236,21 @@ pub(super) fn reserved_for(resource: &v1::Resource, service: &str) -> ReservedFo
 fn reservation_for(resource: &v1::Resource, service: &str) -> Option<ReservationId> {
     let reservation = resource.reservations.last()?;
     let is_for_service = label(reservation, SERVICE)? == service;
-    let id = label(reservation, RESOURCE_ID)?;
-    is_for_service.then_some(ReservationId(id))
+    let id = reservation_of(resource)?;
+    is_for_service.then_some(id)
 }
 
 /// The reservation of a resource, whichever service it is of.
 pub(super) fn reservation_of(resource: &v1::Resource) -> Option<ReservationId> {
-    label(resource.reservations.last()?, RESOURCE_ID).map(ReservationId)
+    let reservation = resource.reservations.last()?;
+    label(reservation, id_label(reservation)?.key()).map(ReservationId)
+}
+
+/// The key under which a reservation has its ID.
+pub(super) fn id_label(reservation: &ReservationInfo) -> Option<IdLabel> {
+    IdLabel::ALL
+        .into_iter()
+        .find(|id_label| label(reservation, id_label.key()).is_some())
 }
 
 pub(super) fn label(reservation: &ReservationInfo, key: &str) -> Option<String> {

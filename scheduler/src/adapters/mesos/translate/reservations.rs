@@ -4,15 +4,15 @@
 
 use etcd_launch::{DATA_DIRECTORY, SlotName};
 use etcd_planner::model::offer::{Bundle, Megabytes, PortRange};
-use etcd_planner::model::state::Placement;
+use etcd_planner::model::state::{IdLabel, Placement};
 use mesos_v1::v1;
 
 use super::{bases, disks};
 
-/// Label that names one placement. The SDK's name for it.
-pub(crate) const RESOURCE_ID: &str = "resource_id";
 /// Label that names the framework that reserved. The SDK's name.
 pub(crate) const FRAMEWORK_ID: &str = "framework_id";
+/// Marathon launches no app on resources with this label, and releases only those whose value is its own framework ID.
+const MARATHON_FRAMEWORK_ID: &str = "marathon_framework_id";
 /// Label that names the service.
 pub(crate) const SERVICE: &str = "service";
 /// Label that names the pod.
@@ -144,19 +144,21 @@ impl Reserver {
             value: Some(value.to_owned()),
         };
         let role = placement.role.as_ref().unwrap_or(&self.role);
+        let mut labels = vec![
+            label(placement.id_label.key(), &placement.reservation_id.0),
+            label(FRAMEWORK_ID, &self.reserved_as),
+            label(SERVICE, &self.service),
+            // A member that leaves keeps the reservation of its pod as it is.
+            label(POD, &pod.current().to_string()),
+        ];
+        if placement.id_label == IdLabel::EtcdReservationId {
+            labels.push(label(MARATHON_FRAMEWORK_ID, &self.reserved_as));
+        }
         let ours = v1::resource::ReservationInfo {
             r#type: Some(v1::resource::reservation_info::Type::Dynamic.into()),
             role: Some(role.clone()),
             principal: Some(self.principal.clone()),
-            labels: Some(v1::Labels {
-                labels: vec![
-                    label(RESOURCE_ID, &placement.reservation_id.0),
-                    label(FRAMEWORK_ID, &self.reserved_as),
-                    label(SERVICE, &self.service),
-                    // A member that leaves keeps the reservation of its pod as it is.
-                    label(POD, &pod.current().to_string()),
-                ],
-            }),
+            labels: Some(v1::Labels { labels }),
         };
         let below = placement.base.iter().map(bases::message);
         v1::Resource {

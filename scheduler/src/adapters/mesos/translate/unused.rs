@@ -209,8 +209,14 @@ mod tests {
     const ROLE: &str = "etcd-role";
 
     fn reserved(id: &str, service: &str, framework: &str) -> [v1::Resource; 2] {
+        // A service has reservations with either key.
+        let key = if id == "earlier" {
+            "resource_id"
+        } else {
+            "etcd_reservation_id"
+        };
         let labels = [
-            ("resource_id", id),
+            (key, id),
             ("framework_id", framework),
             ("service", service),
             ("pod", "etcd-1"),

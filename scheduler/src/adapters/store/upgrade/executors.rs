@@ -29,7 +29,7 @@ impl Store {
         &self,
         state_dir: &Path,
     ) -> Result<Option<String>, StoreError> {
-        if !self.needs_upgrade()? {
+        if !self.has_format_before(super::FORMAT_OF_2_0_0)? {
             return Ok(None);
         }
         let pods = self.pods_with_outdated_executors(state_dir).await?;

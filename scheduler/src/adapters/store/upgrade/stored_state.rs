@@ -1,9 +1,10 @@
 //! Reads the state of an earlier release, together with the entries and targets that its conversion needs.
 
-use etcd_planner::model::state::TargetId;
+use etcd_planner::model::state::{STATE_FORMAT, TargetId};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::FORMAT_OF_2_0_0;
 use super::state::{self, Entries, SaveResult, Targets};
 use crate::adapters::store::{Entry, Store, StoreError, StoredState};
 
@@ -20,7 +21,15 @@ impl Store {
     ) -> Result<StoredState, StoreError> {
         let what = "the persisted state";
         let damaged = |error| self.damaged(format!("{what} cannot be parsed: {error}"));
-        let entry: EarlierEntry = self.parse(what, json)?;
+        let mut entry: EarlierEntry = self.parse(what, json)?;
+        if entry.record["format"] == FORMAT_OF_2_0_0 {
+            entry.record["format"] = STATE_FORMAT.into();
+            return Ok(StoredState {
+                version: entry.version,
+                state: serde_json::from_value(entry.record).map_err(damaged)?,
+            });
+        }
+
         let mut targets = Targets::new();
         for id in self.targets()? {
             if let Some(stored) = self.target(&id)? {

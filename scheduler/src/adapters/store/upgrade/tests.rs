@@ -80,7 +80,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
     let store = state.open();
     let expected = start(&store, &json!({})).unwrap().model;
     let converted = entries(&store);
-    assert_eq!(converted["current"]["record"]["format"], 5);
+    assert_eq!(converted["current"]["record"]["format"], 6);
 
     let mut kills_before_commit = 0;
     for writes in 0.. {
@@ -161,6 +161,25 @@ fn every_record_of_1_7_0_is_converted_once() {
         assert!(!store.needs_upgrade().unwrap(), "{moment}");
         assert_eq!(store.load().unwrap().unwrap().state, before.state);
     }
+}
+
+#[test]
+fn a_state_of_format_5_keeps_its_labels_and_gets_the_new_format() {
+    let state = State::new();
+    let store = state.open();
+    store.upgrade().unwrap();
+    let expected = store.load().unwrap().unwrap().state;
+    let current = entries(&store)["current"].to_string();
+    let format_5 = current
+        .replace(r#""id_label":"ResourceId","#, "")
+        .replace(r#""format":6"#, r#""format":5"#);
+    assert!(current.contains("id_label") && !format_5.contains("id_label"));
+    store.put_sample("current", &format_5);
+    assert!(store.needs_upgrade().unwrap());
+
+    store.upgrade().unwrap();
+    assert!(!store.needs_upgrade().unwrap());
+    assert_eq!(store.load().unwrap().unwrap().state, expected);
 }
 
 #[test]

@@ -187,7 +187,7 @@ fn pre_reserved() {
             cpus(2.0).reserved("dedicated", false, operators),
             mem(2048.0).reserved("dedicated", false, operators),
             // Another framework lives in the same role.
-            cpus(1.0).reserved("dedicated", false, &[(RESOURCE_ID, "1")]),
+            cpus(1.0).reserved("dedicated", false, &[("resource_id", "1")]),
             cpus(1.0).reserved("dedicated", false, &[("marathon_framework_id", "1")]),
             // And one in a role below it.
             cpus(1.0).reserved("dedicated", true, &[]).reserved(
@@ -235,6 +235,35 @@ fn placement_in(offer: &Offer, network: Network) -> Placement {
         disk: offer.disks.first().cloned(),
         network: Some(network),
         ..pod.placement().unwrap().clone()
+    }
+}
+
+/// Mesos compares labels, so a reservation of release 2.0.0 needs exactly those that it was made with.
+#[test]
+fn each_placement_keeps_the_labels_of_its_reservation() {
+    let pod = SlotName::of(0);
+    let mut placement = samples::formed_state().slots()[pod]
+        .placement()
+        .cloned()
+        .unwrap();
+    for (stored, expected) in [
+        (IdLabel::ResourceId, "resource_id framework_id service pod"),
+        (
+            IdLabel::EtcdReservationId,
+            "etcd_reservation_id framework_id service pod marathon_framework_id",
+        ),
+    ] {
+        placement.id_label = stored;
+        let volume = reserver().volume(pod, &placement);
+        let reservation = &volume.reservations[0];
+        let labels = &reservation.labels.as_ref().unwrap().labels;
+        let keys: Vec<&str> = labels.iter().map(|label| label.key.as_str()).collect();
+        assert_eq!(keys.join(" "), expected);
+        assert_eq!(id_label(reservation), Some(stored));
+        assert_eq!(
+            reservation_of(&volume).as_ref(),
+            Some(&placement.reservation_id)
+        );
     }
 }
 
@@ -371,7 +400,7 @@ fn check_there_and_back(
 #[test]
 fn ours_and_not_ours() {
     let labels: &[(&str, &str)] = &[
-        (RESOURCE_ID, "r1"),
+        ("resource_id", "r1"),
         (FRAMEWORK_ID, "f1"),
         (SERVICE, "etcd"),
         (POD, "etcd-1"),

@@ -6,6 +6,8 @@ use etcd_api::status::StandbyStatus;
 use etcd_backup::catalog::Warning;
 use etcd_conditions::{Code, Condition};
 use etcd_launch::SlotName;
+use etcd_planner::Model;
+use etcd_planner::model::state::IdLabel;
 
 use crate::adapters::mesos::role::Headroom;
 use crate::adapters::store::StandbyReport;
@@ -98,10 +100,44 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
 ];
 
 pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
+    conditions_of(&model_with_sdk_label(), trigger)
+}
+
+/// A healthy service whose `etcd-1` has a reservation of release 2.0.0.
+fn model_with_sdk_label() -> Model {
+    let mut model = samples::healthy_model();
+    let slot = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
+    slot.edit_placement().id_label = IdLabel::ResourceId;
+    model
+}
+
+#[test]
+fn a_shared_role_is_reported_only_for_members_with_the_sdks_label() {
+    let shared_role = |model: &Model| {
+        let conditions = conditions_of(model, |facts| {
+            facts.role.neighbours.insert("1".into(), "kafka".into());
+        });
+        conditions
+            .into_iter()
+            .find(|condition| condition.code == Code::SharedRole)
+    };
+    assert!(shared_role(&samples::healthy_model()).is_none());
+
+    let condition = shared_role(&model_with_sdk_label()).unwrap();
+    assert!(
+        condition.cause.contains("resources of etcd-1. "),
+        "{condition}"
+    );
+    let actions = &condition.remedies[0].actions;
+    let commands: Vec<String> = actions.iter().map(ToString::to_string).collect();
+    assert_eq!(commands, ["`pod replace etcd-1 --elsewhere`"]);
+}
+
+fn conditions_of(model: &Model, trigger: Trigger) -> Vec<Condition> {
     let mut scheduler = SchedulerFacts::default();
     trigger(&mut scheduler);
     evaluate(&Facts {
-        published: &samples::published(&samples::healthy_model()),
+        published: &samples::published(model),
         options: &samples::options(),
         scheduler,
     })
