@@ -17,8 +17,8 @@ use std::time::UNIX_EPOCH;
 use etcd_launch::guard::GUARD_FILE;
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{
-    ClusterId, FORMAT, Guard, INITIALIZED_MARKER, Identity, MemberId, Phase,
-    SupersededIdentity,
+    ClusterId, FORMAT, Guard, INITIALIZED_MARKER, Identity, MemberId, Phase, PodIndex,
+    SlotName, SupersededIdentity,
 };
 
 use self::files::{PathContext, sync_directory};
@@ -75,7 +75,23 @@ pub(crate) fn held(data: &Path, guard: &Guard) -> io::Result<Phase> {
         member_id: guard.identity.member_id,
         started_ms: u64::try_from(started.as_millis()).unwrap_or(u64::MAX),
         members: guard.members,
+        last_pod: read_last_pod(data).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the members from the database");
+            None
+        }),
     })
+}
+
+/// The highest pod among the members in etcd's database. A member that has never started has no name, and does not count.
+fn read_last_pod(data: &Path) -> io::Result<Option<PodIndex>> {
+    let database = files::open(&data.join(DATABASE))?;
+    let mut last = None;
+    for json in etcd_admin::pages::read_members(&database)? {
+        let member: serde_json::Value = serde_json::from_slice(&json)?;
+        let name = member["name"].as_str().and_then(SlotName::of_task_name);
+        last = last.max(name.map(SlotName::pod));
+    }
+    Ok(last)
 }
 
 /// Writes the guard file. When this returns, it is complete and on disk. The directory

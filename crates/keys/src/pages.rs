@@ -6,6 +6,7 @@
 //! little-endian.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 
@@ -218,6 +219,22 @@ pub fn database_length(beginning: &[u8]) -> Option<u64> {
     let second = beginning.get(first.page_size..).and_then(Meta::read);
     let newest = second.filter(|it| it.transaction > first.transaction);
     newest.unwrap_or(first).length()
+}
+
+/// The members that a database lists, each as etcd's JSON. Only the pages of that bucket are read.
+///
+/// # Errors
+///
+/// If the file cannot be read, or the database is damaged.
+pub fn read_members(database: &File) -> io::Result<Vec<Vec<u8>>> {
+    let reader = bulk::Reader::open(database)?;
+    for (name, header) in reader.buckets()? {
+        if name == b"members" {
+            let members = reader.collect(&header)?;
+            return Ok(members.into_iter().map(|(_, json)| json).collect());
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// FNV-1a.

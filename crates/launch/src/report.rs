@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
-use crate::ids::{ClusterId, MemberId, PodGeneration, Sha256, SlotName};
+use crate::ids::{ClusterId, MemberId, PodGeneration, PodIndex, Sha256, SlotName};
 use crate::reuse::ReusableBinaries;
 use crate::spec::LogPosition;
 
@@ -94,6 +94,10 @@ pub enum Phase {
         started_ms: u64,
         /// How many members the cluster had then, if that is known.
         members: Option<usize>,
+        /// The highest pod among the members that the database lists, if it can be read. Unlike `members`, it shows a
+        /// scale-in since the last start.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        last_pod: Option<PodIndex>,
     },
     /// A stop was requested, and etcd got SIGTERM. Mesos state KILLING.
     Stopping,

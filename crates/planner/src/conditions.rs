@@ -83,6 +83,13 @@ pub fn all(
         conditions.sort_by_key(|condition| condition.code);
         return conditions;
     }
+    let is_held = matches!(service_waiting, Some(WaitingReason::NotAdopted { .. }));
+    if is_held && model.state.is_adopting() && model.inventory.needed_count.is_some() {
+        // The state lacks the members' IDs, so every other condition would take them for failed.
+        let cause = "the members have a quorum, and are not managed yet";
+        conditions.push(Condition::of_service(Code::NotManaged, cause));
+        return conditions;
+    }
     conditions.extend(other_clusters::of_earlier_clusters(model));
     conditions.extend(unmanaged);
     if model.state.uninstall().is_some()

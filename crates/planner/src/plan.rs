@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::changes::lifecycle::{self, bootstrap, comparison};
+use crate::changes::lifecycle::{self, adoption, bootstrap, comparison};
 use crate::changes::update::rolling;
 use crate::changes::volumes::readers;
 use crate::changes::{
@@ -62,6 +62,10 @@ fn decide(draft: &mut Draft<'_>) {
     reconciling::ask_about_tasks(draft);
     if let Some(reason) = outdated_state(model) {
         hold(draft, reason);
+        return;
+    }
+    if !is_uninstalled && let Some(why) = adoption::obstacle(model) {
+        hold(draft, WaitingReason::NotAdopted { why });
         return;
     }
     stopping::kill_strays(draft);

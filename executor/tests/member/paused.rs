@@ -92,7 +92,14 @@ fn the_data_of_an_unknown_member_is_told() {
             member_id,
             started_ms,
             members,
-        } => Some((*cluster_id, *member_id, *started_ms > 0, *members)),
+            last_pod,
+        } => Some((
+            *cluster_id,
+            *member_id,
+            *started_ms > 0,
+            *members,
+            *last_pod,
+        )),
         _ => None,
     });
     let Identity {
@@ -100,7 +107,10 @@ fn the_data_of_an_unknown_member_is_told() {
         member_id,
         ..
     } = spec.identity;
-    assert_eq!(told, (cluster_id, member_id, true, Some(1)));
+    assert_eq!(
+        told,
+        (cluster_id, member_id, true, Some(1), Some(spec.pod.pod()))
+    );
     executor.stop();
     assert_eq!(picture(&sandbox.data()), before);
 }

@@ -56,6 +56,11 @@ pub(crate) fn member_list<'m>(model: &'m Assessment<'_>) -> Option<MemberList<'m
     })
 }
 
+/// Whether a member has just confirmed its list with a quorum, even if the state does not know its cluster.
+pub(crate) fn is_any_confirmed(model: &Model) -> bool {
+    answers::all(model).any(|(_, answer)| answer.linearizable)
+}
+
 /// The members, from a list that is newer than the scheduler's last change.
 pub(crate) fn members_now<'m>(model: &'m Assessment<'_>) -> Option<&'m [MemberSeen]> {
     let list = member_list(model).filter(|list| list.shows_last_change)?;

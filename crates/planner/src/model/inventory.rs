@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::volume_jobs::Job;
-use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, SlotName};
+use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex, SlotName};
 
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::state::{Failures, Holds};
@@ -87,6 +87,8 @@ pub(crate) struct Inventory {
     pub(crate) waived_trials: Option<super::state::TargetId>,
     /// Whether an operator has restored the CAs of the lost state.
     pub(crate) has_restored_cas: bool,
+    /// The `node.count` that an adoption needs, since a quorum has named more members than the target has.
+    pub(crate) needed_count: Option<u16>,
     /// When a volume last came within reach. A wait for unread volumes counts from then.
     pub(crate) grown_at: Timestamp,
     /// Whether the master's last list of agents had a volume of this service that the state lacks.
@@ -126,6 +128,8 @@ pub(crate) struct Reader {
     pub(crate) task: Option<ReaderTask>,
     /// The member whose data is in place, if there is one.
     pub(crate) in_place: Option<(MemberId, Holds)>,
+    /// The highest pod that the database in place lists as a member.
+    pub(crate) last_pod: Option<PodIndex>,
     /// Whether the table has what a reader task has reported.
     pub(crate) has_listed: bool,
     /// Whether that listing leaves out the data in place, on which an adoption may start a member.

@@ -35,6 +35,8 @@ pub(super) struct Host {
     pub(super) cluster: u64,
     pub(super) started_ms: u64,
     pub(super) members: usize,
+    /// The highest pod that its database lists.
+    pub(super) last_pod: u16,
     /// The last Raft index. With 0, the member has never seen a leader.
     pub(super) index: u64,
     pub(super) is_up: bool,
@@ -53,6 +55,7 @@ impl Host {
             cluster,
             started_ms: cluster * 1000,
             members: 3,
+            last_pod: 2,
             index,
             is_up: true,
             has_task: false,
@@ -339,6 +342,7 @@ impl Hosts {
                 member_id: member_id(agent),
                 started_ms: host.started_ms,
                 members: Some(host.members),
+                last_pod: Some(SlotName::of(host.last_pod).pod()),
             }
         };
         let report = Report::new(spec.pod, spec.generation, phase);

@@ -69,6 +69,56 @@ fn a_majority_of_the_only_cluster_starts_also_with_a_host_off() {
     assert_eq!(started(&Hosts::adopted(&hosts)), [0, 1]);
 }
 
+/// The volume of a pod, whose etcd was last started in a cluster of five.
+fn of_five(pod: u16, last_pod: u16, index: u64) -> Host {
+    Host {
+        members: 5,
+        last_pod,
+        ..Host::new(pod, OLD, index)
+    }
+}
+
+#[test]
+fn the_volumes_of_a_scale_in_are_retained_and_not_started() {
+    let hosts = Hosts::adopted(&[
+        of_five(0, 2, 20),
+        of_five(1, 2, 20),
+        of_five(2, 2, 20).off(),
+        of_five(3, 3, 12),
+        of_five(4, 4, 10),
+    ]);
+    assert_eq!(started(&hosts), [0, 1]);
+    let retained = hosts.run.model.state.left_volumes();
+    assert_eq!(retained.len(), 2);
+    assert!(retained.iter().all(|volume| volume.awaits_operator()));
+}
+
+#[test]
+fn the_volumes_of_a_scale_in_make_no_majority() {
+    let hosts = Hosts::adopted(&[
+        of_five(0, 2, 20),
+        of_five(1, 2, 20).off(),
+        of_five(2, 2, 20).off(),
+        of_five(3, 3, 12),
+        of_five(4, 4, 10),
+    ]);
+    assert_eq!(started(&hosts), [0; 0]);
+}
+
+#[test]
+fn members_beyond_the_count_start_if_the_newest_data_lists_them() {
+    let mut hosts = Hosts::adopted(&[
+        of_five(0, 4, 20),
+        of_five(1, 4, 20).off(),
+        of_five(2, 4, 20).off(),
+        of_five(3, 4, 20),
+        of_five(4, 4, 20).off(),
+    ]);
+    assert_eq!(started(&hosts), [0; 0]);
+    hosts.power_on(4);
+    assert_eq!(started(&hosts), [0, 3, 4]);
+}
+
 #[test]
 fn a_replaced_cluster_waits_for_the_hosts_of_a_later_one() {
     for has_label in [true, false] {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_launch::{ClusterId, Identity, MemberId};
+use etcd_launch::{ClusterId, Identity, MemberId, PodIndex, SlotName};
 use etcd_planner::model::programs::EtcdVersion;
 
 mod quota;
@@ -44,6 +44,8 @@ pub(crate) struct Wal {
     pub(crate) is_damaged: bool,
     /// For which minor version of etcd it is.
     pub(crate) data: u16,
+    /// The highest pod among the members in its database.
+    pub(crate) last_pod: Option<PodIndex>,
 }
 
 #[derive(Clone, Debug)]
@@ -89,6 +91,7 @@ impl Wal {
             uncommitted: 0,
             is_damaged: false,
             data,
+            last_pod: None,
         }
     }
 }
@@ -145,6 +148,17 @@ pub(crate) struct Cluster {
     pub(crate) leader: Option<MemberId>,
     pub(crate) agreed: Agreed,
     pub(crate) space: quota::Space,
+}
+
+impl Cluster {
+    /// The highest pod that has a member with a name.
+    pub(crate) fn last_pod(&self) -> Option<PodIndex> {
+        let names = self
+            .members
+            .values()
+            .filter_map(|member| SlotName::of_task_name(&member.name));
+        names.map(SlotName::pod).max()
+    }
 }
 
 /// All clusters that ever existed: there must never be two that matter.

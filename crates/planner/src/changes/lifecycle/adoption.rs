@@ -9,14 +9,19 @@
 //! If too few members run for a quorum, [`super::selection`] decides which volumes start again, as the members that
 //! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
 //! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
+//!
+//! A volume of a pod beyond `node.count` may be what a scale-in has left, so only etcd's own member list counts against
+//! that option. Such a volume is retained until its release, unless a member's data or answer names its pod.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{MemberId, PodGeneration, SlotName, SupersededIdentity, TlsStage};
+use etcd_launch::{
+    MemberId, PodGeneration, PodIndex, SlotName, SupersededIdentity, TlsStage,
+};
 
 use crate::copies::idle;
-use crate::health::{assess, newer_members, other_clusters, quorum};
+use crate::health::{assess, member_list, newer_members, other_clusters, quorum};
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
 use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
@@ -83,17 +88,32 @@ pub fn adopt_remaining(
     if target.tls.has_certificates() {
         state.doubt_authentication();
     }
-    match newest_answer(&found.answers)? {
-        Some(newest) => take_over(&mut state, found, newest, (target_id, target), now)?,
-        None => without_quorum(&mut state, found, (target_id, target), now),
+    let Some(newest) = newest_answer(&found.answers)? else {
+        without_quorum(&mut state, found, (target_id, target), now);
+        return Ok(state);
+    };
+    take_over(&mut state, found, newest, (target_id, target), now)?;
+    match needed_count(&state, target) {
+        Some(count) => Err(NotAdopted::MoreMembers(count)),
+        None => Ok(state),
     }
-    let last = state.slots().names().map(|index| index.pod().0).max();
-    let count = last.map_or(0, |last| last + 1);
-    match count > target.members && !target.allow_scale_in {
-        // The number of members is odd.
-        true => Err(NotAdopted::MoreMembers(count | 1)),
-        false => Ok(state),
+}
+
+/// The `node.count` that these members need, if the target would remove some of them without permission.
+fn needed_count(named: &PersistedState, target: &Target) -> Option<u16> {
+    let count = named.slots().names().map(|name| name.pod().0 + 1).max()?;
+    if count <= target.members || target.allow_scale_in {
+        return None;
     }
+    // The number of members is odd.
+    Some(count | 1)
+}
+
+/// Why members that have regained their quorum are not taken over. They serve meanwhile.
+pub(crate) fn obstacle(model: &Model) -> Option<NotAdopted> {
+    let count = model.inventory.needed_count?;
+    let has_quorum = member_list::is_any_confirmed(model);
+    (model.state.is_adopting() && has_quorum).then_some(NotAdopted::MoreMembers(count))
 }
 
 /// Fills the state with the members that a quorum has named.
@@ -114,7 +134,7 @@ fn take_over(
                 .map(|task| task.since),
         )
     });
-    assign_slots(state, newest, places, now, |member, place| {
+    assign_slots(state, newest, places, target, now, |member, place| {
         let task = place.as_ref().and_then(|place| task_in(found, place));
         slot(member, place, task, (target_id, target), now)
     });
@@ -137,6 +157,7 @@ fn assign_slots(
     state: &mut PersistedState,
     answer: &MemberAnswer,
     mut places: Vec<Volume>,
+    target: &Target,
     now: Timestamp,
     slot_of: impl Fn(&MemberSeen, Option<Volume>) -> Slot,
 ) {
@@ -161,7 +182,12 @@ fn assign_slots(
     }
     state.take_left_volumes(|_| true);
     for volume in places {
-        state.leave_volume(volume, without_member(now));
+        let is_wanted = target.wants(volume.pod().slot());
+        let left = state.leave_volume(volume, without_member(now));
+        // The volume of a member that a scale-in has removed stays until an operator releases it.
+        if !is_wanted {
+            left.retain_for_operator();
+        }
     }
 }
 
@@ -196,7 +222,19 @@ fn without_quorum(
         let task = task_in(found, place);
         Reverse(task.map(|task| (is_reachable(place), task.since)))
     });
+    let running = places
+        .iter()
+        .filter(|place| is_reachable(place) && task_in(found, place).is_some());
+    let listed = found.answers.iter().flat_map(|answer| &answer.members);
+    let listed = listed.filter_map(|member| SlotName::of_task_name(&member.name));
+    let pods = running.map(Volume::pod).chain(listed.map(SlotName::pod));
+    let pod_count = pods.map(|pod| pod.0 + 1).fold(target.members, u16::max);
+
     for place in &places {
+        if place.pod().0 >= pod_count {
+            retain(state, place.clone(), now);
+            continue;
+        }
         let task = task_in(found, place);
         let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
         // An etcd that has answered may serve clients. One that starts may found a new cluster.
@@ -215,11 +253,16 @@ fn without_quorum(
             retain(state, place.clone(), now);
         }
     }
-    for pod in (0..target.members).map(SlotName::of) {
-        if !state.slots().has(pod) {
+    add_missing_slots(state, pod_count);
+}
+
+/// Gives each of the first `pod_count` pods a slot, which its volume can take once it has been read.
+pub(super) fn add_missing_slots(state: &mut PersistedState, pod_count: u16) {
+    for pod in (0..pod_count).map(PodIndex) {
+        if !state.slots().has(pod.slot()) {
             state
                 .slots_mut()
-                .insert(pod.pod(), slot_without_volume(PodGeneration(1)));
+                .insert(pod, slot_without_volume(PodGeneration(1)));
         }
     }
 }
@@ -345,11 +388,22 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     }
     let places = old.volumes().cloned().collect();
     let mut learned = old.clone();
-    assign_slots(&mut learned, answer, places, now, |member, place| {
-        let target = (&model.target_id, &model.target);
-        with_launch_of(old, slot(member, place, None, target, now))
-    });
+    assign_slots(
+        &mut learned,
+        answer,
+        places,
+        &model.target,
+        now,
+        |member, place| {
+            let target = (&model.target_id, &model.target);
+            with_launch_of(old, slot(member, place, None, target, now))
+        },
+    );
     if lacks_task(&learned, answer, answer.member_id) {
+        return;
+    }
+    model.inventory.needed_count = needed_count(&learned, &model.target);
+    if model.inventory.needed_count.is_some() {
         return;
     }
     // A running member's report lists only what it has set aside, and not its own data.

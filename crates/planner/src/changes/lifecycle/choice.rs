@@ -31,6 +31,8 @@ pub(super) enum Step<'r> {
     /// The members on these volumes start as they were.
     Start {
         cluster: ClusterId,
+        /// How many pods may have a member of the cluster.
+        pod_count: u16,
         volumes: Vec<Volume>,
     },
     /// The next cluster starts from this former member's data.
@@ -70,12 +72,17 @@ pub(super) fn choose<'r>(
         Selection::Pending => return without_doubt(Step::Wait),
         Selection::Start {
             cluster,
+            pod_count,
             volumes,
             held_back,
         } if has_work(state, cluster, &volumes) => {
             return Choice {
                 doubt: held_back,
-                ..without_doubt(Step::Start { cluster, volumes })
+                ..without_doubt(Step::Start {
+                    cluster,
+                    pod_count,
+                    volumes,
+                })
             };
         }
         Selection::Start { held_back, .. } => held_back,
@@ -97,9 +104,7 @@ fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[Volume]) -> b
     let can_start = |volume: &Volume| {
         let pod = volume.pod.current();
         let is_waiting = volume.is_retained || !has_started(volume.pod);
-        is_waiting
-            && slot(pod).is_some()
-            && !(has_started(pod) && has_started(pod.leaving()))
+        is_waiting && !(has_started(pod) && has_started(pod.leaving()))
     };
     let is_foreign = |slot: &Slot| {
         slot.is_being_compared() && slot.noted_cluster().is_some_and(|it| it != cluster)

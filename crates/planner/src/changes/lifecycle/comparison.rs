@@ -5,8 +5,8 @@
 use etcd_launch::{ClusterId, SlotName};
 
 use super::choice::{self, Step};
-use super::{selection, slots};
-use crate::copies::{self, Ranking, Volume};
+use super::{adoption, selection, slots};
+use crate::copies::{self, KnownCopy, Ranking, Volume};
 use crate::floor::stopping;
 use crate::health::quorum_loss;
 use crate::model::Model;
@@ -83,7 +83,12 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             draft.wake_at(selection::deadline(draft.model))
         }
         Step::Wait | Step::StartFrom(_) | Step::Recover { .. } => {}
-        Step::Start { cluster, volumes } => {
+        Step::Start {
+            cluster,
+            pod_count,
+            volumes,
+        } => {
+            adoption::add_missing_slots(&mut draft.state, pod_count);
             draft
                 .state
                 .cluster_mut()
@@ -114,8 +119,13 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let mut readable = ranking.readable();
     let has_rival =
         readable.any(|copy| copy.cluster.is_some() && copy.volume().is_some());
+    // Only this member's data can tell whether a pod beyond `node.count` still has a member.
+    let has_surplus = ranking
+        .readable()
+        .filter_map(KnownCopy::in_place)
+        .any(|volume| !draft.state.slots().has(volume.pod));
     has_rival
-        && slot.notes().holds.is_none()
+        && (slot.notes().holds.is_none() || has_surplus)
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 

@@ -26,6 +26,8 @@ pub(super) enum Selection {
     Pending,
     Start {
         cluster: ClusterId,
+        /// How many pods may have a member of it.
+        pod_count: u16,
         /// Its volumes that may start, the most recently used one first.
         volumes: Vec<Volume>,
         /// Why another one of them may not.
@@ -83,8 +85,13 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         return Selection::Doubt(Doubt::NewerCluster { found, newer });
     }
 
+    let pod_count = pod_count(model, ranking, found);
     let mut own: Vec<&KnownCopy> = startable()
         .filter(|copy| copy.cluster == Some(found))
+        .filter(|copy| {
+            copy.in_place()
+                .is_some_and(|volume| volume.pod.pod().0 < pod_count)
+        })
         .collect();
     own.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
     let size = own.first().and_then(|copy| copy.members);
@@ -98,14 +105,54 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         pod: volume.pod.current(),
     });
     // The selection is final. A minority cannot serve, and selecting it would shut out a majority that returns later.
-    if selected.is_none() && !is_majority(model, ranking, &volumes, size) {
+    if selected.is_none() && !is_majority(model, ranking, &volumes, size, pod_count) {
         return Selection::Doubt(held_back.unwrap_or(Doubt::Minority { found }));
     }
     Selection::Start {
         cluster: found,
+        pod_count,
         volumes: volumes.into_iter().cloned().collect(),
         held_back,
     }
+}
+
+/// How many pods may have a member of this cluster. The volumes of higher pods are those that a scale-in has left.
+///
+/// That is `node.count`, unless the newest data of those pods lists more members. A removed member may never have
+/// learned of its removal, so the higher pods' own data counts only if there is no other.
+fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
+    let (mut lists, mut of_higher_pods) = (Vec::new(), Vec::new());
+    for copy in ranking
+        .readable()
+        .filter(|copy| copy.cluster == Some(cluster))
+    {
+        let Some(volume) = copy.in_place() else {
+            continue;
+        };
+        let reader = model.inventory.readers.get(&volume.reservation);
+        let list = (copy.entry(), reader.and_then(|reader| reader.last_pod));
+        if model.target.wants(volume.pod) {
+            lists.push(list);
+        } else {
+            of_higher_pods.push(list);
+        }
+    }
+    if lists.is_empty() && model.state.cluster().selected().is_none() {
+        lists = of_higher_pods;
+    }
+    // Of two copies with the same last entry, only one may have applied a removal.
+    let newest = lists.iter().map(|(entry, _)| *entry).max();
+    let listed = lists
+        .iter()
+        .filter(|(entry, _)| Some(*entry) == newest)
+        .filter_map(|(_, last_pod)| *last_pod)
+        .min();
+    // The slots keep an earlier result, since a volume's reader ends when its member starts.
+    let with_slot = model.state.slots().names().map(SlotName::pod);
+    with_slot
+        .chain(listed)
+        .map(|pod| pod.0 + 1)
+        .fold(model.target.members, u16::max)
 }
 
 /// A cluster that came after this one, and may have served.
@@ -193,19 +240,27 @@ fn is_majority(
     ranking: &Ranking,
     volumes: &[&Volume],
     size: Option<usize>,
+    pod_count: u16,
 ) -> bool {
-    let wanted = usize::from(model.target.members);
+    let wanted = usize::from(pod_count);
     let read = ranking
         .readable()
         .filter_map(|copy| Some(copy.in_place()?.pod));
     let empty = model
         .pods()
         .filter(|pod| model.state.volume_fault(*pod) == Some(VolumeFault::Missing));
-    let accounted: BTreeSet<SlotName> =
-        read.chain(empty).map(SlotName::current).collect();
+    let accounted: BTreeSet<SlotName> = read
+        .chain(empty)
+        .filter(|pod| pod.pod().0 < pod_count)
+        .map(SlotName::current)
+        .collect();
 
-    // The guard file has the size at the last start. One of an even number was leaving.
-    let size = size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1);
+    let size = if pod_count > model.target.members {
+        wanted
+    } else {
+        // The guard file has the size at the last start. One of an even number was leaving.
+        size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1)
+    };
     let unidentified = ranking.readable().filter(|copy| copy.cluster.is_none());
     accounted.len() >= quorum::majority(wanted)
         && volumes.len() + unidentified.count() >= quorum::majority(size)

@@ -214,6 +214,10 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
                 let in_place = member_in_place(phase);
                 reader.has_listed &= reader.in_place == in_place;
                 reader.in_place = in_place;
+                reader.last_pod = match phase {
+                    Phase::Holds { last_pod, .. } => *last_pod,
+                    _ => None,
+                };
             }
         }
         (TaskVerdict::Alive(state), _) if !state.is_out_of_reach() => {}
@@ -296,6 +300,7 @@ fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
             member_id,
             started_ms,
             members,
+            ..
         } => Some((
             member_id,
             Holds {

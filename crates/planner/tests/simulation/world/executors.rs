@@ -130,6 +130,7 @@ impl World {
                     member_id: found.member_id,
                     started_ms: disk.started.0,
                     members: Some(disk.started.1),
+                    last_pod: disk.wal.as_ref().and_then(|wal| wal.last_pod),
                 },
                 (None, false) if spec.identity.is_unknown() => {
                     return self.refuse_without_data(id);
@@ -313,6 +314,11 @@ impl World {
             if let (Some((log, member)), Some(disk)) = (running, disk)
                 && let Some(wal) = &mut disk.wal
             {
+                // A member learns the membership with its log.
+                let cluster = &self.etcd.clusters[&identity.cluster_id];
+                if log >= cluster.committed {
+                    wal.last_pod = cluster.last_pod();
+                }
                 wal.log = log;
                 (wal.data, wal.term, wal.uncommitted) =
                     (member.data, member.term, member.uncommitted);
