@@ -923,6 +923,7 @@ fn retained_volumes_are_saved() {
 }
 
 /// After up to three restores, reseeds, replacements, growths or shrinks, the state store or hosts are lost at any moment.
+/// In every third seed a scale-in comes last, and the state is lost together with the quorum.
 #[test]
 fn a_service_with_a_past_recovers() {
     check_seeds("a_service_with_a_past_recovers", seeds(300), |seed| {
@@ -933,7 +934,9 @@ fn a_service_with_a_past_recovers() {
         };
         let service = service(by_seed(seed, &[3, 3, 3, 5]), by_seed(seed / 4, &[0, 2]));
         explained(seed, World::new(seed, service, faults), |world| {
-            world.recover_with_a_past().map(|()| Ending::Well)
+            world
+                .recover_with_a_past(seed.is_multiple_of(3))
+                .map(|()| Ending::Well)
         })
     });
 }

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_conditions::Action;
-use etcd_launch::{ClusterId, LaunchSpec, LogPosition, MemberId};
+use etcd_launch::{
+    ClusterId, LaunchSpec, LogPosition, MemberId, SlotName, SupersededIdentity,
+};
 use etcd_planner::conditions::command_for;
 use etcd_planner::model::offer::ReservationId;
 use etcd_planner::model::state::{MemberData, Membership, PersistedState};
@@ -97,9 +99,50 @@ impl World {
             return;
         };
         let cluster = wal.identity.cluster_id;
+        let is_member = self.etcd.clusters[&cluster]
+            .members
+            .contains_key(&wal.identity.member_id);
+        if !is_member
+            && !self.model.target.wants(spec.pod)
+            && !self.is_listed_on_a_volume(cluster, spec.pod)
+        {
+            self.broken = Some(format!(
+                "etcd starts on the volume of {}, which a scale-in has removed",
+                spec.pod
+            ));
+        }
         if let Some(evidence) = self.evidence_against(cluster, spec) {
             self.lineage.started_in_doubt.insert(cluster, evidence);
         }
+    }
+
+    /// Whether the data of a pod that the target wants still has a member of this pod, or of a higher one.
+    fn is_listed_on_a_volume(&self, cluster: ClusterId, pod: SlotName) -> bool {
+        let reserved = self.agents.iter().flat_map(|agent| agent.reserved.values());
+        reserved
+            .filter(|held| self.model.target.wants(held.pod))
+            .flat_map(|held| held.volumes.values())
+            .filter_map(|disk| disk.wal.as_ref())
+            .any(|wal| {
+                wal.identity.cluster_id == cluster && wal.last_pod >= Some(pod.pod())
+            })
+    }
+
+    /// After an adoption, only an operator releases the volume of a pod that a scale-in has removed.
+    pub(super) fn check_scale_in_volumes(&self) -> Result<(), String> {
+        let state = &self.model.state;
+        for volume in state.left_volumes() {
+            let pod = volume.pod().slot();
+            let was_found = volume
+                .former_members()
+                .any(|it| *it == SupersededIdentity::ANY);
+            if was_found && !self.model.target.wants(pod) && volume.awaits_replacement() {
+                return Err(format!(
+                    "the volume of {pod} is not retained until its release"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn evidence_against(

@@ -86,8 +86,19 @@ impl World {
     }
 
     /// The operator reads why the service is not taken over.
-    fn do_what_it_says(&mut self, why: &NotAdopted) {
-        if let NotAdopted::MoreMembers(members) = why {
+    pub(super) fn do_what_it_says(&mut self, why: &NotAdopted) {
+        if let NotAdopted::MoreMembers(members) = why
+            && *members > self.model.target.members
+        {
+            let mut last_pods = self.etcd.clusters.values().filter_map(|cluster| {
+                cluster.leader?;
+                cluster.last_pod()
+            });
+            if self.lineage.is_checked
+                && !last_pods.any(|pod| pod.0 >= self.model.target.members)
+            {
+                self.broken = Some(format!("no quorum has more members, but: {why}"));
+            }
             let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
             self.set_target(*members, heartbeat);
         }

@@ -35,7 +35,10 @@ enum Operation {
 }
 
 impl World {
-    pub(crate) fn recover_with_a_past(&mut self) -> Result<(), String> {
+    pub(crate) fn recover_with_a_past(
+        &mut self,
+        ends_with_scale_in: bool,
+    ) -> Result<(), String> {
         self.lineage.is_checked = true;
         // Scheduled backups are evidence, and so are the labels that the tasks of earlier releases lack.
         self.obeys = self.chance.once_in(2);
@@ -62,6 +65,10 @@ impl World {
             self.pass(NOTICED_WITHIN)?;
         }
 
+        if ends_with_scale_in {
+            return self.recover_after_scale_in(&never_return);
+        }
+
         // Only labels can show that a state is out of date.
         let older_state =
             older_state.filter(|_| self.labels_tasks && self.chance.once_in(3));
@@ -86,6 +93,34 @@ impl World {
             last = None;
         }
         self.recover(&returns, last)
+    }
+
+    /// Two members leave, and nobody releases their volumes. Then all etcd processes end, and the state is lost.
+    fn recover_after_scale_in(&mut self, never_return: &[usize]) -> Result<(), String> {
+        self.begin_operation(Operation::Shrink)?;
+        if self.chance.once_in(4) {
+            let ticks = self.chance.below(OPERATION_TAKES);
+            self.pass(ticks)?;
+        } else {
+            self.finish(Operation::Shrink)?;
+            self.pass(NOTICED_WITHIN)?;
+        }
+        let mut returns = self.lose_hosts();
+        returns.retain(|(_, agent)| !never_return.contains(agent));
+        self.cut_power();
+        if !self.try_to_lose_state() {
+            return Ok(());
+        }
+        self.recover(&returns, None)
+    }
+
+    /// Mesos then lists only the tasks on the hosts that stay off.
+    fn cut_power(&mut self) {
+        let tasks = self.tasks.iter();
+        let rebooted = tasks.filter(|(_, task)| !self.agents[task.agent].is_dead);
+        for id in rebooted.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.end_task(&id, TaskEnd::Gone, None);
+        }
     }
 
     /// A pod is replaced while its host is off. Then all members' hosts are lost, and the replaced one returns.
@@ -173,7 +208,10 @@ impl World {
                 fenced,
             },
             Operation::Shrink => {
-                self.set_target(3, self.model.target.tuning.heartbeat_interval_ms);
+                self.set_target(
+                    members - 2,
+                    self.model.target.tuning.heartbeat_interval_ms,
+                );
                 return self.pass(1).map(|()| hosts);
             }
             Operation::Grow => {
@@ -292,12 +330,7 @@ impl World {
             self.restores.protected.entry(cluster).or_insert(saved);
         }
         if self.chance.once_in(3) {
-            // A power cut: Mesos then lists only the tasks on the hosts that stay off.
-            let tasks = self.tasks.iter();
-            let rebooted = tasks.filter(|(_, task)| !self.agents[task.agent].is_dead);
-            for id in rebooted.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-                self.end_task(&id, TaskEnd::Gone, None);
-            }
+            self.cut_power();
         }
         self.faults.lost_states = 1;
         self.faults.teardowns = self.chance.once_in(4);
@@ -335,6 +368,7 @@ impl World {
                 operation = None;
                 self.etcd.blocks.clear();
             }
+            self.check_scale_in_volumes()?;
             if self.check_self_start()? {
                 self.reader.waits_until = self.reader.waits_until.max(self.tick + 2);
             }

@@ -87,6 +87,11 @@ impl World {
             return Ok(());
         }
         let decision = self.decide();
+        if let Some(WaitingReason::NotAdopted { why }) = &decision.service_waiting
+            && self.model.state.has_begun()
+        {
+            self.do_what_it_says(why);
+        }
         if decision.state != self.model.state {
             // The scheduler publishes these reasons only together with the next state.
             return Ok(());
