@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use etcd_api::ServiceStatus;
-use etcd_tests::service::is_healthy;
+use etcd_tests::service::{is_healthy, member_ids};
 use etcd_tests::{Service, etcd};
 use mesos_v1::{Access, OperatorClient, v1};
 use serde_json::json;
@@ -193,4 +193,82 @@ async fn the_last_member_is_stopped_as_the_status_says() {
     assert!(freed.out.contains(hosts(&before)[0]), "{freed:?}");
     let after = service.wait_until_healthy().await.unwrap();
     assert_ne!(after.cluster.cluster_id, before.cluster.cluster_id);
+}
+
+/// The count in the options is too low at first, and right after a scale-in. Only the volumes tell which is the case.
+#[tokio::test]
+async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
+    let mut service = Service::deployed().await.unwrap();
+    let before = service.status().await.unwrap();
+    etcd::put(&before, "key", "of three").await.unwrap();
+    let operator = service.command_line().unwrap();
+
+    service.set_option("node", "count", json!(1));
+    lose_quorum_and_store(&mut service, &before).await;
+    let asks_for_three =
+        |status: &ServiceStatus| reason(status).contains("node.count = 3");
+    service
+        .wait_for("it asks for three members", asks_for_three)
+        .await
+        .unwrap();
+    operator
+        .succeed("update start --set node.count=3")
+        .await
+        .unwrap();
+    let has_all = |status: &ServiceStatus| {
+        is_healthy(status) && member_ids(status) == member_ids(&before)
+    };
+    service
+        .wait_for("all three are adopted", has_all)
+        .await
+        .unwrap();
+
+    let scale_in =
+        "update start --set node.count=1 --set service.allow_scale_in=true --wait";
+    operator.succeed(scale_in).await.unwrap();
+    let has_one = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 1;
+    let single = service
+        .wait_for("one member is left", has_one)
+        .await
+        .unwrap();
+    etcd::put(&single, "key", "of one").await.unwrap();
+    // The executor writes this file at each start of etcd.
+    let guards = ["etcd-1", "etcd-2"].map(|pod| {
+        let agent = service.agent_of(&before, pod).unwrap();
+        service.volume_on(agent).unwrap().join("guard.json")
+    });
+    let last_starts = || {
+        guards
+            .each_ref()
+            .map(|guard| guard.metadata().unwrap().modified().unwrap())
+    };
+    let started = last_starts();
+
+    lose_quorum_and_store(&mut service, &single).await;
+    let after = service
+        .wait_for("the member serves", has_one)
+        .await
+        .unwrap();
+    assert_eq!(
+        etcd::get(&after, "key").await.unwrap().as_deref(),
+        Some("of one")
+    );
+    assert_eq!(last_starts(), started);
+    let volumes = operator.succeed("volume list").await.unwrap();
+    assert_eq!(
+        volumes.matches("run `plan resume decommission").count(),
+        2,
+        "{volumes}"
+    );
+}
+
+/// Ends all members, and starts the scheduler with an empty store.
+async fn lose_quorum_and_store(service: &mut Service, status: &ServiceStatus) {
+    lose(service, status, &[]).await;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !service.processes("etcd").unwrap().is_empty() {
+        assert!(Instant::now() < deadline, "etcd still runs");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    service.start_scheduler(None).unwrap();
 }
