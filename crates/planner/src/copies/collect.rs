@@ -228,6 +228,14 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
     let mut copies: Vec<KnownCopy> = reported
         .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
         .collect();
+    if let Some(holds) = row.placement().notes.holds {
+        // The data that was in place keeps the time of its last start after an export has set it aside.
+        for copy in &mut copies {
+            if copy.cluster == Some(holds.cluster_id) {
+                copy.used_at_ms = Some(holds.started_ms);
+            }
+        }
+    }
     if let Some((member, holds)) = reader.in_place {
         let is_in_place = |copy: &KnownCopy| {
             (copy.cluster, copy.member) == (Some(holds.cluster_id), Some(member))
@@ -248,7 +256,7 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
     copies
 }
 
-/// What the task on a volume says in its label, while the state does not know the cluster. Only a slot has notes.
+/// What the task on a volume says in its label, while the state does not know the cluster.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
     if !model.state.cluster().is_unknown() {
         return None;

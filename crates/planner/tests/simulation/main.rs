@@ -133,8 +133,11 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 19] = [
+const REGRESSIONS: [(&str, u64); 22] = [
     ("a_service_with_a_past_recovers", 43),
+    ("a_service_with_a_past_recovers", 453),
+    ("a_service_with_a_past_recovers", 657),
+    ("a_service_with_a_past_recovers", 945),
     ("a_service_with_a_past_recovers", 692),
     ("members_do_not_meet", 36),
     ("every_plan_is_told_everything", 992),

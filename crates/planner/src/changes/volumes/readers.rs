@@ -341,6 +341,15 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
             })
         });
     }
+    if let Some((_, holds)) = in_place
+        && slot.is_none()
+        && model.state.cluster().is_unknown()
+    {
+        // An export sets the guard file aside, and only its time may show that this cluster is the newest.
+        model
+            .state
+            .change_volume(&volume, |row| row.placement_mut().notes.holds = Some(holds));
+    }
     model.state.record_listing(&volume, &kept);
     if let Some(reader) = model.inventory.readers.get_mut(&volume) {
         (reader.has_listed, reader.export, reader.failures) =

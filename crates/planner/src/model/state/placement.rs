@@ -98,7 +98,7 @@ pub struct PlaceNotes {
     pub host_gone: bool,
     /// The begin of the planned maintenance for which the member was moved or stopped.
     pub left_for: Option<Timestamp>,
-    /// What is on the volume, while the service is being adopted.
+    /// What is on the volume, while the service is being adopted. A retained volume has this note too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holds: Option<Holds>,
 }
