@@ -14,16 +14,10 @@ use tokio::process::Command;
 
 use crate::{Goal, Row, process_tree};
 
-/// The commits that the tests of the previous release need to pass with Cargo 1.100 and Python 3.15.
-const BACKPORTS: [&str; 2] = ["6b72d24b", "6629bded"];
-
 /// It needs the ports of `make up`, so no other may run.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
     const UP_AND_DOWN: &str = "make up; status=$?; make down CLEAN=1 && exit $status";
     let previous = FreshClone::new(previous_release::COMMIT).await?;
-    for commit in BACKPORTS {
-        previous.backport(commit).await?;
-    }
     let current = FreshClone::new("HEAD").await?;
     // If one fails, the other still ends before its directory is removed.
     let side_by_side = async |script| {
@@ -85,13 +79,6 @@ impl FreshClone {
         checkout.args(["checkout", "--quiet", commit]);
         run(checkout.current_dir(clone.project())).await?;
         Ok(clone)
-    }
-
-    /// Applies what a later commit changes in the code.
-    async fn backport(&self, commit: &str) -> Result<()> {
-        let script = format!("git show {commit} -- '*.rs' | git apply");
-        let mut shell = Command::new("sh");
-        run(shell.args(["-c", &script]).current_dir(self.project())).await
     }
 
     fn project(&self) -> PathBuf {

@@ -1,4 +1,4 @@
-//! 200 clients poll `/v1/status` without a pause, against this release and the previous one.
+//! 200 clients poll `/v1/status` without a pause, against this release and 1.7.0.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -30,7 +30,8 @@ struct Polls {
 }
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
-    let previous = previous_release::shipped_binaries()?;
+    let previous =
+        previous_release::shipped_binaries_of(previous_release::RELEASE_1_7_0)?;
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         ours.push(round(&build.directory).await?);

@@ -6,8 +6,11 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-/// Release 1.7.0.
-pub const COMMIT: &str = "a8e300e0";
+/// Release 2.0.0.
+pub const COMMIT: &str = "f0d8dbfe";
+
+/// The oldest release whose state we open.
+pub const RELEASE_1_7_0: &str = "a8e300e0";
 
 /// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
 /// dependencies of this checkout: it takes our profiles, and naming a test gives them the same features.
@@ -46,9 +49,9 @@ pub fn binaries_of(commit: &str) -> Result<PathBuf> {
     build(commit, &format!("release-{commit}"), BUILD)
 }
 
-/// The directory with the optimized binaries of the previous release, for benchmarks.
-pub fn shipped_binaries() -> Result<PathBuf> {
-    build(COMMIT, &format!("shipped-{COMMIT}"), BUILD_AS_SHIPPED)
+/// The directory with the optimized binaries of the release at `commit`, for benchmarks.
+pub fn shipped_binaries_of(commit: &str) -> Result<PathBuf> {
+    build(commit, &format!("shipped-{commit}"), BUILD_AS_SHIPPED)
 }
 
 fn build(commit: &str, name: &str, script: &str) -> Result<PathBuf> {

@@ -120,10 +120,13 @@ async fn every_file_of_the_backup_store_is_listed_and_read() {
         assert!(!archive.is_empty());
     }
 
-    let pins = listed
-        .pins
-        .iter()
-        .map(|file| (file.pin.backup.as_str(), file.pin.reason, file.pin.ends_at_ms));
+    let pins = listed.pins.iter().map(|file| {
+        (
+            file.pin.backup.as_str(),
+            file.pin.reason,
+            file.pin.ends_at_ms,
+        )
+    });
     let pins = Vec::from_iter(pins);
     for expected in [
         ("20270109-185049", PinReason::Operator, None),

@@ -5,17 +5,28 @@ use std::path::{Path, PathBuf};
 
 use etcd_api::ServiceStatus;
 use etcd_tests::machine::Machine;
+use etcd_tests::previous_release::RELEASE_1_7_0;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
 use etcd_tests::{Scheduler, Service, etcd};
-use serde_json::json;
+use serde_json::{Value, json};
+
+use crate::reservation_labels::reservations;
+
+const TARGET_OPTIONS: &str = "/v1/configurations/target/options";
 
 /// The number of the release before, and ours.
-pub(crate) const VERSIONS: [&str; 2] = ["1.7.0", env!("CARGO_PKG_VERSION")];
+pub(crate) const VERSIONS: [&str; 2] = ["2.0.0", env!("CARGO_PKG_VERSION")];
 
 /// The directories of their programs.
 pub(crate) fn programs() -> [PathBuf; 2] {
     let previous = etcd_tests::previous_release::binaries().unwrap();
     [previous, etcd_tests::programs::own_directory().unwrap()]
+}
+
+/// The same for an upgrade from 1.7.0, whose defaults differ from ours.
+pub(crate) fn programs_from_1_7_0() -> [PathBuf; 2] {
+    let oldest = etcd_tests::previous_release::binaries_of(RELEASE_1_7_0).unwrap();
+    [oldest, etcd_tests::programs::own_directory().unwrap()]
 }
 
 /// Builds a release into the gateway's directory, with the `etcd-universe` of these programs.
@@ -68,6 +79,8 @@ async fn it_starts_again_after_a_refused_upgrade_but_not_after_an_accepted_one()
     service.set_option("scheduler", "ca_key_file", json!(key));
     restart_with(&mut service, &previous);
     let before = service.wait_for("all is well", is_well).await.unwrap();
+    let reserved = reservations(&service).await;
+    let (_, options) = service.get(TARGET_OPTIONS).await.unwrap();
 
     let other_key = service.root().join("other.key");
     fs::write(&other_key, "another key than that ".repeat(4)).unwrap();
@@ -108,6 +121,16 @@ async fn it_starts_again_after_a_refused_upgrade_but_not_after_an_accepted_one()
     let after = service.wait_for("all is well", is_well).await.unwrap();
     assert_eq!(task_ids(&after), task_ids(&upgraded.unwrap()));
     assert_eq!(member_ids(&after), member_ids(&before));
+
+    // The upgrade has changed no label, and no option, such as the role or a protection.
+    assert_eq!(reservations(&service).await, reserved);
+    let (_, upgraded_options) = service.get(TARGET_OPTIONS).await.unwrap();
+    let [earlier, now] = [options, upgraded_options]
+        .map(|text| serde_json::from_str::<Value>(&text).unwrap());
+    for section in ["service", "node", "etcd", "backup"] {
+        assert!(earlier["options"][section].is_object(), "{earlier}");
+        assert_eq!(now["options"][section], earlier["options"][section]);
+    }
 }
 
 /// The steps of the manual.
@@ -246,7 +269,7 @@ pub(crate) async fn assert_new_defaults(master: &str, events: &str) {
 
 #[tokio::test]
 async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
-    let [previous, own] = programs();
+    let [previous, own] = programs_from_1_7_0();
     let mut service = Service::on_agents(1).await.unwrap();
     let operator = service.command_line().unwrap();
     service.set_option("node", "count", json!(1));

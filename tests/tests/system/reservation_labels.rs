@@ -42,7 +42,7 @@ fn labels_of(resource: &v1::Resource) -> Labels {
 }
 
 /// The labels of each reservation that Mesos has.
-async fn reservations(service: &Service) -> BTreeSet<Labels> {
+pub(crate) async fn reservations(service: &Service) -> BTreeSet<Labels> {
     let agents = master(service).get_agents().await.unwrap().agents;
     let resources = agents.iter().flat_map(|agent| &agent.total_resources);
     resources

@@ -67,12 +67,12 @@ async fn what_was_reserved_for_others_is_left_alone() {
 }
 
 /// Release 1.6.0 took the role of the scheduler's own task for that of its group. Its service is upgraded through
-/// the previous release.
+/// 1.7.0.
 #[tokio::test]
 async fn members_that_an_earlier_release_has_put_into_another_role_stay_and_are_released()
 {
     let oldest = etcd_tests::previous_release::binaries_of("41b2ab45").unwrap();
-    let [previous, own] = crate::previous_release::programs();
+    let [previous, own] = crate::previous_release::programs_from_1_7_0();
     let mut service = Service::on_agents(4).await.unwrap();
     let operator = service.command_line().unwrap();
     service.set_option("service", "name", json!("team/etcd"));

@@ -125,12 +125,12 @@ async fn from_the_previous_release() {
 
 #[tokio::test]
 async fn new_defaults_apply_unless_the_upgrade_sets_the_option() {
-    let [earlier, ours] = VERSIONS;
+    let [earlier, ours] = ["1.7.0", VERSIONS[1]];
     let one_member = json!({"node": {"count": 1}});
     let operator = Operator::new("etcd-dcos-defaults", &one_member);
     operator.says("package uninstall etcd --yes", &[]).await;
     operator.wait_until_gone().await;
-    for programs in previous_release::programs() {
+    for programs in previous_release::programs_from_1_7_0() {
         previous_release::build_package(&operator.machine, &programs);
     }
     let options = operator.file("set.json", &one_member);
