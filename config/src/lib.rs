@@ -54,9 +54,9 @@ pub use new_defaults::{DEFAULTS_REVISION, NEW_DEFAULTS, NewDefault};
 pub use options::{
     BackupOptions, EtcdOptions, NodeOptions, Options, SchedulerOptions, ServiceOptions,
 };
-pub use package::PACKAGE_DCOS_URL;
 #[cfg(feature = "load")]
 pub use package::for_package;
+pub use package::{PACKAGE_DCOS_URL, SCHEDULER_CONSTRAINTS};
 pub use placement::PlacementConstraints;
 pub use plugin_labels::PluginLabels;
 pub use protections::PROTECTIONS;

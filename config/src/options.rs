@@ -628,6 +628,12 @@ section! {
         /// would grow `scheduler.state_dir` beyond it is refused, also on plain Mesos.
         disk: Megabytes = Megabytes(0), megabytes(0), PROCESS;
 
+        /// Which agents may run the scheduler on DC/OS 1.12 and later, as Marathon constraints. Its
+        /// sandbox has the backups unless `backup.store` is set. `dcos package install` takes them only as
+        /// a JSON array, as in `[["hostname", "UNLIKE", "spot-.*"]]`, and not as a string.
+        placement_constraint: PlacementConstraints = PlacementConstraints::from_iter([]),
+            Kind::JsonText(text::PLACEMENT), PROCESS;
+
         /// The number of CPUs for each executor, in addition to `node.cpus`.
         executor_cpus: MilliCpus = MilliCpus(100), EXECUTOR_CPUS, RESIZE;
 

@@ -27,6 +27,10 @@ const SET_BY_THE_APP: [&str; 17] = [
     "scheduler.etcd_dir",
 ];
 
+/// The option that only Marathon gets, and the scheduler does not. Cosmos escapes every string, so the app's `constraints`
+/// need an array in the schema. It prints an array with quotes, so no environment variable can have the same value.
+pub const SCHEDULER_CONSTRAINTS: &str = "scheduler.placement_constraint";
+
 /// The package's default of `scheduler.dcos_url`: Admin Router, as agents reach it.
 pub const PACKAGE_DCOS_URL: &str = "http://master.mesos";
 
@@ -45,7 +49,7 @@ impl OptionRow {
     }
 }
 
-/// An options file as the package's schema takes it: lists, constraints and unset values as strings,
+/// An options file as the package's schema takes it: lists, the members' constraints and unset values as strings,
 /// and words in the schema's spelling. An option that is wrong stays as it is.
 #[cfg(feature = "load")]
 #[must_use]
@@ -70,6 +74,11 @@ pub fn for_package(file: &serde_json::Value) -> serde_json::Value {
                         items.iter().filter_map(Value::as_str).collect();
                     json!(items.join(","))
                 }
+                Value::String(text)
+                    if format!("{section}.{key}") == SCHEDULER_CONSTRAINTS =>
+                {
+                    serde_json::from_str(&text).unwrap_or(Value::String(text))
+                }
                 canonical => canonical,
             };
         }
@@ -88,13 +97,13 @@ mod tests {
         let file = json!({
             "backup": {"schedule": 86400, "store": null},
             "node": {"count": 5, "placement_constraint": [["hostname", "UNIQUE"]], "new": 1},
-            "scheduler": {"masters": ["a:1", "b:1"], "zookeeper": null},
+            "scheduler": {"masters": ["a:1", "b:1"], "zookeeper": null, "placement_constraint": "rack:IS:a"},
             "service": {"log_level": "debug"},
         });
         let expected = json!({
             "backup": {"schedule": "86400", "store": ""},
             "node": {"count": 5, "placement_constraint": "[[\"hostname\", \"UNIQUE\"]]", "new": 1},
-            "scheduler": {"masters": "a:1,b:1", "zookeeper": ""},
+            "scheduler": {"masters": "a:1,b:1", "zookeeper": "", "placement_constraint": [["rack", "IS", "a"]]},
             "service": {"log_level": "DEBUG"},
         });
         assert_eq!(for_package(&file), expected);

@@ -98,6 +98,11 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("scheduler.cpus", "1", "scheduler"),
     ("scheduler.mem", "512", "scheduler"),
     ("scheduler.disk", "1024", "scheduler"),
+    (
+        "scheduler.placement_constraint",
+        "\"rack:IS:a\"",
+        "scheduler",
+    ),
     ("etcd.root_password", "\"/x\"", "free"),
     ("etcd.tls_ca_key_uri", "\"http://x/y\"", "scheduler"),
     ("etcd.tls_ca_key_secret", "\"a/b\"", "scheduler"),

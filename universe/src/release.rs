@@ -31,7 +31,8 @@ const TEMPLATE: &str = include_str!("../package/marathon.json.mustache");
 /// own in the file if the app does not hand it on as it is.
 #[must_use]
 pub fn template() -> String {
-    let options = schema::options().map(|row| (variable_of(row.name), row.name));
+    let options =
+        schema::scheduler_variables().map(|row| (variable_of(row.name), row.name));
     let others =
         options.filter(|(variable, _)| !TEMPLATE.contains(&format!("{variable:?}")));
     let lines =

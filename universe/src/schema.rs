@@ -4,7 +4,8 @@
 //! DC/OS checks options with it, and makes its web form from it.
 
 use etcd_config::{
-    Kind, OptionRow, Options, Value as Plain, option_table, section_title,
+    Kind, OptionRow, Options, SCHEDULER_CONSTRAINTS, Value as Plain, option_table,
+    section_title,
 };
 use serde_json::{Map, Value, json};
 
@@ -26,6 +27,11 @@ const REQUIRED: [&str; 9] = [
 /// The rows of the options that the package has.
 pub fn options() -> impl Iterator<Item = &'static OptionRow> {
     option_table().filter(|row| !row.is_set_by_package())
+}
+
+/// The rows of those that the Marathon app passes to the scheduler.
+pub fn scheduler_variables() -> impl Iterator<Item = &'static OptionRow> {
+    options().filter(|row| row.name != SCHEDULER_CONSTRAINTS)
 }
 
 /// The schema.
@@ -80,6 +86,10 @@ fn property(row: &OptionRow) -> Value {
         }
         Kind::Word(words) => json!({"type": "string", "enum": words}),
         Kind::Text(_) | Kind::OptionalText(_) => json!({"type": "string"}),
+        Kind::JsonText(_) if row.name == SCHEDULER_CONSTRAINTS => json!({
+            "type": "array",
+            "items": {"type": "array", "items": {"type": "string"}, "minItems": 2, "maxItems": 3},
+        }),
         // DC/OS has an editor for these.
         Kind::JsonText(_) => json!({
             "type": "string",
@@ -107,6 +117,7 @@ fn default(row: &OptionRow) -> Value {
         "scheduler.masters" => json!("zk://master.mesos:2181/mesos"),
         "scheduler.zookeeper" => json!("zk://master.mesos:2181"),
         "scheduler.dcos_url" => json!(etcd_config::PACKAGE_DCOS_URL),
+        SCHEDULER_CONSTRAINTS => json!([]),
         _ => match (row.value)(&Options::default()) {
             Plain::Unset => json!(""),
             Plain::List(items) => items.join(",").into(),

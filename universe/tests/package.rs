@@ -325,7 +325,7 @@ fn every_option_reaches_the_scheduler() {
         });
         accepted.count() == 0
     };
-    let refused: Vec<&str> = schema::options()
+    let refused: Vec<&str> = schema::scheduler_variables()
         .filter(is_refused)
         .map(|row| row.name)
         .collect();
@@ -333,6 +333,24 @@ fn every_option_reaches_the_scheduler() {
         refused.is_empty(),
         "no value of these is accepted: {refused:?}"
     );
+}
+
+#[test]
+fn the_schedulers_constraints_place_its_app() {
+    let package = package();
+    for cosmos in Cosmos::ALL {
+        let app = render::app_by(cosmos, &package, &json!({}), None, "").unwrap();
+        assert_eq!(app["constraints"], json!([]));
+    }
+    let constraints = json!([["hostname", "UNLIKE", r"spot\.\d+"], ["@zone", "IS", "a"]]);
+    for written in [constraints.clone(), constraints.to_string().into()] {
+        let given =
+            schema::for_dcos(&json!({"scheduler": {"placement_constraint": written}}));
+        let app = render::app(&package, &given, None, "").unwrap();
+        assert_eq!(app["constraints"], constraints);
+        let options = through_the_app(Cosmos::V0_6, &package, &given).unwrap();
+        assert_eq!(options.node, Options::default().node);
+    }
 }
 
 /// An options file of plain Mesos may have lists and other spellings.
@@ -367,7 +385,7 @@ proptest! {
     #[test]
     fn options_reach_the_scheduler_together(choices in proptest::collection::vec(any::<(prop::sample::Index, prop::sample::Index)>(), 1..12)) {
         static PACKAGE: std::sync::LazyLock<Package> = std::sync::LazyLock::new(package);
-        let rows: Vec<&OptionRow> = schema::options().collect();
+        let rows: Vec<&OptionRow> = schema::scheduler_variables().collect();
         let mut all = json!({});
         for (row, value) in choices {
             let row = row.get(&rows);

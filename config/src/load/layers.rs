@@ -18,8 +18,9 @@ use super::{
     of_etcd, variable_of, zookeeper,
 };
 use crate::{
-    HIDDEN, Kind, MilliCpus, OptionRow, Options, PlacementConstraints, Schedule, Value,
-    find_option, hide_url_secrets, is_redacted, text_file,
+    HIDDEN, Kind, MilliCpus, OptionRow, Options, PlacementConstraints,
+    SCHEDULER_CONSTRAINTS, Schedule, Value, find_option, hide_url_secrets, is_redacted,
+    text_file,
 };
 
 /// The sections of the options file.
@@ -324,7 +325,9 @@ fn of_backup_tools(name: &str) -> Option<String> {
 fn why_not(option: &str, json: &Json) -> Option<String> {
     let text = text_of(json).or_else(|| json.is_array().then(|| json.to_string()))?;
     match option {
-        "node.placement_constraint" => PlacementConstraints::why_not(&text),
+        "node.placement_constraint" | SCHEDULER_CONSTRAINTS => {
+            PlacementConstraints::why_not(&text)
+        }
         "backup.schedule" | "etcd.defragment_schedule" => Schedule::new(&text).err(),
         _ => None,
     }

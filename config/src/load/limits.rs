@@ -53,7 +53,7 @@ pub fn validate_limits(request: &[u8], current: &Options) -> Result<(), LoadErro
 }
 
 fn exceeded_limit(row: &OptionRow, value: &Json, current: &Options) -> Option<String> {
-    if row.name == "node.placement_constraint" {
+    if row.name.ends_with(".placement_constraint") {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);

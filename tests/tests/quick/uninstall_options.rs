@@ -68,7 +68,7 @@ fn cases() -> Vec<Value> {
     let seed = std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (mut random, rows) = (
         fastrand::Rng::with_seed(seed),
-        Vec::from_iter(schema::options()),
+        Vec::from_iter(schema::scheduler_variables()),
     );
     for _ in 0..RANDOM_CASES {
         let mut options = json!({});

@@ -103,6 +103,7 @@ fn it_is_the_same_as_with_mustache_java() {
     for changed in [
         json!({}),
         json!({"service": {"service_account_secret": "a/b", "name": "team/etcd"}}),
+        json!({"scheduler": {"placement_constraint": [["hostname", "UNLIKE", "a\\.b"], ["@zone", "UNIQUE"]]}}),
         json!({"etcd": {"uri": "http://x/etcd.tgz"}, "node": {"cpus": 0.25}}),
         json!({"node": {"disk_profiles": "fast,large", "placement_constraint": "[[\"@zone\", \"UNIQUE\"]]"}}),
     ] {

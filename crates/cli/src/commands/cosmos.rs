@@ -8,7 +8,9 @@ use etcd_api::requests::configurations::GetOptions;
 use etcd_api::requests::operations::AnnounceTarget;
 use etcd_conditions::Code;
 use etcd_config::load::Origin;
-use etcd_config::{GivenOptions, Options, PROTECTIONS, merged, option_table};
+use etcd_config::{
+    GivenOptions, Options, PROTECTIONS, SCHEDULER_CONSTRAINTS, merged, option_table,
+};
 use serde_json::{Value, json};
 
 use self::description::Description;
@@ -28,6 +30,9 @@ const UNCHECKED: &str = "The scheduler does not answer, so the options are not c
 
 const UNCHECKED_ZOOKEEPER: &str = "scheduler.zookeeper changes, and nothing moves the service's state. \
                                    If `status` then reports a lost state, set it back.";
+
+const NEW_CONSTRAINTS: &str = "Marathon restarts the scheduler on an agent that \
+    matches, and it stays down while none does. The members keep running.";
 
 /// The running scheduler cannot know what another package contains.
 const OTHER_PACKAGE: &str = "Another package version brings its own executor, and its own etcd unless etcd.uri is set. \
@@ -239,6 +244,11 @@ impl Update<'_> {
         let started = update::started(self.args, self.typed);
         let differences = present.differences(&whole);
         let mut for_scheduler = present.with_restored_defaults(&whole);
+        let moves_scheduler = differences
+            .iter()
+            .flatten()
+            .any(|option| option == SCHEDULER_CONSTRAINTS);
+        let constraints = remove_scheduler_constraints(&mut for_scheduler);
         // The running scheduler would refuse an option of the next version. Cosmos checks it against that version's schema.
         let not_previewed = if keeps_version {
             Vec::new()
@@ -284,14 +294,22 @@ impl Update<'_> {
         preview.change.dry_run = self.args.dry_run;
         preview.undoes.clone_from(&self.undoes);
         let mut text = update::told(&preview, &started, self.output.paint);
+        if (moves_scheduler || !not_previewed.is_empty())
+            && preview.change.changes.is_empty()
+        {
+            text = if preview.change.dry_run {
+                "Dry run: nothing was changed.".to_owned()
+            } else {
+                started
+            };
+        }
+        if moves_scheduler {
+            let constraints = constraints.unwrap_or_else(|| json!([]));
+            text = format!(
+                "{SCHEDULER_CONSTRAINTS} becomes {constraints}. {NEW_CONSTRAINTS}\n\n{text}"
+            );
+        }
         if !not_previewed.is_empty() {
-            if preview.change.changes.is_empty() {
-                text = if preview.change.dry_run {
-                    "Dry run: nothing was changed.".to_owned()
-                } else {
-                    started
-                };
-            }
             text = format!(
                 "The running version does not know these options, so they are not previewed: {}.\n\n{text}",
                 not_previewed.join(", ")
@@ -442,6 +460,15 @@ pub(crate) fn hide_passwords(options: &mut Value) {
     }
 }
 
+/// Removes `scheduler.placement_constraint` from the options, and returns it. No scheduler is started with that option, so
+/// each preview would show it as a change. A wrong value stays, for the scheduler to refuse.
+fn remove_scheduler_constraints(options: &mut Value) -> Option<Value> {
+    let section = options.get_mut("scheduler")?.as_object_mut()?;
+    let alone = json!({"scheduler": {"placement_constraint": section.get("placement_constraint")?}});
+    GivenOptions::parse(alone.to_string().as_bytes(), &Origin::Request).ok()?;
+    section.remove("placement_constraint")
+}
+
 /// Not left to the scheduler, since a change also goes ahead if that does not answer.
 fn validate_for_package(options: &Value) -> Result<(), Failure> {
     let refuse = |option: &str, reason: &str| {
@@ -471,6 +498,22 @@ fn validate_for_package(options: &Value) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_valid_scheduler_constraints_are_kept_from_the_scheduler() {
+        for (value, is_valid) in [
+            (json!([["rack", "IS", "a"]]), true),
+            (json!([["rack", "EQUALS", "a"]]), false),
+            (json!("garbage"), false),
+        ] {
+            let mut options = json!({"scheduler": {"placement_constraint": value}});
+            assert_eq!(
+                remove_scheduler_constraints(&mut options),
+                is_valid.then_some(value)
+            );
+            assert_eq!(options == json!({"scheduler": {}}), is_valid);
+        }
+    }
 
     #[test]
     fn an_option_that_the_package_sets_is_refused_before_the_preview() {
