@@ -4,6 +4,7 @@
 mod faults;
 mod refused_upgrade;
 mod sandboxes;
+mod wrong_files;
 
 use std::fs;
 use std::process::Command;

@@ -38,18 +38,18 @@ fn advised<'t>(text: &'t str, start: &str) -> &'t str {
 impl Shell {
     /// Returns what a command that has to fail prints.
     #[track_caller]
-    fn refused(&self, line: &str) -> String {
+    pub(super) fn refused(&self, line: &str) -> String {
         let output = self.output(&format!("{line} 2>&1"));
         assert!(!output.status.success(), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Updates as DC/OS' web form does, without asking the scheduler or Marathon first.
-    fn update_through_cosmos(&self, options: &Value) {
+    pub(super) fn update_through_cosmos(&self, options: &Value) {
         self.send_to_cosmos(options, false);
     }
 
-    fn send_to_cosmos(&self, options: &Value, replace: bool) {
+    pub(super) fn send_to_cosmos(&self, options: &Value, replace: bool) {
         let media_type = |kind| {
             format!(
                 "application/vnd.dcos.service.update-{kind}+json;charset=utf-8;version=v1"
@@ -82,7 +82,7 @@ impl Shell {
     }
 
     /// The option as the scheduler has it. `describe` would show what DC/OS keeps.
-    fn option_in_force(&self, section: &str, key: &str) -> Value {
+    pub(super) fn option_in_force(&self, section: &str, key: &str) -> Value {
         let line = r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/configurations/target/options"#;
         serde_json::from_str::<Value>(&self.run(line)).unwrap()["options"][section][key]
             .take()
