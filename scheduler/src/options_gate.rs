@@ -26,6 +26,9 @@
 //! is a transition. No start has seen the databases yet, and neither a start nor a rollback depends on the backup store. The first start of a
 //! service that DC/OS is removing is spared every rule, since it launches no member. `Bypass` only warns under `make up`,
 //! and until the service has members: see `exposure`.
+//!
+//! On DC/OS, a rollback arrives as a merge, and then as a start. So `Bypass`, `BackupKey` and `BackupStore` take any change
+//! for a rollback that returns their options to the values from before the running or failed update.
 
 mod configuration;
 pub(crate) mod etcd;
@@ -42,6 +45,15 @@ use etcd_planner::{PersistedState, Target};
 
 pub(crate) use configuration::{Configuration, SCALE_IN_PERMISSION, is_service_option};
 pub(crate) use etcd::Binaries;
+
+/// The options on which `Bypass`, `BackupKey` and `BackupStore` depend.
+const ACCESS_OPTIONS: [&str; 5] = [
+    "etcd.client_cert_auth",
+    "etcd.auth_enabled",
+    "backup.store",
+    "backup.credentials",
+    "scheduler.zookeeper_credentials",
+];
 
 /// How options reach a service. The web form is a merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,7 +210,7 @@ pub(crate) struct Proposal {
     pub(crate) requested: Options,
     /// The options that the operator has named for this change.
     pub(crate) named: GivenOptions,
-    /// For a rollback, the last options that all members ran.
+    /// The last options that all members ran, if this may be the rollback of a running or failed update.
     pub(crate) before_update: Option<Options>,
     /// A request's `etcd.version` or `etcd.sha256` that chooses no etcd.
     pub(crate) ineffective_etcd_option: Option<Refusal>,
@@ -215,6 +227,22 @@ impl Proposal {
             given,
             before_update: None,
             ineffective_etcd_option: None,
+        }
+    }
+
+    /// The column of the table that counts for this rule.
+    fn way_for(&self, rule: Rule) -> Way {
+        let restores_access = self.before_update.as_ref().is_some_and(|before| {
+            etcd_config::changes(before, &self.requested)
+                .iter()
+                .all(|change| !ACCESS_OPTIONS.contains(&change.option))
+        });
+        match (rule, self.way) {
+            (
+                Rule::Bypass | Rule::BackupKey | Rule::BackupStore,
+                Way::Merge | Way::Start,
+            ) if restores_access => Way::Rollback,
+            _ => self.way,
         }
     }
 
@@ -340,7 +368,8 @@ pub(crate) fn validate(
     let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
     let mut tolerated = Vec::new();
     for rule in Rule::ALL {
-        if !rule.applies_to(proposal.way) {
+        let way = proposal.way_for(rule);
+        if !rule.applies_to(way) {
             continue;
         }
         let mut violations = rule.violations(current, proposal, facts);
@@ -353,7 +382,7 @@ pub(crate) fn validate(
             });
         }
         for violation in violations {
-            if rule.refuses(proposal.way, facts) {
+            if rule.refuses(way, facts) {
                 refusals.push((rule, violation));
             } else {
                 tolerated.push(Warning {

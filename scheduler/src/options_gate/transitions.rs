@@ -21,7 +21,9 @@ pub(super) fn validate_protections(
             .validate_protections(options, &proposal.requested)
     };
     let mut refusals = switched_off(&current.options);
-    if let Some(before_update) = &proposal.before_update {
+    if proposal.way == Way::Rollback
+        && let Some(before_update) = &proposal.before_update
+    {
         let older = switched_off(before_update);
         refusals.retain(|refusal| older.iter().any(|old| old.option == refusal.option));
     }

@@ -219,8 +219,17 @@ async fn propose(
     let (start, current) = (Arc::clone(&state.started), current.clone());
     let proposal = match requested {
         Requested::Merge(sent) => {
+            let mut before_update = None;
+            if start.marathon.app.is_some() {
+                before_update = cancel::options_before_update(state, published).await?;
+            }
             let sent = sent.to_vec();
-            run_validation(move || proposals::merge(&start, &current, &sent)).await
+            let merged =
+                run_validation(move || proposals::merge(&start, &current, &sent)).await;
+            merged.map(|proposal| Proposal {
+                before_update,
+                ..proposal
+            })
         }
         Requested::Replace(sent) => {
             let sent = sent.to_vec();
@@ -231,9 +240,9 @@ async fn propose(
                 .await?
                 .to_string();
             let before_update = cancel::options_before_update(state, published).await?;
-            run_validation(move || {
+            Box::pin(run_validation(move || {
                 proposals::cancel(&start, &current, earlier.as_bytes(), before_update)
-            })
+            }))
             .await
         }
     };
@@ -264,7 +273,7 @@ pub(crate) async fn validate(
     let (current, persisted) = (current.clone(), published.state.clone());
     let (platform, largest_database) =
         (state.started.platform(), largest_database(published));
-    run_validation(move || {
+    Box::pin(run_validation(move || {
         let facts = Facts {
             platform,
             state: &persisted,
@@ -272,7 +281,7 @@ pub(crate) async fn validate(
             findings: &findings,
         };
         options_gate::validate(Some(&current), &proposal, &facts)
-    })
+    }))
     .await
 }
 

@@ -1,14 +1,14 @@
 //! What a start finds in the state store, and what it proposes. Nothing is written here.
 
-use etcd_config::OptionRow;
+use etcd_config::{OptionRow, Options};
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::Programs;
 
-use super::{facts, first_proposal};
+use super::{facts, first_proposal, new_model};
 use crate::adapters::store::{Store, StoreError, StoredState, StoredTarget};
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::stored::options_of;
-use crate::controllers::options::unreadable;
+use crate::controllers::options::{rollback, unreadable};
 use crate::options_gate::{
     self, Configuration, Findings, Permit, Proposal, Refusals, Way,
 };
@@ -27,6 +27,8 @@ pub(super) struct StoredService {
     pub(super) programs: Programs,
     /// The configuration of the current target. `None` if that is lost, or its options cannot be read.
     pub(super) current: Option<Configuration>,
+    /// On DC/OS, the last options that all members ran, if an update runs or has failed.
+    before_update: Option<Options>,
 }
 
 impl StoredService {
@@ -57,6 +59,15 @@ impl StoredService {
         let current = target
             .as_ref()
             .and_then(|target| with_new_defaults(target, &start, &programs));
+        let mut before_update = None;
+        if start.marathon.app.is_some()
+            && has_other_options
+            && let Some(stored) = &target
+        {
+            let model =
+                new_model(state.target().clone(), stored.target.clone(), state.clone());
+            before_update = rollback::options_before_update(store, &model)?;
+        }
         Ok(Some(StoredService {
             start,
             has_other_options,
@@ -65,6 +76,7 @@ impl StoredService {
             target,
             programs,
             current,
+            before_update,
         }))
     }
 
@@ -77,9 +89,10 @@ impl StoredService {
         let start = &self.start;
         match &self.current {
             None => first_proposal(start),
-            Some(_) if self.has_other_options => {
-                Proposal::new(Way::Start, start.options.clone(), start.given.clone())
-            }
+            Some(_) if self.has_other_options => Proposal {
+                before_update: self.before_update.clone(),
+                ..Proposal::new(Way::Start, start.options.clone(), start.given.clone())
+            },
             Some(current) => Proposal::new(
                 Way::Restart,
                 current.options.in_process_of(&start.options),

@@ -167,3 +167,27 @@ fn on_dcos_a_service_that_is_exposed_already_runs_on_but_gets_no_authentication(
     );
     assert_eq!(refusals(&exposed, &with_users, &usual()).len(), 2);
 }
+
+#[test]
+fn on_dcos_a_running_update_can_be_cancelled_back_to_exposed_options() {
+    let exposed = on_dcos(&with_certificates(&json!({"backup": {"store": ""}})), false);
+    let with_store =
+        json!({"backup": {"store": "s3://b"}, "etcd": {"heartbeat_interval": 150}});
+    let with_store = on_dcos(&with_certificates(&with_store), false);
+    let without_certificates = on_dcos(
+        &json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}}),
+        false,
+    );
+    for update in [with_store, without_certificates] {
+        let service = Service::new();
+        let InitialState { model, version, .. } =
+            begin(&service.store, &exposed, &usual()).unwrap();
+        let mut state = samples::formed_state();
+        *state.edit_target() = model.target_id;
+        service.store.save(&state, version).unwrap();
+        for start in [&update, &exposed] {
+            let started = begin(&service.store, start, &usual()).unwrap();
+            assert_eq!(started.model.observed.target_errors, [""; 0]);
+        }
+    }
+}
