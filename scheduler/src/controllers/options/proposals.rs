@@ -78,7 +78,18 @@ pub(crate) fn restored_state(
         is_service_option(row) && !is_kept(row) && !NEVER_RESTORED.contains(&row.name)
     };
     let restored = read_given(saved)?.only(is_restored);
-    let given = restored.onto(&current.given.only(|row| !is_restored(row)));
+    // An open cluster of an earlier release has never named these, and its rebuild would wait for them.
+    let etcd = &current.options.etcd;
+    let is_consent = |row: &OptionRow| match row.name {
+        "etcd.tls_enabled" => !etcd.tls_enabled,
+        "etcd.client_cert_auth" => !etcd.client_cert_auth,
+        _ => false,
+    };
+    let given = restored.onto(
+        &current
+            .given
+            .only(|row| !is_restored(row) || is_consent(row)),
+    );
     let options = given.applied_to(&Options::default().in_process_of(&current.options));
     Ok(Proposal::new(Way::RestoredState, options, given))
 }
@@ -125,6 +136,18 @@ mod tests {
 
     use super::*;
     use crate::samples;
+
+    #[test]
+    fn the_consent_to_an_open_cluster_survives_unless_the_copy_has_tls() {
+        let given = read_given(&json!({"etcd": {"tls_enabled": false}})).unwrap();
+        let current =
+            Configuration::new(&Options::default(), &given, samples::target().program);
+        let open = restored_state(&current, &json!({}), |_| false).unwrap();
+        assert!(open.given.contains("etcd.tls_enabled"));
+        let saved = json!({"etcd": {"tls_enabled": true}});
+        let closed = restored_state(&current, &saved, |_| false).unwrap();
+        assert!(closed.options.etcd.tls_enabled);
+    }
 
     #[test]
     fn no_option_is_restored_that_destroys_data() {
