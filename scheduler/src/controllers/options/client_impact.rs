@@ -197,7 +197,8 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
         ("node.count", Whole(from), Whole(to)) if to < from && !addresses_from(*to).is_empty() => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
-        ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail.".to_owned(),
+        ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail. \
+            etcd's own compaction can also crash all members and lose keys (etcd#22376), so use it only for a client that needs it.".to_owned(),
         _ => return None,
     })
 }
