@@ -27,6 +27,9 @@ pub struct TrialRequest {
     /// With another user: whether an agent without a member may take the member that replaces this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_spare_agent: bool,
+    /// The CAs that have to vouch for new certificate files, as PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trusted_cas: Option<String>,
 }
 
 /// The part of a launch spec that is checked.

@@ -68,6 +68,9 @@ async fn run_trial(
     directories: &Directories,
     successor: Successor,
 ) -> TrialVerdict {
+    if let Err(why) = validate_certificate(request, spec) {
+        return refused(why);
+    }
     let directory = directories.sandbox.join(TRIAL_DIRECTORY);
     // An earlier executor may have left this directory.
     let _ = std::fs::remove_dir_all(&directory);
@@ -102,9 +105,6 @@ async fn try_in(
         if let Err(why) = user_check::validate(user, successor, host, sandbox).await {
             return Ok(refused(why));
         }
-    }
-    if let Err(why) = validate_certificate(launch_config, spec) {
-        return Ok(refused(why));
     }
     let mut spec = trial_spec(launch_config, spec);
     let programs = match &launch_config.program {
@@ -145,19 +145,23 @@ async fn try_in(
     Ok(watch(child).await)
 }
 
-/// Checks pre-issued files that the member does not use yet against its address. The trial's etcd would start with a
+/// Checks pre-issued files that the member does not use yet against its address and the trusted CAs. The trial's etcd would start with a
 /// certificate for any name, and so would the member, which nobody could then verify.
-fn validate_certificate(
-    launch_config: &TrialConfig,
-    spec: &LaunchSpec,
-) -> Result<(), String> {
-    let Some(files) = &launch_config.tuning.certificate else {
+fn validate_certificate(request: &TrialRequest, spec: &LaunchSpec) -> Result<(), String> {
+    let Some(files) = &request.launch_config.tuning.certificate else {
         return Ok(());
     };
     if spec.tls.has_certificates() && spec.tuning.certificate.as_ref() == Some(files) {
         return Ok(());
     }
-    certificate_check::validate(files, &spec.advertise_host).map_err(|error| error.cause)
+    certificate_check::validate(files, &spec.advertise_host)
+        .map_err(|error| error.cause)?;
+    match &request.trusted_cas {
+        Some(cas) => {
+            certificate_check::validate_issuer(&files[0], &spec.advertise_host, cas)
+        }
+        None => Ok(()),
+    }
 }
 
 /// Whether the member has data with which the new etcd does not start.

@@ -6,7 +6,7 @@ use etcd_launch::health::CertificateError;
 use etcd_launch::spec::bare_host;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
@@ -50,9 +50,57 @@ pub(crate) fn validate(files: &[String; 2], host: &str) -> Result<(), Certificat
     Ok(())
 }
 
+/// Verifies the file `certificate` as the scheduler does when it connects to `host` and trusts the PEM text `cas`.
+pub(crate) fn validate_issuer(
+    certificate: &str,
+    host: &str,
+    cas: &str,
+) -> Result<(), String> {
+    let chain: Vec<CertificateDer<'_>> = CertificateDer::pem_file_iter(certificate)
+        .and_then(Iterator::collect)
+        .map_err(|error| format!("{certificate} cannot be read ({error})"))?;
+    let (Some((leaf, intermediates)), Ok(name)) =
+        (chain.split_first(), ServerName::try_from(bare_host(host)))
+    else {
+        return Ok(());
+    };
+    etcd_admin::trust::in_certificates(cas.as_bytes())?
+        .verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now())
+        .map(drop)
+        .map_err(|error| format!("the certificate {certificate} cannot be verified with etcd.tls_ca_certificate ({error})"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_certificate_of_a_trusted_ca_passes() {
+        let [own, other] = ["own", "other"].map(|name| {
+            let mut params = rcgen::CertificateParams::default();
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params
+                .distinguished_name
+                .push(rcgen::DnType::CommonName, name);
+            rcgen::CertifiedIssuer::self_signed(
+                params,
+                rcgen::KeyPair::generate().unwrap(),
+            )
+            .unwrap()
+        });
+        let params = rcgen::CertificateParams::new(["10.0.0.1".to_owned()]).unwrap();
+        let issued = params
+            .signed_by(&rcgen::KeyPair::generate().unwrap(), &own)
+            .unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, issued.pem()).unwrap();
+        let validate =
+            |cas: &str| validate_issuer(file.path().to_str().unwrap(), "10.0.0.1", cas);
+
+        assert_eq!(validate(&(other.pem() + &own.pem())), Ok(()));
+        let refusal = validate(&other.pem()).unwrap_err();
+        assert!(refusal.contains("UnknownIssuer"), "{refusal}");
+    }
 
     #[test]
     fn each_mistake_is_named() {

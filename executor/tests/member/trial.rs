@@ -23,6 +23,7 @@ fn run_trial(
 ) -> TrialVerdict {
     let request = TrialRequest {
         has_spare_agent: false,
+        trusted_cas: None,
         format: FORMAT,
         id: "t2/7".into(),
         launch_config,

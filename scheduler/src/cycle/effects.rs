@@ -26,6 +26,7 @@ use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::adapters::secrets::SecretReader;
+use crate::controllers::certificates::Certificates;
 use crate::controllers::context::Context;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
@@ -157,6 +158,7 @@ pub(crate) fn mesos_call(
     frame: &LaunchFrame,
     source: &FileSource,
     feedback: Feedback,
+    certificates: &Certificates,
 ) -> Result<Option<Call>, NoCall> {
     Ok(Some(match effect {
         Effect::Accept { offer_id, .. }
@@ -199,8 +201,15 @@ pub(crate) fn mesos_call(
         } => {
             let what = (tuning, user.as_ref());
             let has_spare_agent = user.is_some() && trials::has_spare_agent(model);
-            let data =
-                trials::request(id, program.as_ref(), what, source, has_spare_agent)?;
+            let cas = certificates.cas_of_pre_issued();
+            let data = trials::request(
+                id,
+                program.as_ref(),
+                what,
+                source,
+                has_spare_agent,
+                cas,
+            )?;
             Call::message(v1_agent(agent_id), v1_executor(executor_id), data)
         }
         Effect::Drain {

@@ -562,7 +562,14 @@ impl Shell for EventLoop {
             .note_effect(&effect, &self.model.state, clock::now());
         let feedback = self.feedback_on(&effect);
         let (frame, files) = (&self.wiring.frame, &self.wiring.files);
-        match effects::mesos_call(&effect, &self.model, frame, files, feedback) {
+        match effects::mesos_call(
+            &effect,
+            &self.model,
+            frame,
+            files,
+            feedback,
+            &self.wiring.certificates,
+        ) {
             Ok(Some(mut call)) => {
                 if let Some(tls) = &self.executor_tls {
                     tls.add_to(&mut call, &self.model);

@@ -21,6 +21,7 @@ pub(crate) fn request(
     (tuning, user): (&Tuning, Option<&String>),
     source: &FileSource,
     has_spare_agent: bool,
+    trusted_cas: Option<String>,
 ) -> Result<Vec<u8>, NoCall> {
     let program = programs.map(|programs| where_to_get(programs, source));
     let request = TrialRequest {
@@ -32,6 +33,7 @@ pub(crate) fn request(
             user: user.cloned(),
         },
         has_spare_agent,
+        trusted_cas,
     };
     Ok(serde_json::to_vec(&request)?)
 }

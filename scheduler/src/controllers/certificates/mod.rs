@@ -432,6 +432,12 @@ impl Certificates {
         Ok(all)
     }
 
+    /// The CAs of `etcd.tls_ca_certificate` as PEM, if members have pre-issued certificates and that file is known.
+    pub(crate) fn cas_of_pre_issued(&self) -> Option<String> {
+        let cas = self.given.as_ref()?.trusted().ok()?;
+        (!cas.is_empty()).then(|| cas.concat())
+    }
+
     /// What operators have to exchange soon.
     #[must_use]
     pub(crate) fn warning(&self, numbers: &Numbers) -> Option<String> {

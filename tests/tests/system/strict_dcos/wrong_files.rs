@@ -182,6 +182,15 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
         mistake(own_files("host.crt", "wrong"), "/wrong"),
         mistake(own_files("host.crt", "host.key"), "not valid for"),
     ]);
+    let addresses = "$(dcos-etcd status --json | grep -oE '127[.][0-9.]+' | sort -u | sed 's/^/IP:/' | paste -sd,)";
+    shell.run(&format!(
+        "openssl req -x509 -key host.key -subj /CN=stranger -out stranger.crt \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName={addresses}"
+    ));
+    mistakes.push(mistake(
+        own_files("stranger.crt", "host.key"),
+        "UnknownIssuer",
+    ));
     for mistake in mistakes {
         if send(&shell, &mistake) {
             revert();
