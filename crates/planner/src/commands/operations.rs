@@ -249,17 +249,17 @@ pub fn finish_partial_restore(model: &mut Model, result: &OperationResult) {
 }
 
 /// Records what a scheduler finds at its start: options that differ from those of `before`, and jobs that have ended
-/// with its predecessor. `source` is the author of those options, unless an operator has announced them.
+/// with its predecessor. `source` is the author of those options, unless an operator has announced them. The predecessor
+/// has named their target `previewed_as`.
 pub fn record_start(
     state: &mut PersistedState,
     update: Option<UpdateGoal>,
+    previewed_as: Option<&TargetId>,
     source: &str,
     now: Timestamp,
 ) {
-    let announcement = update
-        .as_ref()
-        .and_then(|update| announcement(state, &update.to))
-        .cloned();
+    let mut ids = update.iter().map(|update| &update.to).chain(previewed_as);
+    let announcement = ids.find_map(|id| announcement(state, id)).cloned();
     let author = &announcement
         .as_ref()
         .map_or(source, |announced| &announced.author)

@@ -200,7 +200,7 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     );
     let stored = serde_json::to_string(&service.model.state).unwrap();
     service.model.state = serde_json::from_str(&stored).unwrap();
-    operations::record_start(&mut service.model.state, None, "DC/OS", service.now);
+    operations::record_start(&mut service.model.state, None, None, "DC/OS", service.now);
     assert_eq!(result(&service, replacement), None);
     // The first result stays.
     operations::finish_job(&mut service.model, backup, Ok(()));
@@ -226,6 +226,7 @@ fn an_update_at_a_start_has_the_author_who_has_announced_its_target() {
         operations::record_start(
             &mut service.model.state,
             Some(update),
+            None,
             "DC/OS",
             service.now,
         );

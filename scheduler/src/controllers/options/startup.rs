@@ -6,7 +6,7 @@
 mod preview;
 mod stored_service;
 
-use etcd_config::{Change, Options};
+use etcd_config::{Change, GivenOptions, Options};
 use etcd_planner::commands::operations;
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{PreviousTargets, TargetId, UpdateGoal};
@@ -22,7 +22,8 @@ use super::{inspection, rollback, unreadable};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::options_gate::{
-    self, Binaries, Facts, Findings, Permit, Proposal, Refusals, SCALE_IN_PERMISSION, Way,
+    self, Binaries, Configuration, Facts, Findings, Permit, Proposal, Refusals,
+    SCALE_IN_PERMISSION, Way, is_service_option,
 };
 use crate::state::clock;
 
@@ -201,7 +202,7 @@ fn state_with_target(
     is_refused: bool,
 ) -> Result<PersistedState, StoreError> {
     let (mut state, wanted) = (service.state.clone(), permit.configuration());
-    let mut update = None;
+    let (mut update, mut previewed_as) = (None, None);
     if let Some((stored, current)) = service.target.as_ref().zip(service.current.as_ref())
     {
         state.fill_missing_users(&current.options.service.user);
@@ -219,6 +220,7 @@ fn state_with_target(
         } else if state.target() != id {
             let old = options_of(stored)
                 .map_or_else(|| current.options.clone(), |(options, _)| options);
+            previewed_as = Some(id_in_preview(permit, &old, &current.given));
             let changes = etcd_config::changes(&old, &wanted.options);
             update = Some(UpdateGoal {
                 from: state.target().clone(),
@@ -243,7 +245,13 @@ fn state_with_target(
     } else {
         "the scheduler's options file"
     };
-    operations::record_start(&mut state, update, author, clock::monotonic());
+    operations::record_start(
+        &mut state,
+        update,
+        previewed_as.as_ref(),
+        author,
+        clock::monotonic(),
+    );
     let user = &wanted.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)
@@ -253,6 +261,19 @@ fn state_with_target(
     }
     state.fill_missing_users(user);
     Ok(state)
+}
+
+/// The ID that the previous scheduler's preview has given the permitted target. A target has the options of the process
+/// too, and Marathon gives each scheduler another address and sandbox.
+fn id_in_preview(permit: &Permit, old: &Options, old_given: &GivenOptions) -> TargetId {
+    let wanted = permit.configuration();
+    let of_process = old_given.only(|row| !is_service_option(row));
+    let previewed = Configuration::new(
+        &wanted.options.in_process_of(old),
+        &wanted.given.only(is_service_option).onto(&of_process),
+        wanted.programs.clone(),
+    );
+    StoredTarget::new(&previewed, permit.target().clone()).id()
 }
 
 /// Converts the state of an earlier release, unless this start is refused. A service can always be uninstalled.

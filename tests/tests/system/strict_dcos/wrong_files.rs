@@ -238,4 +238,11 @@ fn client_certificates_need_a_protected_state_and_protected_backups() {
             .contains("options_refused")
     );
     assert_eq!(shell.option_in_force("etcd", "client_cert_auth"), true);
+
+    // The new scheduler has another sandbox and port, and still knows who has asked for its options.
+    let history = shell.run("dcos-etcd update history");
+    assert!(
+        history.contains("client_cert_auth") && !history.contains("DC/OS"),
+        "{history}"
+    );
 }
