@@ -204,7 +204,7 @@ pub(crate) struct Proposal {
     pub(crate) way: Way,
     /// The options to store.
     pub(crate) options: Options,
-    /// Those of the options that an operator has set, now or earlier.
+    /// The options that an operator has set, now or earlier.
     pub(crate) given: GivenOptions,
     /// The options to validate. For a request, they also have those that it names and that only a start can apply.
     pub(crate) requested: Options,

@@ -22,7 +22,7 @@ pub(crate) fn is_service_option(row: &OptionRow) -> bool {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Configuration {
     pub(crate) options: Options,
-    /// Those of the options that an operator has set. The next change is merged into them.
+    /// The options that an operator has set. The next change is merged into them.
     pub(crate) given: GivenOptions,
     pub(crate) programs: Programs,
 }

@@ -23,7 +23,7 @@ pub(crate) fn programs() -> [PathBuf; 2] {
     [previous, etcd_tests::programs::own_directory().unwrap()]
 }
 
-/// The same for an upgrade from 1.7.0, whose defaults differ from ours.
+/// The directories with the binaries of 1.7.0 and of this release. Only 1.7.0 has other defaults than ours.
 pub(crate) fn programs_from_1_7_0() -> [PathBuf; 2] {
     let oldest = etcd_tests::previous_release::binaries_of(RELEASE_1_7_0).unwrap();
     [oldest, etcd_tests::programs::own_directory().unwrap()]

@@ -23,7 +23,7 @@ use crate::controllers::keyspace::aside;
 /// The comparison ends once it has found more released keys than a refusal names.
 const NAMED_KEYS: usize = 10;
 
-/// These limits of one request are within the lowest `etcd.max_txn_ops` and `etcd.max_request_bytes`.
+/// One comparison request stays within the lowest `etcd.max_txn_ops` and `etcd.max_request_bytes`.
 const BATCH_KEYS: usize = 100;
 const BATCH_BYTES: usize = 256 << 10;
 

@@ -8,7 +8,7 @@ use super::start_options::StartOptions;
 use super::stored::read_given;
 use crate::options_gate::{Configuration, Proposal, Way, is_service_option};
 
-/// These options delete or replace data, or would let a drill write to production's store.
+/// `state restore` skips the options that delete or replace data, or that would let a drill write to production's store.
 /// `service.replace_framework` is an option of the process, and so in no copy.
 const NEVER_RESTORED: [&str; 5] = [
     "service.new_cluster",

@@ -40,7 +40,7 @@ impl StartOptions {
         }
     }
 
-    /// These options with the changes that requests have made since the last start.
+    /// Returns the start's options with the changes that requests have made since the last start.
     ///
     /// DC/OS gives all options at each start, also those of requests, so they count as they are.
     pub(crate) fn effective(&self, store: &Store) -> Result<Self, StoreError> {
