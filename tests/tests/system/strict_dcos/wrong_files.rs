@@ -182,6 +182,13 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
         mistake(own_files("host.crt", "wrong"), "/wrong"),
         mistake(own_files("host.crt", "host.key"), "not valid for"),
     ]);
+    let ca_key = |path: &str| json!({"etcd": {"tls_ca_key_uri": format!("http://{server}/{path}")}});
+    mistakes.extend(with_and_without_tls(vec![mistake(
+        ca_key("missing"),
+        "etcd.tls_ca_key_uri",
+    )]));
+    let short_key = merged(json!({"etcd": {"tls_enabled": true}}), &ca_key("wrong/key"));
+    mistakes.push(mistake(short_key, "needs at least 32 random characters"));
     let addresses = "$(dcos-etcd status --json | grep -oE '127[.][0-9.]+' | sort -u | sed 's/^/IP:/' | paste -sd,)";
     shell.run(&format!(
         "openssl req -x509 -key host.key -subj /CN=stranger -out stranger.crt \
