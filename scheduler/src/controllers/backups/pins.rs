@@ -20,8 +20,6 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 const AFTER_RESTORE_MS: u64 = DAY_MS;
 /// The faults of a new etcd version, or a restore of the wrong backup, may take days to show.
 const TWO_WEEKS_MS: u64 = 14 * DAY_MS;
-/// The default store is small, and a drill may restore many times.
-const SAFETY_PINS_IN_DEFAULT_STORE: usize = 3;
 
 /// How `by` starts in the backup of a retained volume. Manifests have no other sign of that.
 pub(super) const RETAINED_VOLUME_PREFIX: &str = "the retained volume on";
@@ -216,7 +214,7 @@ impl HeldPins {
         let mut obsolete = BTreeSet::new();
         let mut seen = BTreeSet::new();
         let mut upgrades = BTreeSet::new();
-        let mut safety_pins = 0;
+
         // The newest backup comes first, and its pin with the latest end.
         for pin in pins.into_iter().rev() {
             let is_extended = !seen.insert((&pin.backup, pin.reason, pin.revision));
@@ -224,16 +222,14 @@ impl HeldPins {
                 PinReason::RestoreSource | PinReason::BeforeKeyLoss => is_extended,
                 // An update that has to wait repeats its backup, and only the last one precedes the change.
                 PinReason::BeforeUpgrade => !upgrades.insert(&pin.target_id),
-                PinReason::SafetyBackup => {
-                    safety_pins += 1;
-                    catalog.is_default_store()
-                        && safety_pins > SAFETY_PINS_IN_DEFAULT_STORE
-                }
                 PinReason::RetainedVolume => {
                     self.volume_backups.contains(&pin.backup)
                         && !facts.volume_backups.contains(&pin.backup)
                 }
-                PinReason::StateLoss | PinReason::Operator | PinReason::Unknown => false,
+                PinReason::SafetyBackup
+                | PinReason::StateLoss
+                | PinReason::Operator
+                | PinReason::Unknown => false,
             };
             if is_replaced || has_ended(pin, catalog.now_ms()) {
                 obsolete.insert(pin);

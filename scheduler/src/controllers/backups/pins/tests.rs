@@ -69,13 +69,14 @@ fn safety(id: &str, revision: i64) -> Manifest {
 }
 
 #[test]
-fn a_safety_backup_stays_for_two_weeks_and_in_the_default_store_the_newest_three() {
+fn a_safety_backup_stays_for_two_weeks_however_many_follow_it() {
     let backups =
         [1, 2, 3, 4, 5].map(|number| safety(&format!("s{number}"), number * 10));
     for (is_default_store, now_ms, expected) in [
         (false, TWO_WEEKS_MS, ""),
         (false, TWO_WEEKS_MS + HOUR_MS, "s1"),
-        (true, DAY_MS, "s1"),
+        (true, TWO_WEEKS_MS, ""),
+        (true, TWO_WEEKS_MS + HOUR_MS, "s1"),
     ] {
         let mut installation = Installation {
             is_default_store,
