@@ -269,8 +269,10 @@ async fn check(
             .check_disks(asked_at, checked.database_bytes, flags)
             .await
             .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
-        if deletes_old && !without_saving {
-            checker.check_can_save(source.as_deref()).await?;
+        if !without_saving {
+            checker
+                .check_can_save(source.as_deref(), deletes_old)
+                .await?;
         }
     }
     Ok(answer::ok(&RestoreCheck {

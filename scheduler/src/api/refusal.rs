@@ -281,6 +281,7 @@ impl Refusal {
                 | NoBackup::ReleasedKeys(_)
                 | NoBackup::LeasesUnknown(_)
                 | NoBackup::NotImported(_)
+                | NoBackup::NoSpaceForSafetyBackup { .. }
                 | NoBackup::Restored(_),
             ) => (StatusCode::CONFLICT, "not_now"),
             Self::Backup(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_store"),

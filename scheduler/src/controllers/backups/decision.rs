@@ -5,11 +5,15 @@
 //! nothing without one. So a new reason to keep a backup needs no change elsewhere.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_api::backups::name_some;
 use etcd_backoff::Backoff;
-use etcd_backup::catalog::{Catalog, Entry, Listing, TimelineId, Trigger};
+use etcd_backup::catalog::{
+    BackupKind, Catalog, Entry, Listing, Location, TimelineId, Trigger,
+};
 use etcd_backup::manifest::Auth;
 use etcd_backup::store::Segment;
 use etcd_backup::timeline::Due;
@@ -393,6 +397,78 @@ fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifes
     let mut seen = BTreeSet::new();
     backups.retain(|backup| seen.insert(backup.id.clone()));
     backups
+}
+
+/// The backups that an operator could delete so that the store has `missing_bytes` more for a safety backup.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct DeletionAdvice {
+    pub(crate) backups: Vec<String>,
+    /// Those of them that may have the only copy of a write: safety backups, and whatever is pinned.
+    pub(crate) irreplaceable: Vec<String>,
+}
+
+/// Chooses the backups whose deletion loses least. `None` if all of them together would not be enough.
+///
+/// Older unpinned backups come first. Of the others, the newest comes first: in a run of restores, the oldest safety backup
+/// has the writes of clients, whereas the later ones mostly repeat what was restored.
+pub(crate) fn advise_deletion(
+    catalog: &Catalog,
+    keep: Keep,
+    mut missing_bytes: u64,
+    pins: &Pins,
+    in_use: &InUse,
+) -> Option<DeletionAdvice> {
+    // These make space without an operator.
+    let mut displaced = BTreeSet::new();
+    for permit in permits(
+        displaceable(catalog, keep, SpaceClaim::Upload),
+        pins,
+        in_use,
+    ) {
+        missing_bytes = missing_bytes.saturating_sub(permit.manifest.archive_bytes);
+        displaced.insert(permit.manifest.id);
+    }
+    let is_candidate = |entry: &&Entry| {
+        entry.location == Location::Current
+            && !in_use.contains(&entry.id)
+            && !displaced.contains(&*entry.id)
+    };
+    let is_irreplaceable =
+        |entry: &&Entry| entry.kind == BackupKind::Safety || pins.has_backup(&entry.id);
+    let candidates = catalog.listing().backups.iter().filter(is_candidate);
+    let (irreplaceable, ordinary): (Vec<&Entry>, Vec<&Entry>) =
+        candidates.partition(is_irreplaceable);
+
+    let mut advice = DeletionAdvice::default();
+    for entry in ordinary.into_iter().chain(irreplaceable.into_iter().rev()) {
+        advice.backups.push(entry.manifest.id.clone());
+        if is_irreplaceable(&entry) {
+            advice.irreplaceable.push(entry.manifest.id.clone());
+        }
+        missing_bytes = missing_bytes.saturating_sub(entry.manifest.archive_bytes);
+        if missing_bytes == 0 {
+            return Some(advice);
+        }
+    }
+    None
+}
+
+impl fmt::Display for DeletionAdvice {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let backups = name_some(&self.backups, self.backups.len());
+        write!(
+            formatter,
+            "To make space, run `backup delete ID` for {backups}"
+        )?;
+        if self.irreplaceable.is_empty() {
+            return Ok(());
+        }
+        write!(
+            formatter,
+            ". Before that, keep a copy of {} with `backup download ID`: a pinned or safety backup may have the only copy of a write",
+            name_some(&self.irreplaceable, self.irreplaceable.len())
+        )
+    }
 }
 
 fn permits(expired: Vec<Manifest>, pins: &Pins, in_use: &InUse) -> Vec<BackupPermit> {

@@ -8,8 +8,8 @@ use etcd_admin::pages::Contents;
 use etcd_api::backup_id::{LATEST, UserChoice};
 use etcd_api::backups::RestoreCheck;
 use etcd_api::{What, backup_id};
-use etcd_backup::Manifest;
 use etcd_backup::catalog::{BackupKind, Defect, Latest, RecoveryPoint};
+use etcd_backup::{Manifest, Store};
 use etcd_keys::Database;
 use etcd_keys::rewriting::Leases;
 use etcd_launch::SNAPSHOT_FILE;
@@ -173,8 +173,8 @@ impl RestoreChecker {
             users,
         } = checked;
         info!(id = manifest.id, "the backup can be restored");
-        if must_save && !without_saving {
-            self.check_can_save(Some(&manifest.id)).await?;
+        if !without_saving {
+            self.check_can_save(Some(&manifest.id), must_save).await?;
         }
         self.repository.pin_restore_source(&manifest.id);
         let chosen = What::RestoreBegins {
@@ -306,20 +306,39 @@ impl RestoreChecker {
     }
 
     /// Checks that the store would take a safety backup beside `source`, the backup or recovery point to restore.
+    ///
+    /// Without `must_save`, the replaced data can stay on the volumes until the store takes it. The restore is then refused only
+    /// if the operator can make space at once, and the cluster serves meanwhile.
     pub(crate) async fn check_can_save(
         &self,
         source: Option<&str>,
+        must_save: bool,
     ) -> Result<(), NoBackup> {
-        let store = self.repository.store_for_data().await?;
-        let largest = largest_database(&self.context.published.borrow());
-        self.full
-            .retention
-            .check_can_make_space(&store, largest, SpaceClaim::Upload, source)
-            .await?;
+        if !must_save {
+            if !self.is_serving() {
+                return Ok(());
+            }
+            return match self.check_space_to_save(source).await {
+                Err(refusal @ NoBackup::NoSpaceForSafetyBackup { .. }) => Err(refusal),
+                _ => Ok(()),
+            };
+        }
+        let store = self.check_space_to_save(source).await?;
         store
             .try_writing()
             .await
             .map_err(|error| NoBackup::NotSaved(vec![error.to_string()]))
+    }
+
+    async fn check_space_to_save(&self, source: Option<&str>) -> Result<Store, NoBackup> {
+        let store = self.repository.store_for_data().await?;
+        let largest = largest_database(&self.context.published.borrow());
+        let retention = &self.full.retention;
+        retention
+            .check_can_make_space(&store, largest, SpaceClaim::Upload, source)
+            .await
+            .map_err(|error| retention.advise_deletion(error, source))?;
+        Ok(store)
     }
 
     /// Makes the checks of an import and a restore, and stores nothing.

@@ -73,6 +73,17 @@ pub(crate) enum NoBackup {
         /// In megabytes.
         limit: u64,
     },
+    /// The store is too full for the safety backup of a restore, and deleting backups would help.
+    #[error(
+        "the backup store has no space for a safety backup of the current data, so nothing has changed. {advice}. \
+         Or give the store more space: {cause}"
+    )]
+    NoSpaceForSafetyBackup {
+        /// How much space is missing.
+        cause: String,
+        /// Which backups to delete.
+        advice: String,
+    },
     /// The disk cannot be looked at.
     #[error("{}: {source}", .directory.display())]
     Disk {

@@ -4,7 +4,9 @@ use etcd_api::backup_id;
 use etcd_backup::Store;
 
 use super::Retention;
-use crate::controllers::backups::decision::{DeleteRequest, InUse, Requests, SpaceClaim};
+use crate::controllers::backups::decision::{
+    DeleteRequest, InUse, Requests, SpaceClaim, advise_deletion,
+};
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::Job;
 
@@ -63,20 +65,42 @@ impl Retention {
         if self.repository.ensure_listed().await.is_err() {
             return Err(full);
         }
-        // Only the source counts: a restore that asks this needs the other backups only until its check has ended.
-        let mut in_use = InUse::default();
-        in_use
-            .restored
-            .extend(source.map(|id| backup_id::split(id).0.to_owned()));
         let decision = self.repository.decide(Requests {
             delete: self.request_for(&full, claim),
-            in_use,
+            in_use: needed_by_restore(source),
             ..Requests::default()
         });
         if decision.deletes_nothing() {
             return Err(full);
         }
         Ok(())
+    }
+
+    /// Names the backups to delete if `error` is a lack of space that their deletion would end. Any other error stays as it is.
+    pub(crate) fn advise_deletion(
+        &self,
+        error: NoBackup,
+        source: Option<&str>,
+    ) -> NoBackup {
+        let missing_megabytes = match &error {
+            NoBackup::NoRoom { needed, free, .. } => needed.saturating_sub(*free),
+            NoBackup::DiskLimit { needed, limit } => needed.saturating_sub(*limit),
+            _ => return error,
+        };
+        let advice = advise_deletion(
+            &self.repository.update_pins(),
+            self.repository.config().keep,
+            missing_megabytes << 20,
+            &self.repository.pins(),
+            &needed_by_restore(source),
+        );
+        match advice {
+            Some(advice) => NoBackup::NoSpaceForSafetyBackup {
+                cause: error.to_string(),
+                advice: advice.to_string(),
+            },
+            None => error,
+        }
     }
 
     /// Only a directory tells how much space it has.
@@ -109,4 +133,13 @@ impl Retention {
             missing_bytes: megabytes.saturating_mul(1 << 20),
         })
     }
+}
+
+/// Only the source counts: a restore that asks for space needs the other backups only until its check has ended.
+fn needed_by_restore(source: Option<&str>) -> InUse {
+    let mut in_use = InUse::default();
+    in_use
+        .restored
+        .extend(source.map(|id| backup_id::split(id).0.to_owned()));
+    in_use
 }

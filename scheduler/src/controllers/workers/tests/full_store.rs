@@ -144,13 +144,13 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
     for id in &old[..2] {
         backups.repository.pin_restore_source(id);
     }
-    let check = |source| Box::pin(backups.restore.check_can_save(Some(source)));
+    let check = |source| Box::pin(backups.restore.check_can_save(Some(source), true));
     let point = format!("{}_r7", old[2]);
     check(old[4].as_str()).await.unwrap();
     for source in [&old[2], &point] {
         let refused = check(source.as_str()).await;
         assert!(
-            matches!(refused, Err(NoBackup::DiskLimit { .. })),
+            matches!(refused, Err(NoBackup::NoSpaceForSafetyBackup { .. })),
             "{source}"
         );
     }
@@ -218,4 +218,50 @@ async fn the_default_store_keeps_what_the_operator_has_set() {
         }
         assert_eq!(service.ids().len(), expected);
     }
+}
+
+#[tokio::test]
+async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_none_would_help()
+ {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 5, true).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    for id in &old[..3] {
+        backups.repository.pin_restore_source(id);
+    }
+    let set_database = |megabytes: u64| {
+        service._published.send_modify(|published| {
+            for probe in Arc::make_mut(published).probes.values_mut() {
+                probe.answer.as_mut().unwrap().db_size_bytes = megabytes << 20;
+            }
+        });
+    };
+    let check = || Box::pin(backups.restore.check_can_save(Some(&old[4]), false));
+
+    set_database(1);
+    let refusal = check().await.unwrap_err().to_string();
+    let (unpinned, pinned) = (&old[3], &old[2]);
+    assert!(
+        refusal.contains(&format!("`backup delete ID` for {unpinned}, {pinned}. Before that, keep a copy of {pinned} with")),
+        "{refusal}"
+    );
+
+    // No deletion makes space for this database, so its data stays on the volumes.
+    set_database(50);
+    check().await.unwrap();
+
+    set_database(1);
+    let healthy = service._published.borrow().healthy.clone();
+    service
+        ._published
+        .send_modify(|published| Arc::make_mut(published).healthy.clear());
+    check().await.unwrap();
+
+    service
+        ._published
+        .send_modify(|published| Arc::make_mut(published).healthy = healthy);
+    for id in [unpinned, pinned] {
+        backups.delete(id).await.unwrap();
+    }
+    check().await.unwrap();
 }
