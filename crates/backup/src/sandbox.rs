@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
@@ -14,6 +15,9 @@ use object_store::{
     MultipartUpload, ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions,
     PutPayload, PutResult, Result,
 };
+use tokio::time::Instant;
+
+use crate::store::MANIFEST;
 
 /// How the URL of such a store starts. The agent's host name and the directory follow.
 pub const SANDBOX_SCHEME: &str = "sandbox://";
@@ -43,6 +47,27 @@ impl SandboxFiles {
             sizes: Arc::new(sizes.collect()),
             download,
         }
+    }
+
+    /// Hides each backup whose manifest cannot be downloaded, since one such file would fail the listing of all others.
+    /// Returns the paths of those manifests with their errors. It tries no further ones after `patience`.
+    pub async fn remove_unreadable_backups(
+        &mut self,
+        patience: Duration,
+    ) -> Vec<(String, io::Error)> {
+        let started = Instant::now();
+        let mut unreadable = Vec::new();
+        for path in Arc::clone(&self.sizes).keys() {
+            if path.filename() != Some(MANIFEST) || started.elapsed() > patience {
+                continue;
+            }
+            let download = (self.download)(path.as_ref());
+            if let Err(error) = download.try_for_each(async |_| Ok(())).await {
+                self.remove_backup(path.as_ref().rsplit('/').nth(1).unwrap_or_default());
+                unreadable.push((path.to_string(), error));
+            }
+        }
+        unreadable
     }
 
     /// Hides the files of a backup.

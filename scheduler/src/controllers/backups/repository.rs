@@ -8,6 +8,7 @@ mod fetching;
 mod forwarding;
 mod listing;
 mod pinning;
+mod sandbox_copy;
 mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};

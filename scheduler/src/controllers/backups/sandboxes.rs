@@ -27,24 +27,34 @@ pub(crate) struct SandboxStore {
     pub(super) host: String,
     /// The store's path on that host.
     pub(super) directory: String,
-    /// The IDs of its newest backups, for the messages if it cannot be listed.
+    /// The IDs of its newest backups, so that their loss is noticed and named.
     pub(super) backups: Vec<String>,
+    /// The one of `backups` that was still being written, and so is no loss if the sandbox lacks it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unfinished: Option<String>,
     /// When the next scheduler started, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left_at_ms: Option<u64>,
-    /// The backups that were deleted since, and must not come back from here.
+    /// The backups that were deleted since, or reported as damaged. They must not come back from here.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     deleted: BTreeSet<String>,
 }
 
 impl SandboxStore {
     /// `backups` has the oldest first.
-    pub(super) fn new(host: String, directory: String, mut backups: Vec<String>) -> Self {
+    pub(super) fn new(
+        host: String,
+        directory: String,
+        mut backups: Vec<String>,
+        unfinished: Option<String>,
+    ) -> Self {
+        backups.extend(unfinished.clone());
         backups.drain(..backups.len().saturating_sub(REMEMBERED_IDS));
         SandboxStore {
             host,
             directory,
             backups,
+            unfinished,
             left_at_ms: None,
             deleted: BTreeSet::new(),
         }
@@ -63,8 +73,10 @@ pub(super) struct Source {
     pub(super) phase: Phase,
     /// Why the last attempt has failed. It stays during the next one.
     pub(super) failure: Option<String>,
-    /// Since when the agent has said that it lacks the sandbox.
-    pub(super) absent_since_ms: Option<u64>,
+    /// Since when the agent has said that it lacks the sandbox, or has listed it without some of its backups.
+    absent_since_ms: Option<u64>,
+    /// The segments whose damage has had its event. Each further attempt skips them.
+    pub(super) damaged_segments: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,12 +91,19 @@ impl Source {
         for id in &self.store.deleted {
             files.remove_backup(id);
         }
-        (self.files, self.phase, self.absent_since_ms) =
-            (Some(files), Phase::Fetching, None);
+        (self.files, self.phase) = (Some(files), Phase::Fetching);
     }
 
-    pub(super) fn fail(&mut self, failure: String) {
+    /// Ends an attempt. `absent_at_ms` is the current time if the agent has said that it lacks what is still missing.
+    pub(super) fn fail(&mut self, failure: String, absent_at_ms: Option<u64>) {
         (self.phase, self.failure) = (Phase::AwaitingRetry, Some(failure));
+        self.absent_since_ms =
+            absent_at_ms.map(|now_ms| self.absent_since_ms.unwrap_or(now_ms));
+    }
+
+    /// Gives up a backup whose loss has had its event.
+    pub(super) fn write_off(&mut self, id: &str) {
+        self.store.deleted.insert(id.to_owned());
     }
 
     pub(super) fn is_hopeless(&self, now_ms: u64) -> bool {
@@ -122,6 +141,7 @@ impl Sandboxes {
                 phase: Phase::Untried,
                 failure: None,
                 absent_since_ms: None,
+                damaged_segments: BTreeSet::new(),
             }
         });
         Sandboxes {
@@ -167,10 +187,8 @@ impl Sandboxes {
         let Some(source) = self.get_mut(url) else {
             return;
         };
-        source.fail(failure);
+        source.fail(failure, is_absent.then_some(now_ms));
         source.files = None;
-        source.absent_since_ms =
-            is_absent.then(|| source.absent_since_ms.unwrap_or(now_ms));
         let left_at_ms = source.store.left_at_ms;
         self.backup_needed_after_ms = self.backup_needed_after_ms.max(left_at_ms);
     }
@@ -202,11 +220,25 @@ impl Sandboxes {
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let ids = store
-            .backups
-            .iter()
-            .filter(|id| !is_stored(id) && !store.deleted.contains(*id));
-        ids.cloned().collect()
+        let mut ids = store.backups.clone();
+        ids.retain(|id| !is_stored(id) && !store.deleted.contains(id));
+        ids
+    }
+
+    /// The complete backups that a sandbox had, and that neither have arrived nor can come from another sandbox.
+    pub(super) fn missing(
+        &self,
+        store: &SandboxStore,
+        is_stored: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
+        let others = self.sources.iter().map(|source| &source.store);
+        let elsewhere: BTreeSet<&String> = others
+            .filter(|other| other.url() != store.url())
+            .flat_map(|other| &other.backups)
+            .collect();
+        let mut ids = Self::unfetched(store, is_stored);
+        ids.retain(|id| !elsewhere.contains(id) && store.unfinished.as_ref() != Some(id));
+        ids
     }
 
     pub(super) fn warnings(&self, is_stored: impl Fn(&str) -> bool) -> Vec<Warning> {
@@ -244,8 +276,12 @@ mod tests {
             ([false, true], GONE_AFTER_MS, false),
             ([true, false], GONE_AFTER_MS, false),
         ] {
-            let store =
-                SandboxStore::new("a".to_owned(), "/1".to_owned(), vec!["1".to_owned()]);
+            let store = SandboxStore::new(
+                "a".to_owned(),
+                "/1".to_owned(),
+                vec!["1".to_owned()],
+                None,
+            );
             // The two days count from the first successor's start.
             let first = Sandboxes::resume(vec![store.clone()], 0);
             let mut sandboxes = Sandboxes::resume(first.stores(), 10);

@@ -2,7 +2,6 @@
 //!
 //! Until a backup has arrived, its sandbox is listed and read as an earlier store.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,16 +9,17 @@ use etcd_api::{What, backup_id};
 use etcd_backoff::Backoff;
 use etcd_backup::catalog::{Catalog, Location, Warning};
 use etcd_backup::sandbox::SandboxFiles;
-use etcd_backup::store::{Listed, PinFile, Segment};
+
 use etcd_backup::{BackupError, Manifest, Store};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::Repository;
+use super::sandbox_copy::{FAILURE_PATIENCE, FailedFiles, SandboxCopy, copy_failure};
 use crate::adapters::mesos::sandbox_files::SandboxError;
 use crate::controllers::backups::config::{OWN_DIRECTORY, own_url};
-use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
+
 use crate::controllers::backups::sandboxes::{SandboxStore, Sandboxes};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::{Job, JobKind};
@@ -29,19 +29,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
 /// How long a listing waits for the agents' first answers, and a client for the segments. Clients time out after 30 s.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A wrong checksum may be the network's fault.
-const ATTEMPTS_PER_FILE: usize = 2;
-
-/// One attempt at one sandbox.
-struct Fetch<'a> {
-    repository: &'a Repository,
-    sandbox: &'a SandboxStore,
-    from: Store,
-    to: Store,
-    job: Job,
-}
-
-fn is_stored(catalog: &Catalog, id: &str) -> bool {
+pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
     catalog.get(id).is_some_and(|entry| {
         entry.location == Location::Current && !entry.manifest.is_archive_incomplete
     })
@@ -75,21 +63,44 @@ impl Repository {
                 .run(JobKind::Fetch, &Job::default(), fetch)
                 .await
                 .flatten();
-            let url = sandbox.url();
-            self.sandboxes.send_modify(|sandboxes| {
-                match (result, sandboxes.get_mut(&url)) {
-                    (Err(error), Some(source)) => source.fail(format!(
-                        "The copy from agent {} has failed: {error}",
-                        sandbox.host
-                    )),
-                    _ => sandboxes.sources.retain(|source| source.store.url() != url),
-                }
-            });
+            self.end_fetch(sandbox, result);
         }
         self.give_up_sandboxes();
         // Its error is a warning.
         let _ = self.look().await;
         self.context.persist().await;
+    }
+
+    /// Forgets a sandbox only if all that it had has arrived. An agent lists whatever is left during a garbage collection, and
+    /// nothing if it cannot read the directory (Mesos: `src/files/files.cpp`), so a complete listing proves nothing.
+    fn end_fetch(&self, sandbox: &SandboxStore, result: Result<FailedFiles, NoBackup>) {
+        let (url, host, catalog) = (sandbox.url(), &sandbox.host, self.catalog());
+        let failure = match result {
+            Ok(failed) => failed.describe(),
+            Err(error) => Some(error.to_string()),
+        };
+        self.sandboxes.send_modify(|sandboxes| {
+            let Some(store) = sandboxes.get_mut(&url).map(|source| source.store.clone())
+            else {
+                return;
+            };
+            let missing = sandboxes.missing(&store, |id| is_stored(&catalog, id));
+            let (failure, absent_at_ms) = match failure {
+                Some(failure) => (copy_failure(host, &failure), None),
+                None if !missing.is_empty() => (
+                    format!("Agent {host} lists that sandbox without them"),
+                    Some(catalog.now_ms()),
+                ),
+                None => {
+                    info!(agent = host, "fetched the backups of an earlier sandbox");
+                    sandboxes.sources.retain(|source| source.store.url() != url);
+                    return;
+                }
+            };
+            if let Some(source) = sandboxes.get_mut(&url) {
+                source.fail(failure, absent_at_ms);
+            }
+        });
     }
 
     async fn open_sandbox(&self, sandbox: &SandboxStore) -> Option<SandboxFiles> {
@@ -120,36 +131,59 @@ impl Repository {
         listed
     }
 
+    /// Copies what it can. Fails only if it cannot begin.
     async fn fetch(
         &self,
         sandbox: &SandboxStore,
-        files: SandboxFiles,
+        mut files: SandboxFiles,
         job: Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<FailedFiles, NoBackup> {
         job.wait_for(self.look()).await?;
         let settings = self.settings().await?;
-        let fetch = Fetch {
-            from: Store::open_sandbox(
+        let open = |files: &SandboxFiles| {
+            Store::open_sandbox(
                 &sandbox.url(),
-                files,
-                settings,
+                files.clone(),
+                settings.clone(),
                 &self.context.service,
-            )?,
-            // Not `store_for_data`: nothing is decrypted without a key, and what is plain has been so.
+            )
+        };
+        let mut failed = FailedFiles::default();
+        let listed = match open(&files)?.look().await {
+            Ok(listed) => listed,
+            Err(_) => {
+                for (path, error) in
+                    files.remove_unreadable_backups(FAILURE_PATIENCE).await
+                {
+                    failed.add(path, &error);
+                }
+                open(&files)?.look().await?
+            }
+        };
+        // From one sandbox to the next, plaintext stays as private as it was. Any other store follows the rule for new backups.
+        let plaintext_refusal = if self.config().is_own_disk {
+            None
+        } else {
+            self.store_for_data()
+                .await
+                .err()
+                .map(|error| error.to_string())
+        };
+        let mut copy = SandboxCopy {
+            from: open(&files)?,
             to: self.store().await?,
             repository: self,
             sandbox,
             job,
+            plaintext_refusal,
+            failed,
+            time_lost: Duration::ZERO,
         };
-        fetch.to.copy_users(&fetch.from).await?;
-        // Retention would delete segments whose full backup has not arrived.
-        fetch.backups().await?;
-        fetch.segments().await?;
-        info!(
-            agent = sandbox.host,
-            "fetched the backups of an earlier sandbox"
-        );
-        Ok(())
+        copy.users().await;
+        copy.backups(listed).await;
+        // These come last, since retention would delete segments whose full backup has not arrived.
+        copy.segments().await?;
+        Ok(copy.failed)
     }
 
     fn give_up_sandboxes(&self) {
@@ -162,20 +196,16 @@ impl Repository {
                     .extract_if(.., |source| source.is_hopeless(catalog.now_ms())),
             );
         });
-        let others = self.sandboxes.borrow().stores();
-        let is_elsewhere = |id: &str| {
-            is_stored(&catalog, id)
-                || others
-                    .iter()
-                    .any(|other| other.backups.iter().any(|other| other == id))
-        };
         for source in hopeless {
-            let ids = Sandboxes::unfetched(&source.store, is_elsewhere);
+            let ids = self
+                .sandboxes
+                .borrow()
+                .missing(&source.store, |id| is_stored(&catalog, id));
             self.announce_loss(ids, &source.failure.unwrap_or_default());
         }
     }
 
-    fn announce_loss(&self, ids: Vec<String>, why: &str) {
+    pub(super) fn announce_loss(&self, ids: Vec<String>, why: &str) {
         if !ids.is_empty() {
             warn!(?ids, why, "backups of an earlier sandbox are lost");
             self.context.announce(What::BackupsLost { ids }, why);
@@ -328,150 +358,19 @@ impl Repository {
         let own = listed.iter().filter(|entry| {
             *entry.manifest.earlier_store.as_ref().unwrap_or(&config.url) == own_url
         });
-        let mut ids: Vec<String> = own.map(|entry| entry.manifest.id.clone()).collect();
-        ids.extend(running.filter(|_| config.is_own_disk));
-        if !ids.is_empty() {
+        let ids: Vec<String> = own.map(|entry| entry.manifest.id.clone()).collect();
+        let unfinished = running.filter(|id| config.is_own_disk && !ids.contains(id));
+        if !ids.is_empty() || unfinished.is_some() {
             stores.insert(
                 0,
-                SandboxStore::new(sandbox.host.clone(), self.own_directory(), ids),
+                SandboxStore::new(
+                    sandbox.host.clone(),
+                    self.own_directory(),
+                    ids,
+                    unfinished,
+                ),
             );
         }
         stores
-    }
-}
-
-impl Fetch<'_> {
-    async fn backups(&self) -> Result<(), NoBackup> {
-        let Listed {
-            mut manifests,
-            pins,
-            ..
-        } = self.from.look().await?;
-        let unreadable = manifests.extract_if(.., |manifest| manifest.is_placeholder());
-        let mut unreadable: Vec<String> =
-            unreadable.map(|manifest| manifest.id).collect();
-        while !manifests.is_empty() {
-            let wanted = self.repository.sandboxes.borrow().wanted.clone();
-            let first = manifests
-                .iter()
-                .position(|manifest| wanted.contains(&manifest.id));
-            let backup = manifests.remove(first.unwrap_or(manifests.len() - 1));
-            self.backup(&backup, &pins).await?;
-            // Restores may wait for it.
-            self.repository.sandboxes.send_modify(|_| {});
-        }
-        let catalog = self.repository.catalog();
-        unreadable.retain(|id| !is_stored(&catalog, id));
-        let SandboxStore {
-            host, directory, ..
-        } = self.sandbox;
-        let why = format!(
-            "their manifests are missing or damaged. Until Mesos deletes it, {directory} on agent {host} has the rest"
-        );
-        self.repository.announce_loss(unreadable, &why);
-        Ok(())
-    }
-
-    async fn backup(
-        &self,
-        backup: &Manifest,
-        pins: &BTreeSet<PinFile>,
-    ) -> Result<(), NoBackup> {
-        let repository = self.repository;
-        let _turn = repository.backup_locks.lock(&backup.id).await;
-        if repository.sandboxes.borrow().is_excluded(&backup.id) {
-            return Ok(());
-        }
-        // They come first, so that retention never sees the backup without them.
-        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
-            self.to.put_pin(backup, file).await?;
-            repository.apply(Input::Edited(Edit::Pinned(file.clone())));
-        }
-        if is_stored(&repository.catalog(), &backup.id) {
-            return Ok(());
-        }
-        if let Some(directory) = self.to.directory() {
-            repository
-                .context
-                .check_store_space(directory, backup.archive_bytes)
-                .await?;
-        }
-        let copy = || {
-            self.to
-                .copy_backup(&self.from, backup, || self.job.progress())
-        };
-        match retry_if_damaged(copy).await {
-            Ok(copied) => repository.add_to_inventory(copied),
-            Err(BackupError::Damaged(why)) => {
-                let why =
-                    format!("its copy on agent {} is damaged: {why}", self.sandbox.host);
-                repository.announce_loss(vec![backup.id.clone()], &why);
-            }
-            Err(error) => return Err(error.into()),
-        }
-        Ok(())
-    }
-
-    async fn segments(&self) -> Result<(), NoBackup> {
-        let repository = self.repository;
-        let timelines = self.from.segments().await?;
-        if timelines.is_empty() {
-            return Ok(());
-        }
-        let (url, stored) = (repository.config().url.clone(), self.to.segments().await?);
-        // The rest of a name changes with the key.
-        let revisions = |segment: &Segment| (segment.first, segment.last);
-        for (cluster_id, mut segments) in timelines {
-            let intact = stored
-                .get(&cluster_id)
-                .into_iter()
-                .flatten()
-                .filter(|segment| !segment.is_damaged);
-            let stored: BTreeSet<_> = intact.map(revisions).collect();
-            segments.retain(|segment| !stored.contains(&revisions(segment)));
-            if let Some(directory) = self.to.segment_directory() {
-                let bytes = segments.iter().map(|segment| segment.bytes).sum();
-                repository
-                    .context
-                    .check_store_space(&directory, bytes)
-                    .await?;
-            }
-            for segment in segments {
-                match retry_if_damaged(|| {
-                    self.to.copy_segment(&self.from, &cluster_id, segment)
-                })
-                .await
-                {
-                    Ok(copied) => repository.note_segment(
-                        &url,
-                        &cluster_id,
-                        SegmentChange::Stored(copied),
-                    ),
-                    Err(BackupError::Damaged(why)) => {
-                        let why = format!(
-                            "segment {} on agent {} is damaged: {why}",
-                            segment.name(),
-                            self.sandbox.host
-                        );
-                        repository.context.announce(What::BackupGap, &why);
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-                self.job.progress();
-            }
-        }
-        Ok(())
-    }
-}
-
-async fn retry_if_damaged<T, F: Future<Output = Result<T, BackupError>>>(
-    copy: impl Fn() -> F,
-) -> Result<T, BackupError> {
-    let mut attempts = 1..ATTEMPTS_PER_FILE;
-    loop {
-        match Box::pin(copy()).await {
-            Err(BackupError::Damaged(_)) if attempts.next().is_some() => {}
-            result => return result,
-        }
     }
 }

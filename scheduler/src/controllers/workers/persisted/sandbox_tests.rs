@@ -28,6 +28,10 @@ struct AgentFaults {
     broken_download: Option<String>,
     /// So many of the first downloads break off.
     hiccups: Arc<AtomicUsize>,
+    /// Listings omit the files whose paths have this text.
+    unlisted: Option<String>,
+    /// The paths of all downloads so far.
+    downloads: Arc<Mutex<Vec<String>>>,
 }
 
 struct Site {
@@ -62,8 +66,12 @@ fn open(directory: PathBuf, faults: AgentFaults) -> Result<SandboxFiles, Sandbox
         let path = file.strip_prefix(&directory).unwrap().display().to_string();
         (path, file.metadata().unwrap().len())
     };
-    let sizes: Vec<_> = files_below(&directory).into_iter().map(size_of).collect();
+    let mut sizes: Vec<_> = files_below(&directory).into_iter().map(size_of).collect();
+    if let Some(part) = &faults.unlisted {
+        sizes.retain(|(path, _)| !path.contains(part));
+    }
     let download = move |file: &str| {
+        faults.downloads.lock().unwrap().push(file.to_owned());
         let hiccup =
             faults
                 .hiccups
@@ -244,7 +252,7 @@ async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_de
     });
     let second = site.next_scheduler().await;
     let expected = [
-        (manifests[0].id.clone(), true),
+        (manifests[0].id.clone(), false),
         (manifests[2].id.clone(), false),
     ];
     assert_eq!(readable(&second).await, expected);
@@ -375,4 +383,117 @@ async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_tw
         [format!("these backups are lost: {}", manifests[0].id)]
     );
     assert_eq!(third.to_persisted().sandboxes, []);
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer() {
+    for file in ["etcd_snapshot.tar.gz", "manifest.json"] {
+        let site = Site::new();
+        let manifests = site.fill(4).await;
+        let broken = format!("{}/{file}", manifests[3].id);
+        let faults = AgentFaults {
+            broken_download: Some(broken.clone()),
+            ..AgentFaults::default()
+        };
+        site.set_faults(faults.clone());
+        let backups = site.next_scheduler().await;
+        assert_eq!(readable(&backups).await, fetched(&manifests[..3]), "{file}");
+        let segments = backups.repository.store().await.unwrap().segments().await;
+        assert_eq!(segments.unwrap().len(), 1, "{file}");
+        let warnings = backups.warnings();
+        assert!(
+            warnings.iter().any(|warning| warning.contains(&broken)),
+            "{warnings:?}"
+        );
+        assert_eq!(losses(&backups), [""; 0]);
+
+        let downloads = faults.downloads.lock().unwrap().clone();
+        let first_archive = downloads.iter().find(|path| path.ends_with(".tar.gz"));
+        assert!(
+            first_archive.unwrap().contains(&manifests[0].id),
+            "the pinned backup is not first: {downloads:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
+    for does_recover in [true, false] {
+        let site = Site::new();
+        let manifests = site.fill(2).await;
+        site.set_faults(AgentFaults {
+            unlisted: Some(manifests[0].id.clone()),
+            ..AgentFaults::default()
+        });
+        let backups = site.next_scheduler().await;
+        assert_eq!(readable(&backups).await, fetched(&manifests[1..]));
+        assert_eq!(losses(&backups), [""; 0]);
+
+        if does_recover {
+            site.set_faults(AgentFaults::default());
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+        Box::pin(backups.repository.fetch_once()).await;
+        if does_recover {
+            assert_eq!(readable(&backups).await, fetched(&manifests));
+            assert_eq!(losses(&backups), [""; 0]);
+        } else {
+            assert_eq!(
+                losses(&backups),
+                [format!("these backups are lost: {}", manifests[0].id)]
+            );
+        }
+        assert_eq!(
+            backups
+                .repository
+                .sandbox_warnings(&backups.repository.catalog()),
+            []
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that_is_allowed()
+ {
+    let mut site = Site::new();
+    let manifests = site.fill(1).await;
+    let (store, credentials) = (
+        site.root.path().join("store"),
+        site.root.path().join("credentials"),
+    );
+    fs::create_dir(&store).unwrap();
+    let url = format!("file://{}", store.display());
+    let (name, key) = etcd_backup::generate_key();
+    let with_key =
+        etcd_backup::Store::open(&url, vec![(name.to_string(), key)], "etcd").unwrap();
+    let encrypted = Manifest {
+        id: "20200101-000000".to_owned(),
+        cluster_id: manifests[0].cluster_id.clone(),
+        ..Manifest::default()
+    };
+    let writing = with_key.begin_for(&encrypted).unwrap();
+    writing.finish(encrypted).await.unwrap();
+    let before = files_below(&store);
+
+    site.options.backup.store = Some(url);
+    let backups = site.next_scheduler().await;
+    assert_eq!(files_below(&store), before);
+    let warnings = backups
+        .repository
+        .sandbox_warnings(&backups.repository.catalog());
+    assert!(
+        warnings[0]
+            .to_string()
+            .contains("ALLOW_UNENCRYPTED_BACKUPS"),
+        "{warnings:?}"
+    );
+
+    fs::write(&credentials, "ALLOW_UNENCRYPTED_BACKUPS=true").unwrap();
+    site.options.backup.credentials = Some(credentials.display().to_string());
+    assert_eq!(
+        readable(&site.next_scheduler().await).await,
+        fetched(&manifests)
+    );
 }
