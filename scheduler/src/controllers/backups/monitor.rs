@@ -102,9 +102,9 @@ impl Monitor {
         let retention = self.repository.dry_run(config.keep);
         let pins = self.repository.pins().listed(&catalog);
         let in_use = self.retention.in_use();
-        let sandbox_warnings = self.repository.sandbox_warnings(&catalog);
+        let sandbox_warning = self.repository.sandbox_warning(&catalog);
         let mut notes =
-            Vec::from_iter(sandbox_warnings.iter().map(|warning| format!("{warning}.")));
+            Vec::from_iter(sandbox_warning.iter().map(|warning| format!("{warning}.")));
         notes.extend(self.repository.unwritten_pins_note());
         let list = move |catalog: &Catalog| {
             let mut backups = Repository::describe_all(catalog, &store);
@@ -242,7 +242,7 @@ impl Monitor {
         );
         warnings.extend(self.retention.warning());
         warnings.extend(self.repository.missing_warning());
-        warnings.extend(self.repository.sandbox_warnings(&catalog));
+        warnings.extend(self.repository.sandbox_warning(&catalog));
         warnings
     }
 

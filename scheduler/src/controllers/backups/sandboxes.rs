@@ -241,24 +241,34 @@ impl Sandboxes {
         ids
     }
 
-    pub(super) fn warnings(&self, is_stored: impl Fn(&str) -> bool) -> Vec<Warning> {
-        let mut warnings = Vec::new();
+    /// One warning for all sandboxes, since they often have the same backups and fail for the same reason.
+    pub(super) fn warning(&self, is_stored: impl Fn(&str) -> bool) -> Option<Warning> {
+        let mut ids = BTreeSet::new();
+        let mut failures: Vec<&str> = Vec::new();
+        let mut left_at_ms = None;
         for Source { store, failure, .. } in &self.sources {
             let Some(failure) = failure else { continue };
-            let ids = Self::unfetched(store, &is_stored);
-            let what = if ids.is_empty() {
-                "The last files".to_owned()
-            } else {
-                format!("Backups {}", name_some(&ids, ids.len()))
-            };
-            let until = etcd_backup::catalog::utc(
-                store.left_at_ms.unwrap_or_default() + GIVEN_UP_AFTER_MS,
-            );
-            warnings.push(Warning::NotFetched(format!(
-                "{what} cannot be fetched from an earlier scheduler's sandbox. {failure}. The scheduler tries until {until}"
-            )));
+            ids.extend(Self::unfetched(store, &is_stored));
+            left_at_ms = left_at_ms.max(store.left_at_ms);
+            if !failures.contains(&failure.as_str()) {
+                failures.push(failure);
+            }
         }
-        warnings
+        if failures.is_empty() {
+            return None;
+        }
+        let ids = Vec::from_iter(ids);
+        let what = if ids.is_empty() {
+            "The last files".to_owned()
+        } else {
+            format!("Backups {}", name_some(&ids, ids.len()))
+        };
+        let until =
+            etcd_backup::catalog::utc(left_at_ms.unwrap_or_default() + GIVEN_UP_AFTER_MS);
+        Some(Warning::NotFetched(format!(
+            "{what} cannot be fetched from an earlier scheduler's sandbox. {}. The scheduler tries until {until}",
+            failures.join(". ")
+        )))
     }
 }
 

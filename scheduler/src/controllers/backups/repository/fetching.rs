@@ -309,15 +309,13 @@ impl Repository {
             .send_modify(|sandboxes| sandboxes.backup_needed_after_ms = None);
     }
 
-    pub(crate) fn sandbox_warnings(&self, catalog: &Catalog) -> Vec<Warning> {
-        self.sandboxes
-            .borrow()
-            .warnings(|id| is_stored(catalog, id))
+    pub(crate) fn sandbox_warning(&self, catalog: &Catalog) -> Option<Warning> {
+        self.sandboxes.borrow().warning(|id| is_stored(catalog, id))
     }
 
     /// Adds the cause to "no such backup", if it may be in a sandbox that cannot be listed.
     pub(crate) fn explain_unknown(&self, error: NoBackup) -> NoBackup {
-        match (&error, self.sandbox_warnings(&self.catalog()).first()) {
+        match (&error, self.sandbox_warning(&self.catalog())) {
             (NoBackup::Unknown(id), Some(warning)) => {
                 NoBackup::NotCovered(format!("the store has no backup {id}. {warning}"))
             }

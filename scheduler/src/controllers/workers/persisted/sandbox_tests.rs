@@ -448,8 +448,8 @@ async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
         assert_eq!(
             backups
                 .repository
-                .sandbox_warnings(&backups.repository.catalog()),
-            []
+                .sandbox_warning(&backups.repository.catalog()),
+            None
         );
     }
 }
@@ -480,15 +480,11 @@ async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that
     site.options.backup.store = Some(url);
     let backups = site.next_scheduler().await;
     assert_eq!(files_below(&store), before);
-    let warnings = backups
+    let warning = backups
         .repository
-        .sandbox_warnings(&backups.repository.catalog());
-    assert!(
-        warnings[0]
-            .to_string()
-            .contains("ALLOW_UNENCRYPTED_BACKUPS"),
-        "{warnings:?}"
-    );
+        .sandbox_warning(&backups.repository.catalog());
+    let warning = warning.unwrap().to_string();
+    assert!(warning.contains("ALLOW_UNENCRYPTED_BACKUPS"), "{warning}");
 
     fs::write(&credentials, "ALLOW_UNENCRYPTED_BACKUPS=true").unwrap();
     site.options.backup.credentials = Some(credentials.display().to_string());
@@ -496,4 +492,31 @@ async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that
         readable(&site.next_scheduler().await).await,
         fetched(&manifests)
     );
+}
+
+#[tokio::test]
+async fn sandboxes_that_fail_alike_have_one_warning() {
+    let site = Site::new();
+    let manifests = site.fill(2).await;
+    site.set_faults(AgentFaults {
+        broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
+        ..AgentFaults::default()
+    });
+    site.next_scheduler().await;
+    site.set_faults(AgentFaults {
+        refusal: Some(SandboxError::Forbidden),
+        ..AgentFaults::default()
+    });
+    let third = site.next_scheduler().await;
+    assert_eq!(third.to_persisted().sandboxes.len(), 2);
+    let [warning] = &third.warnings()[..] else {
+        panic!("{:?}", third.warnings());
+    };
+    for once in [
+        &manifests[0].id,
+        &manifests[1].id,
+        "Grant the service account",
+    ] {
+        assert_eq!(warning.matches(once).count(), 1, "{warning}");
+    }
 }
