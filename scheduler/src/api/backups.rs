@@ -55,10 +55,19 @@ async fn list(_: Authorized<ListBackups>, State(state): State<ApiState>) -> Answ
     Ok(answer::ok(&state.backups.monitor.overview().await?))
 }
 
+/// Whether a terminal may break the line at this character, or show the following text in another direction.
+fn changes_layout(character: char) -> bool {
+    let is_separator = matches!(character, '\u{2028}' | '\u{2029}');
+    let is_bidi_control = matches!(character, '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    character.is_control() || is_separator || is_bidi_control
+}
+
 /// Each listing holds all labels in memory, and prints them in a table.
 fn validate_label(label: &str) -> Result<(), &'static str> {
-    if label.chars().count() > 200 || label.contains(char::is_control) {
-        return Err("a label is one line of at most 200 characters");
+    if label.chars().count() > 200 || label.contains(changes_layout) {
+        return Err(
+            "a label is one line of at most 200 characters, without control characters",
+        );
     }
     Ok(())
 }
@@ -416,4 +425,30 @@ fn compressed(snapshot: Snapshot) -> Snapshot {
         })
     });
     pieces.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_is_one_line_in_one_direction() {
+        for label in [
+            "before the upgrade",
+            "vor dem Umzug, größer",
+            "לפני השדרוג",
+            "👩\u{200d}💻",
+        ] {
+            assert_eq!(validate_label(label), Ok(()), "{label}");
+        }
+        for label in [
+            "a\nb",
+            "a\u{1b}[2J",
+            "a\u{2028}b",
+            "a\u{202e}b",
+            "a\u{2066}b",
+        ] {
+            assert!(validate_label(label).is_err(), "{label:?}");
+        }
+    }
 }
