@@ -15,7 +15,7 @@ use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::state::{Resize, ResizeStage};
 use crate::model::time::Timestamp;
-use crate::places::{amounts, giving_back};
+use crate::places::{amounts, giving_back, proof_requests};
 use crate::turn::decision::Decision;
 
 mod commands;
@@ -366,6 +366,8 @@ impl Model {
         adoption::record_pass(self);
         deadlines::record_pass(self, decision.waiting, decision.service_waiting);
         retries::forget_finished(self);
+        // This comes before the effects, which take the offers away.
+        proof_requests::record_pass(self);
         let effects = decision
             .effects
             .into_iter()

@@ -34,6 +34,7 @@ pub mod address;
 pub mod adoption;
 pub mod alarm;
 pub(crate) mod assessment;
+pub mod backup_proof;
 mod calendar;
 pub mod command;
 pub mod effect;

@@ -9,6 +9,7 @@ pub(crate) mod giving_back;
 pub(crate) mod lent_memory;
 pub(crate) mod offers_refused;
 pub(crate) mod placing;
+pub(crate) mod proof_requests;
 pub(crate) mod release_guard;
 pub(crate) mod reserving;
 pub(crate) mod surplus;

@@ -73,7 +73,7 @@ async fn control(
         && part.plan == PlanName::Decommission
         && !state.backups.monitor.confirm_saved_volumes().await
     {
-        let why = "Nothing is released: the backup of a retained volume has just been found missing or damaged. See `status`";
+        let why = "Nothing is released: the backup of a retained volume has just been found missing or damaged, or its store cannot be listed. See `status`";
         return Err(Refused::in_words(StatusCode::CONFLICT, why.to_owned()));
     }
     if request.dry_run {

@@ -88,6 +88,8 @@ pub(crate) struct Published {
     pub(crate) operations: BTreeMap<OperationId, Progress>,
     /// The size in bytes of the largest backup that can be staged, or why none can.
     pub(crate) staging: Result<u64, String>,
+    /// A deletion waits for a listing of the backup store that begins after this time, which is on the monotonic clock.
+    pub(crate) needs_listing_after: Option<Timestamp>,
     /// For each waiting pod, the commands that must not be advised, and why.
     pub(crate) refused_advice: BTreeMap<SlotName, BTreeMap<String, String>>,
     /// The conditions that follow from the model, the most urgent first.
@@ -211,6 +213,7 @@ impl Published {
                 .collect(),
             at: calendar(at),
             taken: Instant::now(),
+            needs_listing_after: model.needs_listing_after(),
             state: model.in_calendar_time(&model.state).into_owned(),
             target: model.target.clone(),
             target_id: model.target_id.clone(),

@@ -5,13 +5,13 @@ use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
 use crate::output::table::{self, Cell};
 use crate::output::{Paint, Tone};
 
-/// One row for each copy of the data. The reason why a volume without a member stays is too long for a cell, and follows.
+/// One row for each copy of the data. The reason why a volume or replaced data stays is too long for a cell, and follows.
 pub(crate) fn format(volumes: &[ServiceVolume], paint: Paint) -> String {
     let heads = ["HOST", "POD", "STATE", "CONTENTS", "CUSTODY"];
     let mut text = table::drawn(heads, volumes.iter().flat_map(rows), paint);
     for volume in volumes
         .iter()
-        .filter(|volume| volume.owner != VolumeOwner::Member)
+        .filter(|volume| volume.owner != VolumeOwner::Member || volume.copies.len() > 1)
     {
         text += &format!("\n{} on {}: {}\n", volume.pod, volume.host, volume.reason);
         if let Some(release) = &volume.release {

@@ -54,7 +54,10 @@ impl Model {
                 self.inventory.snapshot_precedes = Some(version)
             }
             Observation::VolumeBackups(checks) => {
-                self.inventory.backup_checks.extend(checks)
+                self.inventory.known_backups.record_checks(checks)
+            }
+            Observation::BackupProof(proof) => {
+                self.inventory.known_backups.record_proof(proof)
             }
             Observation::Tasks(list) => self.inventory.labels.record(list, began),
             Observation::RecoveredAgents(agents) => {

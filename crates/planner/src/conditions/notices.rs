@@ -199,5 +199,10 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 .then(|| kept_volumes::release_remedy(model, old.pod().slot()));
             Condition::new(Code::VolumeLeft, old.pod(), cause).with(release)
         });
-    unknown.chain(left).collect()
+    let in_slots = persisted.slots().iter().filter_map(|(pod, slot)| {
+        let obstacle = volumes::store_obstacle(model, slot.volume()?)?;
+        let cause = format!("{pod} has data from before a restore. {obstacle}");
+        Some(Condition::new(Code::MemberNote, pod, cause))
+    });
+    unknown.chain(left).chain(in_slots).collect()
 }

@@ -5,13 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::volume_jobs::Job;
 use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex, SlotName};
 
+use super::backup_proof::KnownBackups;
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::state::{Failures, Holds};
 use super::task_list::Labels;
 use super::time::Timestamp;
-
-/// For each backup ID, whether the catalog can restore it now, or why not.
-pub type BackupChecks = BTreeMap<String, Result<(), String>>;
 
 /// The best backup of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +76,7 @@ pub(crate) struct Inventory {
     /// The volumes that are being read, or have been.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// What the catalog has said of the backups that the table of volumes names.
-    pub(crate) backup_checks: BackupChecks,
+    pub(crate) known_backups: KnownBackups,
     /// The volumes that Mesos was told to destroy.
     pub(crate) destroyed: BTreeSet<ReservationId>,
     /// Which clusters the service's tasks name.

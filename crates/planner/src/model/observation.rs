@@ -8,8 +8,9 @@ use std::time::Duration;
 use etcd_launch::{EtcdVersion, SlotName};
 
 use super::adoption::PlaceFound;
+use super::backup_proof::{BackupChecks, BackupProof};
 use super::evidence::{AuthState, ClientCheckError};
-use super::inventory::{BackupChecks, StoredBackups};
+use super::inventory::StoredBackups;
 use super::observed::{HashSeen, MemberAnswer, NoAnswer};
 use super::offer::AgentId;
 use super::revisions::HistoryReading;
@@ -73,8 +74,10 @@ pub enum Observation {
     Reservations(Vec<PlaceFound>),
     /// The etcd version of the update that the recorded snapshot precedes. The state has only the ID of that target.
     SnapshotPrecedes(EtcdVersion),
-    /// Whether the backups that the table of volumes names can be restored now.
+    /// What the catalog says of the backups that the table of volumes names, while the last listing has not succeeded.
     VolumeBackups(BackupChecks),
+    /// What a successful listing has shown of the backups that the table of volumes names.
+    BackupProof(BackupProof),
     /// The service's tasks, as the master lists them.
     Tasks(TaskList),
     /// The agents that the master only remembers from before its election. They have not registered with it.

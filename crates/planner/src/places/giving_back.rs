@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::release_guard::{self, Hold, Subject, Voters};
+use super::proof_requests;
+use super::release_guard::{self, Backups, Hold, Subject, Voters};
 use crate::health::{member_list, quorum};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
@@ -41,6 +42,9 @@ const REST_AFTER: Duration = Duration::from_secs(20);
 /// that were declined.
 const REFUSE_FOR: Duration = Duration::from_secs(60);
 
+/// How long Mesos must not offer a volume again while the backup store is listed for it.
+const LISTED_AFTER: Duration = Duration::from_secs(1);
+
 /// Releases the volumes that are no longer needed if an offer shows them, and forgets those that are gone.
 pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     if draft.state.left_volumes().is_empty() {
@@ -49,8 +53,8 @@ pub(crate) fn give_back_places(draft: &mut Draft<'_>) {
     let voters = voters(draft);
     end_claims(draft, &voters);
     for volume in draft.state.left_volumes().to_vec() {
-        let catalog = &draft.model.inventory.backup_checks;
-        if release_guard::permit(Subject::Reservation(&volume), catalog, &voters).is_ok()
+        let backups = Backups::of(draft.model, draft.now());
+        if release_guard::permit(Subject::Reservation(&volume), &backups, &voters).is_ok()
             && !is_being_given_back(draft, volume.id())
             && !draft.model.inventory.has_reader_task(volume.id())
         {
@@ -127,8 +131,8 @@ fn release_if_offered(draft: &mut Draft<'_>, volume: &Volume, voters: &Voters) {
         } else {
             Subject::Reservation(volume)
         };
-        match release_guard::permit(subject, &draft.model.inventory.backup_checks, voters)
-        {
+        let backups = Backups::of(draft.model, draft.now());
+        match release_guard::permit(subject, &backups, voters) {
             Ok(permit)
                 if (is_whole || seen.has_volume && is_rest)
                     && draft.backs_off(call).is_none() =>
@@ -187,15 +191,25 @@ pub(crate) fn are_looked_for(draft: &Draft<'_>) -> bool {
 /// places. A part of a place is among the declined resources, and is needed again soon.
 pub(crate) fn look_again_after(draft: &Draft<'_>) -> Duration {
     let (left, voters) = (draft.state.left_volumes(), voters(draft));
-    let is_held = |volume: &Volume| {
-        let permit = release_guard::permit(
-            Subject::Volume(volume),
-            &draft.model.inventory.backup_checks,
-            &voters,
-        );
+    let backups = Backups::of(draft.model, draft.now());
+    let hold =
+        |volume| release_guard::permit(Subject::Volume(volume), &backups, &voters).err();
+    let mut offered = left
+        .iter()
+        .filter(|volume| proof_requests::is_offered(draft.model, volume));
+    if offered.any(|volume| hold(volume) == Some(Hold::Unproved)) {
+        return LISTED_AFTER;
+    }
+    let is_held = |volume| {
         matches!(
-            permit,
-            Err(Hold::NoQuorum | Hold::SafetyBackup | Hold::BackupUnchecked)
+            hold(volume),
+            Some(
+                Hold::NoQuorum
+                    | Hold::SafetyBackup
+                    | Hold::BackupUnchecked
+                    | Hold::BackupUnconfirmed
+                    | Hold::SlowStore
+            )
         )
     };
     if left.iter().any(is_held) {

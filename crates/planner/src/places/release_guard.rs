@@ -4,6 +4,9 @@
 //! have lost its data. So the state has only facts and operators' decisions, and [`permit`] compares them with the backup
 //! catalog and the voters at the moment of the deletion. The first row that applies decides.
 //!
+//! A backup stands in for data only with a [proof](crate::model::backup_proof): a listing that shows it as restorable, that
+//! began after the agent had offered the volume or reported the copy, and that is less than 60 s old.
+//!
 //! | The volume | May be destroyed |
 //! |---|---|
 //! | has an owner | no |
@@ -21,7 +24,7 @@
 //! | The copy | May be destroyed |
 //! |---|---|
 //! | is unsaved, or being saved | no |
-//! | is saved, or superseded by a backup | while the catalog can restore that backup |
+//! | is saved, or superseded by a backup | with a proof of that backup |
 //! | is superseded by a reseeded cluster | while that cluster is the current one, and has a quorum |
 //! | is superseded by the voters | while they have a quorum, and no safety backup of its cluster is outstanding |
 //! | was discarded by an operator | yes |
@@ -32,14 +35,16 @@ use std::fmt;
 use etcd_launch::volume_jobs::Release;
 use etcd_launch::{ClusterId, PodIndex};
 
+use crate::model::Model;
+use crate::model::backup_proof::{BackupCheck, KnownBackups};
 use crate::model::effect::Effect;
-use crate::model::inventory::BackupChecks;
 use crate::model::observed::RoomSeen;
 use crate::model::offer::OfferId;
 use crate::model::state::{
     Custody, DataCopy, Decision, Departure, Lifecycle, Listing, Owner, PersistedState,
     Retention, Successor, Volume, VolumeBackup,
 };
+use crate::model::time::Timestamp;
 
 /// What is to be destroyed.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +53,24 @@ pub(crate) enum Subject<'a> {
     Volume(&'a Volume),
     /// A reservation that Mesos offers without its volume.
     Reservation(&'a Volume),
-    /// One copy, which its executor deletes.
-    Copy(&'a DataCopy),
+    /// One copy on a volume, which its executor deletes.
+    Copy(&'a Volume, &'a DataCopy),
+}
+
+/// What is known of the backups now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backups<'a> {
+    known: &'a KnownBackups,
+    now: Timestamp,
+}
+
+impl<'a> Backups<'a> {
+    pub(crate) fn of(model: &'a Model, now: Timestamp) -> Self {
+        Backups {
+            known: &model.inventory.known_backups,
+            now,
+        }
+    }
 }
 
 /// What the cluster is now.
@@ -164,6 +185,12 @@ pub(crate) enum Hold {
     NoQuorum,
     /// The catalog has not been asked for its backup yet.
     BackupUnchecked,
+    /// It is not known whether its backup still exists, for example because the store cannot be listed.
+    BackupUnconfirmed,
+    /// Only a proof of its backup is missing.
+    Unproved,
+    /// Only a proof of its backup is missing, and the store takes too long to list.
+    SlowStore,
     Unwritable,
     Unread,
     Unsaved,
@@ -207,7 +234,7 @@ impl ReleasePermit<'_> {
     /// What tells an executor to delete a copy. `None` for a volume, and for a copy that was not reported.
     pub(crate) fn into_release(self) -> Option<Release> {
         match self.0 {
-            Subject::Copy(copy) => copy.found.map(Release::Copy),
+            Subject::Copy(_, copy) => copy.found.map(Release::Copy),
             Subject::Volume(_) | Subject::Reservation(_) => None,
         }
     }
@@ -216,18 +243,40 @@ impl ReleasePermit<'_> {
 /// Applies the rules at the top of this file.
 pub(crate) fn permit<'a>(
     subject: Subject<'a>,
-    catalog: &BackupChecks,
+    backups: &Backups<'_>,
     voters: &Voters,
 ) -> Result<ReleasePermit<'a>, Hold> {
+    // The proof comes last, so that the store is listed only for a deletion that nothing else prevents.
     match subject {
         Subject::Volume(volume) => {
             let (departure, decision) = check_claims(volume, voters)?;
-            check_data(volume, departure, decision, catalog, voters)?;
+            check_data(volume, departure, decision, backups.known, voters)?;
+            if decision != Some(Decision::Discard) {
+                for copy in &volume.contents().copies {
+                    check_proof(volume, copy, backups)?;
+                }
+            }
         }
         Subject::Reservation(volume) => drop(check_claims(volume, voters)?),
-        Subject::Copy(copy) => check_copy(copy, catalog, voters)?,
+        Subject::Copy(volume, copy) => {
+            check_custody(copy, backups.known, voters)?;
+            check_proof(volume, copy, backups)?;
+        }
     }
     Ok(ReleasePermit(subject))
+}
+
+fn check_proof(
+    volume: &Volume,
+    copy: &DataCopy,
+    backups: &Backups<'_>,
+) -> Result<(), Hold> {
+    match copy.backup_id() {
+        None => Ok(()),
+        Some(id) if backups.known.is_proved(volume.id(), id, backups.now) => Ok(()),
+        Some(_) if backups.known.is_store_slow() => Err(Hold::SlowStore),
+        Some(_) => Err(Hold::Unproved),
+    }
 }
 
 fn check_claims<'a>(
@@ -248,7 +297,7 @@ fn check_data(
     volume: &Volume,
     departure: &Departure,
     decision: Option<Decision>,
-    catalog: &BackupChecks,
+    catalog: &KnownBackups,
     voters: &Voters,
 ) -> Result<(), Hold> {
     let contents = volume.contents();
@@ -262,7 +311,7 @@ fn check_data(
         return Err(Hold::Unread);
     }
     for copy in &contents.copies {
-        check_copy(copy, catalog, voters)?;
+        check_custody(copy, catalog, voters)?;
     }
     match (decision, &contents.listing) {
         (Some(_), Listing::Listed(_)) => Ok(()),
@@ -274,18 +323,20 @@ fn check_data(
     }
 }
 
-fn check_copy(
+/// Checks that nothing is known against the custody of a copy. That alone permits no deletion.
+pub(crate) fn check_custody(
     copy: &DataCopy,
-    catalog: &BackupChecks,
+    catalog: &KnownBackups,
     voters: &Voters,
 ) -> Result<(), Hold> {
     match &copy.custody {
         Custody::Unsaved => Err(Hold::Unsaved),
         Custody::Saving(_) => Err(Hold::BeingSaved),
         Custody::Saved(VolumeBackup { id, .. })
-        | Custody::Superseded(Successor::Backup(id)) => match catalog.get(id) {
-            Some(Ok(())) => Ok(()),
-            Some(Err(_)) => Err(Hold::SuccessorLost),
+        | Custody::Superseded(Successor::Backup(id)) => match catalog.check(id) {
+            Some(BackupCheck::Restorable(_)) => Ok(()),
+            Some(BackupCheck::Unconfirmed(_)) => Err(Hold::BackupUnconfirmed),
+            Some(BackupCheck::Lost(_) | BackupCheck::Deleted) => Err(Hold::SuccessorLost),
             None => Err(Hold::BackupUnchecked),
         },
         Custody::Superseded(Successor::Cluster(successor)) => match voters.service {

@@ -14,7 +14,7 @@ use crate::model::state::{
     Custody, DataCopy, Decision, Listing, Owner, Retention, Successor, Volume,
     VolumeFault,
 };
-use crate::places::release_guard::{self, Hold, Subject, Voters};
+use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 
 /// One volume of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Row {
     pub state: VolumeState,
     /// What that save waits for, or why it has failed.
     pub detail: Option<String>,
-    /// Whether the release guard would let it go now.
+    /// Whether the release guard would let it go now, given a proof of its backups.
     pub is_deletable: bool,
     /// Why it stays, or when it goes.
     pub outlook: &'static str,
@@ -57,7 +57,7 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let state = save::state(model, volume);
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
-        let is_deletable = hold(model, volume).is_none();
+        let is_deletable = matches!(hold(model, volume), None | Some(Hold::Unproved));
         // The command also gives up a volume that its agent no longer offers.
         let is_absent = volume
             .departure()
@@ -94,7 +94,7 @@ fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
             Custody::Superseded(Successor::Voters) => {
                 custody_of_former_member(model, volume)
             }
-            _ if save::has_lost_successor(model, copy) => Custody::Unsaved,
+            _ if save::lacks_successor(model, copy) => Custody::Unsaved,
             custody => custody.clone(),
         }),
     };
@@ -168,18 +168,50 @@ fn known(cluster: ClusterId) -> Option<ClusterId> {
 
 fn hold(model: &Model, volume: &Volume) -> Option<Hold> {
     let voters = Voters::of(&model.state, quorum::is_confirmed(model));
-    release_guard::permit(
-        Subject::Volume(volume),
-        &model.inventory.backup_checks,
-        &voters,
-    )
-    .err()
+    let backups = Backups::of(model, model.clock);
+    release_guard::permit(Subject::Volume(volume), &backups, &voters).err()
+}
+
+/// Why the executor of a slot is not told to delete each copy on its volume. `None` stands for a copy that may go.
+fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<Hold>> {
+    let hold = |copy| {
+        let voters = Voters::of(&model.state, quorum::is_confirmed(model));
+        let backups = Backups::of(model, model.clock);
+        release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).err()
+    };
+    volume.contents().copies.iter().map(hold).collect()
+}
+
+/// Why a slot's volume keeps replaced data, if the backup store is the cause.
+pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static str> {
+    let holds = holds_of_copies(model, volume);
+    if holds.contains(&Some(Hold::BackupUnconfirmed)) {
+        Some(
+            "The volume keeps replaced data until the backup store can be listed and shows its safety backup.",
+        )
+    } else if holds.contains(&Some(Hold::SlowStore)) {
+        Some(
+            "The volume keeps replaced data, since the backup store takes too long to list. A listing confirms a backup only for 60 s from its start.",
+        )
+    } else {
+        None
+    }
+}
+
+fn outlook_in_slot(model: &Model, volume: &Volume) -> &'static str {
+    if let Some(obstacle) = store_obstacle(model, volume) {
+        obstacle
+    } else if volume.contents().copies.iter().any(DataCopy::is_unsaved) {
+        "The volume is in use by its pod. It keeps replaced data until that is saved."
+    } else {
+        "The volume is in use by its pod."
+    }
 }
 
 /// Why a volume stays, or when it goes.
 pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
     let Some(departure) = volume.departure() else {
-        return "The volume is in use by its pod.";
+        return outlook_in_slot(model, volume);
     };
 
     let is_unsaved = save::has_unsaved_data(model, volume);
@@ -190,6 +222,15 @@ pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
         _ if departure.absent_since.is_some() => "The agent no longer offers the volume.",
         Some(Hold::BeingSaved | Hold::BackupUnchecked) => {
             "The volume is kept until its backup is confirmed."
+        }
+        Some(Hold::BackupUnconfirmed) => {
+            "The volume is kept until the backup store can be listed and shows its backup."
+        }
+        Some(Hold::SlowStore) => {
+            "The volume is kept, since the backup store takes too long to list. A listing confirms a backup only for 60 s from its start."
+        }
+        Some(Hold::Unproved) => {
+            "The volume is deleted when the agent offers it, and a listing of the backup store then shows its backup."
         }
         _ if is_unsaved && volume.is_unowned() => {
             "The volume may have data from before a restore, and is kept until that is saved or you release it by naming its pod in the plan decommission."

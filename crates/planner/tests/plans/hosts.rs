@@ -13,6 +13,7 @@ use etcd_launch::{
 };
 use etcd_planner::conditions::{self, command_for};
 use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound};
+use etcd_planner::model::backup_proof::{BackupCheck, BackupProof, Storage};
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -21,7 +22,7 @@ use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::model::state::{Holds, VolumeBackup};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::view::plans::plans;
-use etcd_planner::{Effect, Event, Outcome, Timestamp, adopt_remaining};
+use etcd_planner::{Effect, Event, Model, Outcome, Timestamp, adopt_remaining};
 
 use super::lost_hosts::{facts, offer_of_place};
 use super::resizing::Run;
@@ -126,6 +127,11 @@ pub(super) struct Hosts {
     pub(super) destroyed: BTreeSet<u16>,
     /// Why the backup store refuses uploads, if it does.
     pub(super) store_error: Option<&'static str>,
+    /// What a listing shows of each backup. With `None`, no listing ends.
+    pub(super) listing: Option<BackupCheck>,
+    pub(super) listing_duration: Duration,
+    /// The start of the listing that is in progress.
+    listing_since: Option<Timestamp>,
     pub(super) conditions: Vec<Condition>,
 }
 
@@ -187,6 +193,9 @@ impl Hosts {
             makes_offers: true,
             destroyed: BTreeSet::new(),
             store_error: None,
+            listing: Some(BackupCheck::Restorable(Storage::Durable)),
+            listing_duration: Duration::ZERO,
+            listing_since: None,
             conditions: Vec::new(),
         }
     }
@@ -228,8 +237,25 @@ impl Hosts {
     pub(super) fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.run.wait(1);
+            self.list_backups();
             self.report();
             self.decide();
+        }
+    }
+
+    /// Lists the backup store while the planner asks for that.
+    fn list_backups(&mut self) {
+        let now = self.run.now;
+        if self.run.model.needs_listing_after().is_some() {
+            self.listing_since.get_or_insert(now);
+        }
+        let duration = self.listing_duration;
+        if let Some(check) = self.listing.clone()
+            && let Some(since) = self
+                .listing_since
+                .take_if(|since| now.since(*since) >= duration)
+        {
+            self.observe(listing(&self.run.model, since, duration, &check));
         }
     }
 
@@ -404,6 +430,22 @@ impl Hosts {
             report,
         }));
     }
+}
+
+/// A successful listing with this result for each backup on which the model relies.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it stands in for the backup store"
+)]
+pub(super) fn listing(
+    model: &Model,
+    began_at: Timestamp,
+    duration: Duration,
+    check: &BackupCheck,
+) -> Observation {
+    let ids = model.state.backups_of_copies();
+    let checks = ids.map(|id| (id.clone(), check.clone())).collect();
+    Observation::BackupProof(BackupProof::new(began_at, duration, checks))
 }
 
 fn old_task(agent: u16) -> TaskId {

@@ -42,6 +42,7 @@ mod rebuild;
 mod refused_operations;
 mod removals;
 mod repairs;
+mod replaced_data;
 mod replacing;
 mod resizing;
 mod restore_host_away;

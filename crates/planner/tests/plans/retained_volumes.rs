@@ -1,9 +1,12 @@
 //! `backup create --retained` beside a cluster that serves.
 
+use std::time::Duration;
+
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::{self, SaveError, VolumeState};
 use etcd_planner::commands::judging::Command;
+use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -79,8 +82,18 @@ fn saved() -> Hosts {
     hosts
 }
 
-fn check_backup(hosts: &mut Hosts, result: Result<(), &str>) {
-    let check = ("of-5".to_owned(), result.map_err(str::to_owned));
+const RESTORABLE: BackupCheck = BackupCheck::Restorable(Storage::Durable);
+
+fn lost() -> BackupCheck {
+    BackupCheck::Lost("it was deleted".to_owned())
+}
+
+fn unlistable() -> BackupCheck {
+    BackupCheck::Unconfirmed("the store cannot be listed".to_owned())
+}
+
+fn check_backup(hosts: &mut Hosts, check: BackupCheck) {
+    let check = ("of-5".to_owned(), check);
     hosts.observe(Observation::VolumeBackups([check].into()));
     hosts.pass(1);
 }
@@ -168,7 +181,7 @@ fn a_volume_is_saved_only_while_the_catalog_has_its_backup() {
     let mut hosts = saved();
     let kept = hosts.condition(Code::VolumeKept).to_string();
     assert!(kept.contains("is saved as backup of-5"), "{kept}");
-    check_backup(&mut hosts, Err("it was deleted"));
+    check_backup(&mut hosts, lost());
     let unread = hosts.condition(Code::VolumeUnread).to_string();
     assert!(
         unread.contains("it was deleted") && advises_saving(&hosts),
@@ -185,7 +198,7 @@ fn a_release_that_counted_on_a_backup_ends_with_that_backup() {
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
     release(&mut hosts);
-    check_backup(&mut hosts, Err("it was deleted"));
+    check_backup(&mut hosts, lost());
     hosts.makes_offers = true;
     hosts.pass(10);
     assert!(hosts.destroyed.is_empty() && advises_saving(&hosts));
@@ -197,8 +210,8 @@ fn a_release_outlasts_a_store_that_is_out_of_reach_for_a_while() {
     hosts.makes_offers = false;
     hosts.run.model.observed.offers.clear();
     release(&mut hosts);
-    check_backup(&mut hosts, Err("the store cannot be listed"));
-    check_backup(&mut hosts, Ok(()));
+    check_backup(&mut hosts, unlistable());
+    check_backup(&mut hosts, RESTORABLE);
     hosts.makes_offers = true;
     hosts.pass(10);
     assert_eq!(hosts.destroyed, [5].into());
@@ -208,9 +221,9 @@ fn a_release_outlasts_a_store_that_is_out_of_reach_for_a_while() {
 fn a_deleted_volume_does_not_return_when_its_backup_is_lost() {
     let mut hosts = saved();
     release(&mut hosts);
-    hosts.pass(2);
+    hosts.pass(3);
     assert_eq!(hosts.destroyed, [5].into());
-    check_backup(&mut hosts, Err("it was deleted"));
+    check_backup(&mut hosts, lost());
     assert_eq!(state(&hosts), VolumeState::Released);
 }
 
@@ -219,7 +232,7 @@ fn the_next_scheduler_calls_a_volume_saved_once_it_has_found_the_backup() {
     let mut hosts = restart_scheduler(&saved());
     assert!(state(&hosts).is_in_progress() && hosts.exported.is_empty());
     assert!(hosts.run.model.state.backups_of_copies().eq(["of-5"]));
-    check_backup(&mut hosts, Ok(()));
+    check_backup(&mut hosts, RESTORABLE);
     assert!(matches!(state(&hosts), VolumeState::Saved(_)));
 }
 
@@ -251,7 +264,7 @@ fn the_list_shows_the_custody_that_holds_now() {
         custodies(&hosts)[..],
         [None, None, None, Some(Custody::Saved(_))]
     ));
-    check_backup(&mut hosts, Err("it was deleted"));
+    check_backup(&mut hosts, lost());
     assert_eq!(
         custodies(&hosts),
         [None, None, None, Some(Custody::Unsaved)]
@@ -352,4 +365,99 @@ fn the_save_of_a_volume_that_was_never_confirmed_has_its_condition() {
     hosts.pass(1);
     let saving = hosts.condition(Code::SavingReplacedData);
     assert_eq!(saving.pod(), Some(POD));
+}
+
+/// A saved volume that was released while its agent made no offers.
+fn released() -> Hosts {
+    let mut hosts = saved();
+    hosts.makes_offers = false;
+    hosts.run.model.observed.offers.clear();
+    release(&mut hosts);
+    hosts.pass(1);
+    hosts
+}
+
+fn outlook(hosts: &Hosts) -> &'static str {
+    let rows = etcd_planner::view::volumes::rows(&hosts.run.model);
+    rows.last().unwrap().outlook
+}
+
+#[test]
+fn a_listing_from_before_the_offer_releases_nothing() {
+    let mut hosts = released();
+    assert_eq!(hosts.run.model.needs_listing_after(), None);
+    let model = &hosts.run.model;
+    hosts.observe(super::hosts::listing(
+        model,
+        hosts.run.now,
+        Duration::ZERO,
+        &RESTORABLE,
+    ));
+    (hosts.makes_offers, hosts.listing) = (true, None);
+    hosts.pass(10);
+    assert!(hosts.destroyed.is_empty());
+    assert!(hosts.run.model.needs_listing_after().is_some());
+
+    hosts.listing = Some(RESTORABLE);
+    hosts.pass(2);
+    assert_eq!(hosts.destroyed, [5].into());
+    assert_eq!(hosts.run.model.needs_listing_after(), None);
+}
+
+#[test]
+fn a_released_volume_stays_while_the_store_cannot_be_listed() {
+    let mut hosts = released();
+    check_backup(&mut hosts, unlistable());
+    hosts.makes_offers = true;
+    hosts.pass(30);
+    assert!(hosts.destroyed.is_empty());
+    let unread = hosts.condition(Code::VolumeUnread).to_string();
+    assert!(unread.contains("cannot be listed"), "{unread}");
+    assert!(outlook(&hosts).contains("until the backup store can be listed"));
+    assert!(!format!("{:?}", hosts.conditions).contains("is saved"));
+
+    // The release still counts when the store returns.
+    check_backup(&mut hosts, RESTORABLE);
+    hosts.pass(2);
+    assert_eq!(hosts.destroyed, [5].into());
+}
+
+#[test]
+fn a_volume_whose_store_cannot_be_listed_can_be_discarded() {
+    let mut hosts = released();
+    check_backup(&mut hosts, unlistable());
+    assert!(discard(&mut hosts).unwrap().contains("NOT saved"));
+    hosts.makes_offers = true;
+    hosts.pass(1);
+    assert_eq!(hosts.destroyed, [5].into());
+}
+
+#[test]
+fn repeated_offers_do_not_outrun_a_slow_listing() {
+    for (seconds, is_destroyed) in [(5, true), (45, true), (61, false)] {
+        let mut hosts = released();
+        hosts.listing_duration = Duration::from_secs(seconds);
+        hosts.makes_offers = true;
+        hosts.pass(seconds + 3);
+        assert_eq!(!hosts.destroyed.is_empty(), is_destroyed, "{seconds} s");
+        if !is_destroyed {
+            let left = hosts.condition(Code::VolumeLeft).to_string();
+            assert!(left.contains("takes too long to list"), "{left}");
+        }
+    }
+}
+
+#[test]
+fn the_release_of_a_volume_says_that_its_backup_is_only_in_a_sandbox() {
+    let mut hosts = saved();
+    let in_sandbox = BackupCheck::Restorable(Storage::Sandbox { is_pinned: true });
+    hosts.listing = Some(in_sandbox.clone());
+    check_backup(&mut hosts, in_sandbox);
+    let told = release(&mut hosts).unwrap();
+    assert!(
+        told.contains("only in the scheduler's Mesos sandbox"),
+        "{told}"
+    );
+    hosts.pass(3);
+    assert_eq!(hosts.destroyed, [5].into());
 }

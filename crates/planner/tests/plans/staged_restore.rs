@@ -3,6 +3,7 @@
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{EtcdVersion, FORMAT, LogPosition, SupersededIdentity};
 use etcd_planner::changes::restore::disk_space::{Flags, validate_all};
+use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
@@ -103,7 +104,7 @@ impl Run {
     }
 
     /// What each executor is asked next.
-    fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
+    pub(super) fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
         let asked =
             self.decides()
@@ -197,8 +198,29 @@ impl Run {
             .apply(Event::UploadEnded { secret, result }, self.now);
     }
 
-    /// The pods whose executors are told to delete a copy.
+    /// The store is listed with this result, if the planner asks for that.
+    pub(super) fn lists_store(&mut self, check: &BackupCheck) {
+        drop(self.decides());
+        if self.model.needs_listing_after().is_some() {
+            self.wait(1);
+            let listing = super::hosts::listing(
+                &self.model,
+                self.now,
+                std::time::Duration::ZERO,
+                check,
+            );
+            self.model.observe_at(listing, self.now);
+        }
+    }
+
+    /// The pods whose executors are told to delete a copy, if a durable store has all backups.
     fn releases(&mut self) -> Vec<u16> {
+        self.lists_store(&BackupCheck::Restorable(Storage::Durable));
+        self.told_to_delete()
+    }
+
+    /// The pods whose executors are told to delete a copy.
+    pub(super) fn told_to_delete(&mut self) -> Vec<u16> {
         let requests = self.requests().into_iter();
         requests
             .filter(|(_, request)| !request.releases.is_empty())
@@ -813,7 +835,7 @@ fn a_copy_whose_safety_backup_is_lost_stays_and_is_saved_again() {
     assert!(run.exporter().is_some());
     run.upload_ends(Ok(()));
     let id = run.model.state.backups_of_copies().next().unwrap().clone();
-    let checks = [(id, Err("it was deleted".to_owned()))].into();
+    let checks = [(id, BackupCheck::Lost("it is missing".to_owned()))].into();
     run.model
         .observe_at(Observation::VolumeBackups(checks), run.now);
     assert!(run.releases().is_empty() && run.exporter().is_some());

@@ -12,6 +12,7 @@
 //! | `schedule` | starts the backups and verifications that are due, and keeps the listing current |
 //! | `restored_users` | compares the users of a backup with those of the cluster |
 //! | `restoring`, `newest` | check data before a restore, and find the newest after a quorum loss |
+//! | `proof` | tells the planner whether the backups of volumes can be restored, and lists the store before it deletes data |
 //! | `monitor` | reports lists, warnings and metrics |
 
 mod attempts;
@@ -24,6 +25,7 @@ mod missing;
 pub(crate) mod monitor;
 pub(crate) mod newest;
 pub(crate) mod pins;
+mod proof;
 pub(crate) mod recorder;
 mod released_keys;
 pub(crate) mod repository;

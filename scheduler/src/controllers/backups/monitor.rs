@@ -8,12 +8,12 @@ use etcd_api::What;
 use etcd_api::backups::{Backup, BackupList, BackupOverview};
 use etcd_backup::catalog::{Catalog, Latest, Trigger, Warning};
 use etcd_planner::changes::volumes::save::VolumeState;
-use etcd_planner::model::inventory::BackupChecks;
-use etcd_planner::model::observation::Observation;
+use etcd_planner::model::backup_proof::BackupCheck;
 use etcd_planner::view::volumes::Row;
 use tokio::time::{Instant, timeout};
 
 use super::full::FullBackups;
+use super::proof::{self, Reporter};
 use super::recorder::{Recorder, RecorderStatus, describe_due};
 use super::repository::Repository;
 use super::retention::Retention;
@@ -282,15 +282,20 @@ impl Monitor {
 
     /// Runs as long as the event loop.
     pub(crate) async fn run(&self) {
-        let mut reported = BackupChecks::new();
+        tokio::select! {
+            () = self.report() => {}
+            never = proof::list_on_demand(&self.repository) => never,
+        }
+    }
+
+    async fn report(&self) {
+        let mut reporter = Reporter::default();
         while !self.context.results.is_closed() {
             self.publish();
             let published = self.context.published.borrow().clone();
-            let named = published.state.backups_of_copies().cloned().collect();
-            let checks = check_backups(&self.repository.catalog(), named);
-            if checks != reported {
-                reported.clone_from(&checks);
-                let observation = Observation::VolumeBackups(checks);
+            let news =
+                reporter.next(&self.repository, published.state.backups_of_copies());
+            if let Some(observation) = news {
                 self.context
                     .members
                     .report(clock::monotonic_time(), observation)
@@ -308,10 +313,10 @@ impl Monitor {
         if saved.is_empty() {
             return true;
         }
-        // If the store does not answer, the last listing counts.
+        // If the store is slow, the answer is from the last listing. A deletion needs a proof regardless.
         let _ = timeout(CONFIRMED_WITHIN, self.repository.listed()).await;
-        let mut defects = check_backups(&self.repository.catalog(), saved);
-        defects.retain(|_, result| result.is_err());
+        let mut defects = proof::check_backups(&self.repository, saved.iter());
+        defects.retain(|_, check| !matches!(check, BackupCheck::Restorable(_)));
         // `run` tells the planner.
         let is_known = |volumes: &Vec<Row>| {
             saved_backups(volumes)
@@ -368,27 +373,4 @@ fn saved_backups(volumes: &[Row]) -> BTreeSet<String> {
         _ => &[],
     });
     backups.map(|backup| backup.id.clone()).collect()
-}
-
-/// Whether each of these backups can be restored now. Nothing is said before the first listing has ended.
-fn check_backups(catalog: &Catalog, ids: BTreeSet<String>) -> BackupChecks {
-    let listing = catalog.listing();
-    let check = |id: &str| {
-        if let Some(entry) = catalog.get(id) {
-            let defect = catalog.defect(&entry.manifest);
-            return Some(defect.map_or(Ok(()), |defect| Err(defect.to_string())));
-        }
-        let unreadable = listing.unreadable_stores.first().map(|(_, why)| why);
-        match listing.error.as_ref().or(unreadable) {
-            Some(why) => Some(Err(format!("the backup store cannot be listed: {why}"))),
-            None if listing.has_backups_listed => {
-                Some(Err("the backup store no longer has it".to_owned()))
-            }
-            None => None,
-        }
-    };
-    let checks = ids
-        .into_iter()
-        .filter_map(|id| Some((id.clone(), check(&id)?)));
-    checks.collect()
 }

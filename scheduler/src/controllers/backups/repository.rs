@@ -92,6 +92,8 @@ struct State {
     expected: ExpectedBackups,
     /// The former stores in which this scheduler has left a note.
     forwarded: BTreeSet<String>,
+    /// The safety backups that this scheduler has begun to delete, so that their absence is no loss.
+    deleted_safety_backups: BTreeSet<String>,
     moved: Option<Moved>,
 }
 
@@ -481,6 +483,7 @@ impl State {
             pin_failure: None,
             expected: ExpectedBackups::default(),
             forwarded: BTreeSet::new(),
+            deleted_safety_backups: BTreeSet::new(),
             moved: None,
         }
     }

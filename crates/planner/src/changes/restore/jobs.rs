@@ -13,7 +13,7 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{Lifecycle, MembersPhase, SwitchStep};
 use crate::model::time::Timestamp;
-use crate::places::release_guard::{self, ReleasePermit, Subject, Voters};
+use crate::places::release_guard::{self, Backups, ReleasePermit, Subject, Voters};
 use crate::turn::draft::Draft;
 
 /// Executors report changes by themselves, so this only makes up for lost messages.
@@ -87,19 +87,13 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
 
 /// The copies that the executor of a slot may delete now.
 fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
-    let copies = draft
-        .state
-        .volume_of(pod)
-        .into_iter()
-        .flat_map(|volume| &volume.contents().copies);
-    let permits = copies.filter_map(|copy| {
+    let Some(volume) = draft.state.volume_of(pod) else {
+        return Vec::new();
+    };
+    let permits = volume.contents().copies.iter().filter_map(|copy| {
         let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
-        release_guard::permit(
-            Subject::Copy(copy),
-            &draft.model.inventory.backup_checks,
-            &voters,
-        )
-        .ok()
+        let backups = Backups::of(draft.model, draft.now());
+        release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).ok()
     });
     permits.filter_map(ReleasePermit::into_release).collect()
 }

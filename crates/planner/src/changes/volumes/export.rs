@@ -82,11 +82,7 @@ pub(crate) fn record_result(
     let has_newer_data = *export.volume.owner() == Owner::Slot
         && saving::has_newer_data(&model.state, export.copy);
     if let Ok(backup) = &result {
-        // It has just been read back.
-        model
-            .inventory
-            .backup_checks
-            .insert(backup.id.clone(), Ok(()));
+        model.inventory.known_backups.record_upload(&backup.id);
         if has_newer_data {
             model.state.cluster_mut().note_newer_data_saved(model.clock);
         }

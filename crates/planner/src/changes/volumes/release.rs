@@ -12,9 +12,10 @@ use etcd_launch::SlotName;
 
 use super::save::{self, VolumeState, is_agent_listed, may_have_only_copy, state};
 use crate::model::Model;
+use crate::model::backup_proof::BackupCheck;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::state::{Decision, Volume};
+use crate::model::state::{DataCopy, Decision, Volume};
 
 /// Why no retained volume of a pod is released.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -125,6 +126,11 @@ pub(crate) fn validate(
             Outcome::DeleteWithQuorum if may_have_only_copy(model, former) => {
                 "is kept until the cluster has a quorum again"
             }
+            Outcome::DeleteWithBackup | Outcome::DeleteWithQuorum
+                if has_backup_in_sandbox(model, former) =>
+            {
+                ONLY_IN_SANDBOX
+            }
             Outcome::DeleteWithBackup | Outcome::DeleteWithQuorum => continue,
             Outcome::SaveThenDelete => {
                 "may have the only copy of a write, so it is saved as a backup first. It is deleted once that has \
@@ -139,6 +145,19 @@ pub(crate) fn validate(
 
 const BEING_SAVED: &str =
     "is being saved. It is deleted once that has succeeded, and kept if it fails";
+
+const ONLY_IN_SANDBOX: &str = "is deleted, and its backup is only in the scheduler's Mesos sandbox, which an agent can \
+                               collect after a restart of the scheduler. If you need that backup, download it";
+
+fn has_backup_in_sandbox(model: &Model, former: &Volume) -> bool {
+    let ids = former
+        .contents()
+        .copies
+        .iter()
+        .filter_map(DataCopy::backup_id);
+    let mut checks = ids.filter_map(|id| model.inventory.known_backups.check(id));
+    checks.any(BackupCheck::is_in_sandbox)
+}
 
 fn sentence(former: &Volume, predicate: &str) -> String {
     let (pod, host) = (former.pod(), &former.placement().hostname);
@@ -207,6 +226,7 @@ pub(crate) fn validate_discard(
                 cause.trim_end_matches('.')
             ),
             VolumeState::Unread => "is deleted although it is NOT saved".to_owned(),
+            _ if has_backup_in_sandbox(model, former) => ONLY_IN_SANDBOX.to_owned(),
             _ => continue,
         };
         remarks.push(sentence(former, &remark));

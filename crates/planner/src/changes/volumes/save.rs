@@ -13,7 +13,7 @@ use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{Custody, DataCopy, Failures, Listing, Volume, VolumeBackup};
-use crate::places::release_guard::{self, Hold, Subject, Voters};
+use crate::places::release_guard::{self, Hold, Voters};
 
 /// Why the retained volumes of a pod are not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -126,7 +126,7 @@ fn state_of_backups(model: &Model, volume: &Volume) -> VolumeState {
         .iter()
         .map(|copy| match &copy.custody {
             Custody::Saved(backup)
-                if model.inventory.backup_checks.contains_key(&backup.id) =>
+                if model.inventory.known_backups.check(&backup.id).is_some() =>
             {
                 Some(backup.clone())
             }
@@ -140,7 +140,7 @@ fn state_of_backups(model: &Model, volume: &Volume) -> VolumeState {
 fn lost_backup(model: &Model, volume: &Volume) -> Option<String> {
     volume.contents().copies.iter().find_map(|copy| {
         let id = copy.backup_id()?;
-        let defect = model.inventory.backup_checks.get(id)?.as_ref().err()?;
+        let defect = model.inventory.known_backups.check(id)?.defect()?;
         Some(format!("its backup {id} cannot be restored: {defect}"))
     })
 }
@@ -152,18 +152,25 @@ pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
             .contents()
             .copies
             .iter()
-            .any(|copy| has_lost_successor(model, copy))
+            .any(|copy| lacks_successor(model, copy))
 }
 
 /// Whether the backup or the cluster that had the writes of a copy is gone.
 pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
+    custody_hold(model, copy) == Some(Hold::SuccessorLost)
+}
+
+/// Whether the backup or the cluster that had the writes of a copy is gone, or cannot be confirmed now.
+pub(crate) fn lacks_successor(model: &Model, copy: &DataCopy) -> bool {
+    matches!(
+        custody_hold(model, copy),
+        Some(Hold::SuccessorLost | Hold::BackupUnconfirmed)
+    )
+}
+
+fn custody_hold(model: &Model, copy: &DataCopy) -> Option<Hold> {
     let voters = Voters::of(&model.state, true);
-    let permit = release_guard::permit(
-        Subject::Copy(copy),
-        &model.inventory.backup_checks,
-        &voters,
-    );
-    permit.err() == Some(Hold::SuccessorLost)
+    release_guard::check_custody(copy, &model.inventory.known_backups, &voters).err()
 }
 
 fn have_voters_its_writes(model: &Model, volume: &Volume) -> bool {
@@ -271,8 +278,8 @@ pub(crate) fn record_pass(model: &mut Model) {
         .destroyed
         .retain(|id| state.volume(id).is_some_and(Volume::is_unowned));
     inventory
-        .backup_checks
-        .retain(|id, _| state.backups_of_copies().any(|named| named == id));
+        .known_backups
+        .retain_checks(|id| state.backups_of_copies().any(|named| named == id));
 }
 
 /// Why further attempts to get a reader need an operator first.

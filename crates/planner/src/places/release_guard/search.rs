@@ -9,6 +9,7 @@ use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
 
 use super::*;
+use crate::model::backup_proof::Storage;
 use crate::model::offer::ReservationId;
 use crate::model::state::{
     Cluster, Incarnation, Origin, Placement, ReplacedCluster, Slot, TargetId, Upload,
@@ -96,17 +97,22 @@ impl State {
 
     /// Whether the guard lets each copy go, or the volume that its pod has left.
     fn permits(&self) -> [bool; 3] {
-        let catalog: BackupChecks = self
-            .table
-            .backups_of_copies()
-            .map(|id| (id.clone(), Ok(())))
-            .collect();
+        let ids = self.table.backups_of_copies();
+        let checks =
+            ids.map(|id| (id.clone(), BackupCheck::Restorable(Storage::Durable)));
+        let known = KnownBackups::proved(&[0, 1, 2].map(volume), checks.collect());
+        let catalog = Backups {
+            known: &known,
+            now: Timestamp(2),
+        };
         let voters = Voters::of(&self.table, true);
         [0, 1, 2].map(|number| {
+            let row = self.table.volume(&volume(number));
             let subject = if self.is_in_slot(number) {
-                self.copy(number).map(Subject::Copy)
+                row.zip(self.copy(number))
+                    .map(|(row, copy)| Subject::Copy(row, copy))
             } else {
-                self.table.volume(&volume(number)).map(Subject::Volume)
+                row.map(Subject::Volume)
             };
             subject.is_some_and(|subject| permit(subject, &catalog, &voters).is_ok())
         })

@@ -4,6 +4,8 @@ use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
 
 use super::*;
+use crate::model::backup_proof::{BackupChecks, PROOF_LIFETIME, Storage};
+use crate::model::offer::ReservationId;
 use crate::model::state::{Failures, Origin, Placement, Upload, VolumeFault};
 use crate::model::time::Timestamp;
 
@@ -101,18 +103,75 @@ fn volumes() -> Vec<Volume> {
     volumes
 }
 
+/// What is known of the backup at the moment of a deletion.
+#[derive(Clone, Debug)]
+struct Catalog {
+    known: KnownBackups,
+    now: Timestamp,
+    is_proof: bool,
+}
+
+impl Catalog {
+    fn backups(&self) -> Backups<'_> {
+        Backups {
+            known: &self.known,
+            now: self.now,
+        }
+    }
+}
+
+fn catalogs() -> Vec<Catalog> {
+    let checks = |check| BackupChecks::from([(BACKUP.to_owned(), check)]);
+    let listed = |volume: &str, check| {
+        KnownBackups::proved(&[ReservationId(volume.to_owned())], checks(check))
+    };
+    let restorable = || BackupCheck::Restorable(Storage::Durable);
+    let listed_at = Timestamp(2);
+
+    let mut cached = listed("r", restorable());
+    cached.record_checks(checks(restorable()));
+    let mut offered_later = listed("r", restorable());
+    for request in offered_later.requests.values_mut() {
+        request.since = listed_at;
+    }
+    let mut uploaded = listed("r", BackupCheck::Deleted);
+    uploaded.record_upload(BACKUP);
+    let expiry = listed_at.plus(PROOF_LIFETIME);
+    let rows = [
+        (listed("r", restorable()), Timestamp(expiry.0 - 1), true),
+        (listed("r", restorable()), expiry, false),
+        (listed("another volume", restorable()), listed_at, false),
+        (offered_later, listed_at, false),
+        (cached, listed_at, false),
+        (uploaded, listed_at, false),
+        (
+            listed("r", BackupCheck::Unconfirmed(String::new())),
+            listed_at,
+            false,
+        ),
+        (
+            listed("r", BackupCheck::Lost(String::new())),
+            listed_at,
+            false,
+        ),
+        (KnownBackups::default(), listed_at, false),
+    ];
+    rows.map(|(known, now, is_proof)| Catalog {
+        known,
+        now,
+        is_proof,
+    })
+    .into()
+}
+
 /// What the catalog and the cluster may be at the moment of a deletion.
-fn moments() -> Vec<(BackupChecks, Voters)> {
+fn moments() -> Vec<(Catalog, Voters)> {
     let mut services = vec![Service::NeverFormed, Service::Unknown];
     for cluster in [RESEEDED, ClusterId(3)] {
         services.extend([Service::WithoutQuorum(cluster), Service::Serving(cluster)]);
     }
     let mut moments = Vec::new();
-    for check in [None, Some(Ok(())), Some(Err("deleted".to_owned()))] {
-        let catalog: BackupChecks = check
-            .map(|check| (BACKUP.to_owned(), check))
-            .into_iter()
-            .collect();
+    for catalog in catalogs() {
         for &service in &services {
             for with_lost_member in [BTreeSet::new(), [POD].into()] {
                 for unsaved in [vec![], vec![FORMER.cluster_id]] {
@@ -138,8 +197,8 @@ fn have_voters_its_writes(voters: &Voters) -> bool {
 }
 
 /// The proofs that a copy is not needed. Whatever is not among them has to keep it.
-fn is_spare(copy: &DataCopy, catalog: &BackupChecks, voters: &Voters) -> bool {
-    let is_in_backup = copy.backup_id().is_some() && catalog.get(BACKUP) == Some(&Ok(()));
+fn is_spare(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
+    let is_in_backup = copy.backup_id().is_some() && catalog.is_proof;
     let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))
         && voters.service == Service::Serving(RESEEDED);
     let is_with_voters = copy.custody == Custody::Superseded(Successor::Voters)
@@ -149,9 +208,12 @@ fn is_spare(copy: &DataCopy, catalog: &BackupChecks, voters: &Voters) -> bool {
 
 #[test]
 fn a_copy_goes_only_with_a_proof_that_holds_now() {
+    let volume = Volume::new(POD, Placement::sample("r"));
     for (catalog, voters) in moments() {
         for copy in copies() {
-            let is_permitted = permit(Subject::Copy(&copy), &catalog, &voters).is_ok();
+            let is_permitted =
+                permit(Subject::Copy(&volume, &copy), &catalog.backups(), &voters)
+                    .is_ok();
             assert_eq!(
                 is_permitted,
                 is_spare(&copy, &catalog, &voters),
@@ -188,7 +250,7 @@ fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
                 Owner::Slot | Owner::Pod(..) => false,
             };
             let permitted = [Subject::Reservation(&volume), Subject::Volume(&volume)]
-                .map(|subject| permit(subject, catalog, voters).is_ok());
+                .map(|subject| permit(subject, &catalog.backups(), voters).is_ok());
             let expected = [
                 is_unclaimed,
                 is_unclaimed && is_data_spare && !volume.is_unwritable(),

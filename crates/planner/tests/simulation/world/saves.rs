@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::{SlotName, SupersededIdentity};
 use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, VolumeState};
-use etcd_planner::model::inventory::BackupChecks;
+use etcd_planner::model::backup_proof::{
+    BackupCheck, BackupChecks, BackupProof, Storage,
+};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::VolumeBackup;
@@ -154,16 +156,21 @@ impl World {
             (
                 id.clone(),
                 if exists {
-                    Ok(())
+                    BackupCheck::Restorable(Storage::Durable)
                 } else {
-                    Err("it is deleted".to_owned())
+                    BackupCheck::Lost("it is deleted".to_owned())
                 },
             )
         };
         let checks: BackupChecks = named.into_iter().map(check).collect();
 
         if !checks.is_empty() {
-            self.observe(Observation::VolumeBackups(checks));
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "it stands in for the backup store"
+            )]
+            let proof = BackupProof::new(self.now, std::time::Duration::ZERO, checks);
+            self.observe(Observation::BackupProof(proof));
         }
     }
 

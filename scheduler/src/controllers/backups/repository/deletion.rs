@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use etcd_api::backup_id;
-use etcd_backup::catalog::{Catalog, Trigger};
+use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
 use etcd_backup::sandbox::SANDBOX_SCHEME;
 use etcd_backup::store::ARCHIVE;
 use etcd_backup::{Keep, Store};
@@ -163,6 +163,11 @@ impl Repository {
         ))
     }
 
+    /// Whether this scheduler has deleted the safety backup with this ID, or has begun to.
+    pub(crate) fn has_deleted_safety_backup(&self, id: &str) -> bool {
+        self.state().deleted_safety_backups.contains(id)
+    }
+
     /// Returns false if the backup stays, because it was pinned while this waited for its turn.
     #[expect(clippy::disallowed_methods, reason = "it has the permit")]
     pub(crate) async fn delete_backup(
@@ -175,6 +180,11 @@ impl Repository {
             return Ok(false);
         }
         let manifest = &self.fetched_copy(permit.manifest());
+        if manifest.kind == Some(BackupKind::Safety) {
+            self.state()
+                .deleted_safety_backups
+                .insert(manifest.id.clone());
+        }
         if !manifest.is_in_sandbox() {
             self.state().expected.begin_deletion(&manifest.id);
             let mut pins = Vec::new();

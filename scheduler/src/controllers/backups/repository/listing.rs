@@ -28,8 +28,18 @@ const SEGMENT_LISTING_INTERVAL: Duration = Duration::from_secs(600);
 /// The last listing of full backups with the current options.
 pub(super) struct LastListing {
     began_at: Instant,
+    /// The time of `began_at` on the planner's clock, which includes a suspension of the host.
+    began_at_ms: u64,
     ended_at: Instant,
     error: Option<String>,
+}
+
+/// When the store was listed without an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SuccessfulListing {
+    /// The start of the listing, on the planner's monotonic clock.
+    pub(crate) began_at_ms: u64,
+    pub(crate) duration: Duration,
 }
 
 impl Repository {
@@ -40,6 +50,19 @@ impl Repository {
             return None;
         }
         Some(state.last_listing.as_ref()?.ended_at.elapsed())
+    }
+
+    /// The last listing of the full backups with the current options. `None` if that has failed.
+    pub(crate) fn successful_listing(&self) -> Option<SuccessfulListing> {
+        let state = self.state();
+        let last = state.last_listing.as_ref()?;
+        if last.error.is_some() || !state.inventory.listing().has_backups_listed {
+            return None;
+        }
+        Some(SuccessfulListing {
+            began_at_ms: last.began_at_ms,
+            duration: last.ended_at - last.began_at,
+        })
     }
 
     /// Lists what has never been listed.
@@ -89,6 +112,7 @@ impl Repository {
 
     async fn list_backups(&self) -> Result<(), NoBackup> {
         let began_at = Instant::now();
+        let began_at_ms = self.context.clock.monotonic().0;
         let began = self.apply(Input::ListingBegan(Scope::Backups));
         let listing = caught(async {
             let store = self.store().await?;
@@ -118,6 +142,7 @@ impl Repository {
         };
         self.state().last_listing = Some(LastListing {
             began_at,
+            began_at_ms,
             ended_at: Instant::now(),
             error: result.as_ref().err().map(ToString::to_string),
         });
