@@ -305,6 +305,14 @@ pub(crate) fn size_of_member(data: &Path) -> io::Result<u64> {
     size_of(&data.join(MEMBER_DIRECTORY))
 }
 
+/// The size of all data that was set aside, in bytes.
+pub(crate) fn size_set_aside(data: &Path) -> io::Result<u64> {
+    directories_set_aside(data)?
+        .iter()
+        .map(|aside| size_of(aside))
+        .sum()
+}
+
 /// The size of all files below a directory, in bytes.
 ///
 /// Two kinds of entries count as empty: those that are deleted meanwhile, and those that this user may not read. The

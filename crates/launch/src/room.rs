@@ -57,6 +57,9 @@ pub struct RoomReport {
     /// executors of older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_bytes: Option<u64>,
+    /// How large the data is that was set aside on the volume, in bytes. `None` from executors before 2.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set_aside_bytes: Option<u64>,
     /// Whether it only holds the volume of a paused pod, and runs no etcd.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
@@ -99,6 +102,7 @@ mod tests {
             snapshot_bytes: Some(9),
             log_end: Some(LogPosition { term: 2, index: 8 }),
             data_bytes: Some(5),
+            set_aside_bytes: None,
             is_paused: true,
             etcd: Some(EtcdSigns {
                 serves: true,

@@ -65,6 +65,9 @@ pub struct VolumeRequest {
     /// The kept data that may be deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<Release>,
+    /// Whether the space of the released data is needed, so that its deletion must not wait until the member votes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_space: bool,
 }
 
 impl VolumeRequest {

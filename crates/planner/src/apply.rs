@@ -15,7 +15,7 @@ use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::state::{Resize, ResizeStage};
 use crate::model::time::Timestamp;
-use crate::places::{amounts, giving_back, proof_requests};
+use crate::places::{amounts, giving_back, proof_requests, spare_copy};
 use crate::turn::decision::Decision;
 
 mod commands;
@@ -86,7 +86,10 @@ impl Model {
 
             // What members, their executors and the scheduler's other parts say.
             Event::Tried(answer) => trial::note_answer(self, answer),
-            Event::RoomTold(report) => defragment::note_disk_room(self, &report, now),
+            Event::RoomTold(report) => {
+                defragment::note_disk_room(self, &report, now);
+                spare_copy::record_size(self, &report);
+            }
             Event::HealthReported(report) => self.note_health(report),
             Event::VolumeTold(report) if report.generation.is_reader() => {
                 readers::record_report(self, *report)

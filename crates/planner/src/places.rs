@@ -12,5 +12,6 @@ pub(crate) mod placing;
 pub(crate) mod proof_requests;
 pub(crate) mod release_guard;
 pub(crate) mod reserving;
+pub(crate) mod spare_copy;
 pub(crate) mod surplus;
 pub(crate) mod volume_size;

@@ -209,6 +209,7 @@ fn told(index: u16, etcd: EtcdSigns) -> RoomReport {
         snapshot_bytes: None,
         log_end: (!etcd.serves).then_some(LogPosition { term: 2, index: 8 }),
         data_bytes: None,
+        set_aside_bytes: None,
         is_paused: false,
         etcd: Some(etcd),
     }

@@ -19,7 +19,7 @@ use crate::jobs::upload::upload;
 use crate::jobs::{download, headroom, restoring};
 use crate::process::program_check;
 use crate::volume::directories::Directories;
-use crate::volume::{self, kept_data, wal_reserve};
+use crate::volume::{self, aside_removal, kept_data, wal_reserve};
 
 /// The state of one kind of job.
 #[derive(Clone, Default)]
@@ -326,7 +326,12 @@ fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<Kept
     let mut all = Vec::new();
     for aside in volume::directories_set_aside(data)? {
         match kept_data::read(&aside)? {
-            Some(kept) if request.covers(&kept) => kept_data::release(&aside)?,
+            Some(kept) if request.covers(&kept) => {
+                kept_data::release(&aside)?;
+                if request.needs_space {
+                    aside_removal::delete(&[aside]);
+                }
+            }
             kept => all.extend(kept),
         }
     }
@@ -336,6 +341,34 @@ fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<Kept
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn released_data_is_deleted_at_once_only_if_its_space_is_needed() {
+        use etcd_launch::volume_jobs::Release;
+        use etcd_launch::{ClusterId, LogPosition, MemberId, SupersededIdentity};
+
+        let copy = |cluster| KeptData {
+            owner: SupersededIdentity {
+                cluster_id: ClusterId(cluster),
+                member_id: MemberId(1),
+            },
+            log_end: LogPosition { term: 2, index: 9 },
+            lacks_wal: false,
+        };
+        for needs_space in [false, true] {
+            let data = tempfile::tempdir().unwrap();
+            let [released, kept] = [copy(1), copy(2)].map(|copy| {
+                volume::set_aside(data.path(), &copy.owner, Some(copy)).unwrap()
+            });
+            let request = VolumeRequest {
+                releases: vec![Release::Copy(copy(1))],
+                needs_space,
+                ..VolumeRequest::default()
+            };
+            assert_eq!(release_and_list(data.path(), &request).unwrap(), [copy(2)]);
+            assert_eq!((released.exists(), kept.exists()), (!needs_space, true));
+        }
+    }
 
     #[test]
     fn late_progress_does_not_revive_a_failed_job() {

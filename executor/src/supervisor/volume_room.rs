@@ -64,6 +64,7 @@ pub(crate) async fn send_reports(
             snapshot_bytes: Some(looked.snapshot_bytes),
             log_end: log.map(|log| log.end),
             data_bytes: looked.data_bytes,
+            set_aside_bytes: looked.set_aside_bytes,
             is_paused: spec.paused,
             etcd: Some(looked.etcd),
         });
@@ -84,6 +85,7 @@ struct Looked {
     log: Option<QuietLog>,
     /// `None` before etcd has files.
     data_bytes: Option<u64>,
+    set_aside_bytes: Option<u64>,
     etcd: EtcdSigns,
 }
 
@@ -97,12 +99,15 @@ async fn look(
     let asked = tokio::task::spawn_blocking(move || {
         let copies = copies_of_snapshot(&directories)?;
         let Directories { sandbox, data } = directories;
+        // This is measured first, so that data which is deleted meanwhile is never missing from both figures.
+        let set_aside_bytes = volume::size_set_aside(&data).ok();
         let free = files::available_bytes(&data)?;
         Ok(Looked {
             free_bytes: free,
             snapshot_bytes: files::available_bytes(&sandbox)?.min(free / copies),
             log: quiet_log(&data, log),
             data_bytes: volume::size_of_member(&data).ok(),
+            set_aside_bytes,
             etcd: EtcdSigns {
                 serves: seen.serves,
                 open_files: seen.process.and_then(open_files),

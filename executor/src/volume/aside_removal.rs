@@ -63,8 +63,9 @@ fn votes(status: &MemberStatus) -> bool {
     !status.is_learner && status.leader.is_some()
 }
 
-fn delete(aside: &[PathBuf]) {
-    for directory in aside {
+/// Deletes those of these directories that still exist.
+pub(crate) fn delete(aside: &[PathBuf]) {
+    for directory in aside.iter().filter(|directory| directory.exists()) {
         let shown = directory.display();
         match volume::delete_set_aside(directory) {
             Ok(()) => tracing::info!(%shown, "data set aside is deleted"),

@@ -180,7 +180,10 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
         db_size_bytes: answer.map(|answer| answer.db_size_bytes),
         db_size_in_use_bytes: answer.map(|answer| answer.db_size_in_use_bytes),
         db_quota_bytes: etcd_planner::health::alarms::quota(pod),
-        disk_free_bytes: published.disk_room.get(&index).map(|room| room.free_bytes),
+        disk_free_bytes: published
+            .members
+            .get(&index)
+            .and_then(|member| member.disk_free_bytes),
         slow_write_ms: None,
         transfer_percent: super::progress::transfer_percent(published, index),
         raft_term: answer.map(|answer| answer.raft_term),

@@ -53,7 +53,7 @@ pub(crate) struct Published {
     pub(crate) tasks: BTreeMap<SlotName, TaskSeen>,
     /// The newest answer of each member.
     pub(crate) probes: BTreeMap<SlotName, Probe>,
-    /// How much room the disks under members have.
+    /// How much room the disks under members have for a restore.
     pub(crate) disk_room: BTreeMap<SlotName, DiskRoom>,
     /// How many percent of a snapshot each executor has received or sent, while it does.
     pub(crate) transfers: BTreeMap<SlotName, u8>,
@@ -107,6 +107,8 @@ pub(crate) struct PublishedMember {
     pub(crate) restarts: Restarts,
     /// Committed entries that it has not applied, if it answers.
     pub(crate) lag: Option<u64>,
+    /// The free space of the disk under its volume, in bytes.
+    pub(crate) disk_free_bytes: Option<u64>,
     pub(crate) fault_since: Option<Timestamp>,
     /// When `service.replace_after` ends for it.
     pub(crate) replaced_at: Option<Timestamp>,
@@ -167,6 +169,7 @@ impl Published {
                 export: volume.and_then(|report| Some(report.export.clone()?.state)),
                 restarts,
                 lag: member_status::lag(model, pod),
+                disk_free_bytes: model.seen(pod).disk_room.map(|room| room.free_bytes),
                 replacement_cancelled_by: operations::replacement_cancelled_by(
                     model, pod,
                 )
@@ -237,12 +240,21 @@ impl Published {
                     )
                 })
                 .collect(),
-            disk_room: model.seen_of_all(|seen| {
-                seen.disk_room.map(|room| DiskRoom {
-                    at: calendar(room.at),
-                    ..room
+            disk_room: model
+                .state
+                .slots()
+                .names()
+                .filter_map(|pod| {
+                    let room = restore::disk_space::available(model, pod)?;
+                    Some((
+                        pod,
+                        DiskRoom {
+                            at: calendar(room.at),
+                            ..room
+                        },
+                    ))
                 })
-            }),
+                .collect(),
             transfers: model.seen_of_all(|seen| {
                 let (_, report) = seen.volume.as_ref()?;
                 report.stage.iter().chain(&report.export).find_map(|job| {

@@ -11,6 +11,7 @@ use crate::model::Model;
 use crate::model::evidence::ClientCheckError;
 use crate::model::observation::{MonotonicTime, Observation};
 use crate::model::observed::{HashRound, Probe};
+use crate::places::spare_copy;
 
 impl Model {
     /// Applies an observation that began `at` that time, and reaches the model `now`.
@@ -54,10 +55,12 @@ impl Model {
                 self.inventory.snapshot_precedes = Some(version)
             }
             Observation::VolumeBackups(checks) => {
-                self.inventory.known_backups.record_checks(checks)
+                spare_copy::follow_deletions(self, &checks);
+                self.inventory.known_backups.record_checks(checks);
             }
             Observation::BackupProof(proof) => {
-                self.inventory.known_backups.record_proof(proof)
+                spare_copy::follow_deletions(self, proof.checks());
+                self.inventory.known_backups.record_proof(proof);
             }
             Observation::Tasks(list) => self.inventory.labels.record(list, began),
             Observation::RecoveredAgents(agents) => {

@@ -81,6 +81,10 @@ impl BackupProof {
             checks,
         }
     }
+
+    pub(crate) fn checks(&self) -> &BackupChecks {
+        &self.checks
+    }
 }
 
 /// A deletion that lacks nothing but a proof.

@@ -77,6 +77,8 @@ pub(crate) struct Inventory {
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// What the catalog has said of the backups that the table of volumes names.
     pub(crate) known_backups: KnownBackups,
+    /// How many bytes of data the executor on each slot's volume has set aside.
+    pub(crate) set_aside_bytes: BTreeMap<ReservationId, u64>,
     /// The volumes that Mesos was told to destroy.
     pub(crate) destroyed: BTreeSet<ReservationId>,
     /// Which clusters the service's tasks name.

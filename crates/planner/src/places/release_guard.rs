@@ -24,6 +24,7 @@
 //! | The copy | May be destroyed |
 //! |---|---|
 //! | is unsaved, or being saved | no |
+//! | is the [spare copy](super::spare_copy) of a backup that is only in a sandbox | no |
 //! | is saved, or superseded by a backup | with a proof of that backup |
 //! | is superseded by a reseeded cluster | while that cluster is the current one, and has a quorum |
 //! | is superseded by the voters | while they have a quorum, and no safety backup of its cluster is outstanding |
@@ -32,14 +33,15 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use etcd_launch::volume_jobs::Release;
+use etcd_launch::volume_jobs::{KeptData, Release};
 use etcd_launch::{ClusterId, PodIndex};
 
+use super::spare_copy;
 use crate::model::Model;
 use crate::model::backup_proof::{BackupCheck, KnownBackups};
 use crate::model::effect::Effect;
 use crate::model::observed::RoomSeen;
-use crate::model::offer::OfferId;
+use crate::model::offer::{OfferId, ReservationId};
 use crate::model::state::{
     Custody, DataCopy, Decision, Departure, Lifecycle, Listing, Owner, PersistedState,
     Retention, Successor, Volume, VolumeBackup,
@@ -62,6 +64,8 @@ pub(crate) enum Subject<'a> {
 pub(crate) struct Backups<'a> {
     known: &'a KnownBackups,
     now: Timestamp,
+    /// The copy that stays because its backup is only in a sandbox, with its volume.
+    spare: Option<(&'a ReservationId, KeptData)>,
 }
 
 impl<'a> Backups<'a> {
@@ -69,6 +73,7 @@ impl<'a> Backups<'a> {
         Backups {
             known: &model.inventory.known_backups,
             now,
+            spare: spare_copy::find(model),
         }
     }
 }
@@ -191,6 +196,8 @@ pub(crate) enum Hold {
     Unproved,
     /// Only a proof of its backup is missing, and the store takes too long to list.
     SlowStore,
+    /// It is the spare copy of a backup that is only in a sandbox.
+    Spare,
     Unwritable,
     Unread,
     Unsaved,
@@ -260,6 +267,12 @@ pub(crate) fn permit<'a>(
         Subject::Reservation(volume) => drop(check_claims(volume, voters)?),
         Subject::Copy(volume, copy) => {
             check_custody(copy, backups.known, voters)?;
+            if copy
+                .found
+                .is_some_and(|found| backups.spare == Some((volume.id(), found)))
+            {
+                return Err(Hold::Spare);
+            }
             check_proof(volume, copy, backups)?;
         }
     }

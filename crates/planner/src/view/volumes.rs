@@ -201,6 +201,9 @@ pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static 
 fn outlook_in_slot(model: &Model, volume: &Volume) -> &'static str {
     if let Some(obstacle) = store_obstacle(model, volume) {
         obstacle
+    } else if holds_of_copies(model, volume).contains(&Some(Hold::Spare)) {
+        "The volume keeps the replaced data, since its safety backup is only in the scheduler's sandbox. That data is deleted \
+         when the backup's pin ends, or when the member or the next restore needs the space."
     } else if volume.contents().copies.iter().any(DataCopy::is_unsaved) {
         "The volume is in use by its pod. It keeps replaced data until that is saved."
     } else {

@@ -21,6 +21,7 @@ fn told_by(cared: &mut Cared, pod: SlotName, generation: PodGeneration, free_mib
         snapshot_bytes: None,
         log_end: None,
         data_bytes: None,
+        set_aside_bytes: None,
         is_paused: false,
         etcd: None,
     };

@@ -304,6 +304,7 @@ impl Hosts {
                         .map_or(without_leader, |data| data.log_end),
                 ),
                 data_bytes: None,
+                set_aside_bytes: None,
                 is_paused: spec.paused,
                 etcd: None,
             };

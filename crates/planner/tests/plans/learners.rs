@@ -20,6 +20,7 @@ fn received(run: &mut Run, bytes: u64) {
         snapshot_bytes: None,
         log_end: None,
         data_bytes: Some(bytes),
+        set_aside_bytes: None,
         is_paused: false,
         etcd: None,
     };

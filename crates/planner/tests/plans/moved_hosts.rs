@@ -146,6 +146,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
                 },
             }),
             data_bytes: None,
+            set_aside_bytes: None,
             is_paused: false,
             etcd: Some(EtcdSigns::default()),
         };

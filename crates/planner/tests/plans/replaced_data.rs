@@ -1,8 +1,10 @@
 //! When the executors delete the data that a restore has replaced, once it has a safety backup.
 
 use etcd_conditions::Code;
+use etcd_planner::changes::restore::disk_space;
 use etcd_planner::conditions;
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
+use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::view::volumes;
 
@@ -11,6 +13,11 @@ use super::*;
 use crate::observing::ObserveAt;
 
 const DURABLE: BackupCheck = BackupCheck::Restorable(Storage::Durable);
+const PINNED_IN_SANDBOX: BackupCheck =
+    BackupCheck::Restorable(Storage::Sandbox { is_pinned: true });
+const UNPINNED_IN_SANDBOX: BackupCheck =
+    BackupCheck::Restorable(Storage::Sandbox { is_pinned: false });
+const MB: u64 = 1 << 20;
 
 /// The copy of etcd-1 is the newest, and has just been saved.
 fn saved() -> Run {
@@ -80,4 +87,157 @@ fn a_copy_that_is_reported_after_a_listing_needs_another() {
     assert_eq!(run.told_to_delete(), [0, 1]);
     run.lists_store(&DURABLE);
     assert_eq!(run.told_to_delete(), [0, 1, 2]);
+}
+
+/// The safety backup is in a sandbox, and only etcd-1 still has its copy.
+fn with_spare_copy() -> Run {
+    let mut run = saved();
+    run.lists_store(&PINNED_IN_SANDBOX);
+    assert_eq!(run.told_to_delete(), [0, 2]);
+    for pod in [0, 2] {
+        run.reports(pod, |report| report.kept = Some(Vec::new()));
+    }
+    assert!(run.requests().is_empty());
+    run
+}
+
+/// The executor of etcd-1 reports these sizes, in MB. Its volume has 5120 MB.
+fn report_disk(run: &mut Run, free: u64, data: u64, set_aside: u64) {
+    let pod = SlotName::of(1);
+    let report = etcd_launch::RoomReport {
+        format: etcd_launch::FORMAT,
+        pod,
+        generation: run.model.state.slots()[pod].generation(),
+        volume_free_bytes: free * MB,
+        snapshot_bytes: Some(free * MB),
+        log_end: None,
+        data_bytes: Some(data * MB),
+        set_aside_bytes: Some(set_aside * MB),
+        is_paused: false,
+        etcd: None,
+    };
+    run.model.apply(Event::RoomTold(report), run.now);
+}
+
+#[test]
+fn the_spare_copy_is_listed_and_nothing_waits_for_it() {
+    let run = with_spare_copy();
+    let outlook = volumes::rows(&run.model)[1].outlook;
+    assert!(
+        outlook.contains("only in the scheduler's sandbox"),
+        "{outlook}"
+    );
+    assert_eq!(codes(&run), codes(&Run::new(|_| {})));
+    assert!(!run.restore_plan().is_active());
+    assert_eq!(run.model.needs_listing_after(), None);
+}
+
+#[test]
+fn the_spare_copy_goes_with_the_pin_or_for_a_durable_store() {
+    for check in [UNPINNED_IN_SANDBOX, DURABLE] {
+        let mut run = with_spare_copy();
+        check_backups(&mut run, &check);
+        assert!(run.told_to_delete().is_empty());
+        run.lists_store(&check);
+        assert_eq!(run.told_to_delete(), [1], "{check:?}");
+    }
+}
+
+#[test]
+fn the_spare_copy_is_saved_again_unless_its_backup_was_deleted_on_purpose() {
+    for (check, is_deleted) in [
+        (BackupCheck::Lost("it is missing".to_owned()), false),
+        (BackupCheck::Deleted, true),
+    ] {
+        let mut run = with_spare_copy();
+        check_backups(&mut run, &check);
+        let request = run.requests().remove(&1).unwrap();
+        assert_eq!(request.releases.len(), usize::from(is_deleted), "{check:?}");
+        assert_eq!(request.export.is_some(), !is_deleted, "{check:?}");
+    }
+}
+
+#[test]
+fn the_spare_copy_goes_when_its_member_needs_the_space() {
+    for (free, data, set_aside, goes) in [
+        (100_000, 1000, 1000, false),
+        // The volume has no space for a defragmentation.
+        (100_000, 1900, 1000, true),
+        // Something else has filled the disk.
+        (1400, 1000, 1000, true),
+    ] {
+        let mut run = with_spare_copy();
+        report_disk(&mut run, free, data, set_aside);
+        run.lists_store(&PINNED_IN_SANDBOX);
+        let request = run.requests().remove(&1).unwrap_or_default();
+        assert_eq!(
+            (!request.releases.is_empty(), request.needs_space),
+            (goes, goes),
+            "{free} {data}"
+        );
+    }
+}
+
+#[test]
+fn another_volume_keeps_the_spare_copy_if_the_best_has_no_space() {
+    let mut run = saved();
+    report_disk(&mut run, 100, 1000, 1000);
+    run.lists_store(&PINNED_IN_SANDBOX);
+    assert_eq!(run.told_to_delete(), [0, 1]);
+}
+
+/// The disk of etcd-1 has 1000 MB free beside a spare copy of 1500 MB, and a backup of this size has passed its check.
+fn next_restore(megabytes: u64) -> Run {
+    let mut run = with_spare_copy();
+    let restore = Command::Restore {
+        backup: "2".into(),
+        deletes_old: false,
+        without_saving: false,
+        fenced: Vec::new(),
+    };
+    run.model.apply(restore.by("alice"), run.now);
+    (0..3).for_each(|pod| run.report_disk(pod, 1 << 40, 0));
+    report_disk(&mut run, 1000, 100, 1500);
+    let from = super::staged_restore::backup("2", megabytes * MB);
+    run.model.apply(
+        Event::RestorePrepared {
+            since: run.now,
+            from,
+        },
+        run.now,
+    );
+    run
+}
+
+#[test]
+fn the_next_restore_takes_the_space_of_the_spare_copy_only_if_it_needs_it() {
+    let mut small = next_restore(10);
+    small.lists_store(&PINNED_IN_SANDBOX);
+    let request = small.requests().remove(&1).unwrap();
+    assert!(request.stage.is_some() && request.releases.is_empty());
+
+    let mut large = next_restore(1100);
+    let disk = disk_space::available(&large.model, SlotName::of(1)).unwrap();
+    assert_eq!(disk.free_bytes, 2500 * MB);
+    large.lists_store(&PINNED_IN_SANDBOX);
+    let request = large.requests().remove(&1).unwrap();
+    assert!(
+        request.stage.is_none() && request.needs_space && request.releases.len() == 1
+    );
+    large.reports(1, |report| report.kept = Some(Vec::new()));
+    large.stages();
+    let phase = large.decides().state.cluster().phase();
+    assert_eq!(phase, etcd_planner::model::state::MembersPhase::Stopping);
+}
+
+#[test]
+fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
+    let mut run = next_restore(1100);
+    drop(run.decides());
+    run.wait(70);
+    let outcome = run.outcome();
+    assert!(
+        outcome.contains("has space for a backup of 1000 MB"),
+        "{outcome}"
+    );
 }

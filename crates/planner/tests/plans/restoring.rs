@@ -150,6 +150,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
             snapshot_bytes: None,
             log_end,
             data_bytes: None,
+            set_aside_bytes: None,
             is_paused: false,
             etcd: None,
         };

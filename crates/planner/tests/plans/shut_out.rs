@@ -22,6 +22,7 @@ fn tell(run: &mut Run, pod: u16, serves: bool) {
         snapshot_bytes: None,
         log_end: (!serves).then_some(LogPosition { term: 2, index: 11 }),
         data_bytes: None,
+        set_aside_bytes: None,
         is_paused: false,
         etcd: Some(EtcdSigns {
             serves,

@@ -20,7 +20,7 @@ use crate::observing::ObserveAt;
 
 const MB: u64 = 1 << 20;
 
-fn backup(id: &str, bytes: u64) -> RestoreSource {
+pub(super) fn backup(id: &str, bytes: u64) -> RestoreSource {
     RestoreSource::Backup {
         id: id.into(),
         path: format!("/artifacts/{id}/x"),
@@ -97,6 +97,7 @@ impl Run {
             snapshot_bytes: Some(free_bytes),
             log_end: None,
             data_bytes: Some(data_bytes),
+            set_aside_bytes: None,
             is_paused: false,
             etcd: None,
         };
@@ -119,7 +120,7 @@ impl Run {
         asked.collect()
     }
 
-    fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
+    pub(super) fn reports(&mut self, pod: u16, change: impl FnOnce(&mut VolumeReport)) {
         let mut report = VolumeReport {
             format: FORMAT,
             pod: SlotName::of(pod),
@@ -168,7 +169,7 @@ impl Run {
         run
     }
 
-    fn outcome(&mut self) -> String {
+    pub(super) fn outcome(&mut self) -> String {
         let decision = self.decides();
         let kills = decision
             .effects

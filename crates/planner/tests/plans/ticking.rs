@@ -182,6 +182,7 @@ impl Service {
                 log_end: (!serves)
                     .then_some(etcd_launch::LogPosition { term: 2, index: 11 }),
                 data_bytes: None,
+                set_aside_bytes: None,
                 is_paused: false,
                 etcd: Some(EtcdSigns {
                     serves,

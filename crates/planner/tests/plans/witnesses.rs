@@ -589,6 +589,7 @@ fn a_lack_of_file_descriptors_decides_the_next_step() {
             snapshot_bytes: None,
             log_end: None,
             data_bytes: None,
+            set_aside_bytes: None,
             is_paused: false,
             etcd: Some(etcd_launch::EtcdSigns {
                 serves: false,

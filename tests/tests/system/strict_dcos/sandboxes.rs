@@ -34,6 +34,13 @@ impl Shell {
         parse(&listed).unwrap()
     }
 
+    /// Waits until so many volumes have data that a restore has replaced.
+    fn wait_for_replaced_copies(&self, count: usize) {
+        self.wait_for("find .local/ -name 'aside-*' | wc -l", |found| {
+            found.trim() == count.to_string()
+        });
+    }
+
     fn restart_by_update(&self, option: &str) {
         self.wait_until_replaceable();
         self.run(&format!("dcos-etcd update start --set {option} --wait"));
@@ -64,6 +71,11 @@ fn backups_outlast_a_restore_updates_and_kills() {
     let safety =
         safety_pin(&shell.wait_for_backups(|overview| safety_pin(overview).is_some()))
             .unwrap();
+    shell.wait_for_replaced_copies(1);
+    assert_contains(
+        &shell.run("dcos-etcd volume list"),
+        &["only in the scheduler's sandbox"],
+    );
 
     let before = shell.wait_until_replaceable();
     assert_contains(
@@ -93,6 +105,9 @@ fn backups_outlast_a_restore_updates_and_kills() {
             .trim(),
         "old"
     );
+    shell.wait_for_replaced_copies(1);
+    shell.run(&format!("dcos-etcd backup unpin {safety}"));
+    shell.wait_for_replaced_copies(0);
     shell.run(&format!("dcos-etcd restore {safety} --yes --wait"));
     assert_contains(&shell.run("etcdctl get key"), &["new"]);
     let doctor = shell.output("dcos-etcd doctor --json").stdout;

@@ -8,9 +8,12 @@ use etcd_launch::volume_jobs::{self, NEW_WAL_BYTES, restore_bytes};
 use super::staging::{self, Verdict};
 use crate::changes::lifecycle::fencing;
 use crate::health::alarms::megabytes;
+use crate::model::Model;
+use crate::model::backup_proof::BackupCheck;
 use crate::model::observed::DiskRoom;
-use crate::model::state::{Restore, RestoreSource};
+use crate::model::state::{DataCopy, Restore, RestoreSource, Volume};
 use crate::model::target::Target;
+use crate::places::{proof_requests, spare_copy};
 use crate::turn::draft::Draft;
 
 /// The request for a report can be lost, so this allows for two of the periodic ones.
@@ -22,6 +25,67 @@ pub(super) fn largest_in_place(target: &Target) -> u64 {
         target.program.version,
         target.tuning.quota_backend_bytes,
     )
+}
+
+/// The disk of a pod as a restore finds it. Data that is set aside and has a backup is deleted if the restore needs its
+/// space, and so counts as free.
+#[must_use]
+pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
+    let mut disk = model.seen(pod).disk_room?;
+    let volume = reclaimable_volume(model, pod);
+    if let Some(bytes) =
+        volume.and_then(|volume| model.inventory.set_aside_bytes.get(volume.id()))
+    {
+        disk.snapshot_bytes += bytes / copies_on_disk(&disk);
+        disk.free_bytes += bytes;
+    }
+    Some(disk)
+}
+
+/// The volume of a pod, if its executor can be expected to delete all that is set aside there within seconds.
+fn reclaimable_volume(model: &Model, pod: SlotName) -> Option<&Volume> {
+    let slot = model.state.slots().get(pod)?;
+    let (volume, known) = (slot.volume()?, &model.inventory.known_backups);
+    let can_delete = slot.votes()
+        && slot.running().is_some_and(|launch| !launch.paused)
+        && !model.is_unreachable(pod);
+    let has_backup = |copy: &DataCopy| {
+        let check = copy.backup_id().and_then(|id| known.check(id));
+        matches!(check, Some(BackupCheck::Restorable(_)))
+    };
+    let is_overdue = known.requests.iter().any(|((id, _), request)| {
+        id == volume.id() && model.clock.since(request.since) >= REPORTED_WITHIN
+    });
+    (can_delete && !is_overdue && volume.contents().copies.iter().all(has_backup))
+        .then_some(volume)
+}
+
+/// Whether the restore needs the space of a copy that an executor is about to delete.
+pub(super) fn awaits_deletion(draft: &Draft<'_>) -> bool {
+    let model = draft.model;
+    let requested = draft.state.restore().map(|restore| restore.since);
+    let connected = model.session().map(|session| session.since);
+    let may_get_report = requested
+        .max(connected)
+        .is_some_and(|since| draft.now().since(since) < REPORTED_WITHIN);
+    model.state.slots().names().any(|pod| {
+        let Some(volume) = reclaimable_volume(model, pod) else {
+            return false;
+        };
+        let mut copies = volume.contents().copies.iter();
+        copies.any(|copy| {
+            may_get_report || proof_requests::is_reported(model, volume, copy)
+        }) && spare_copy::needs_space(model, pod)
+    })
+}
+
+/// If the sandbox is on the volume's disk, the download takes half of what is freed.
+fn copies_on_disk(disk: &DiskRoom) -> u64 {
+    if disk.snapshot_bytes < disk.free_bytes {
+        2
+    } else {
+        1
+    }
 }
 
 /// Checks the disks for the restore of a backup of this size. The dry run and the restore both ask this.
@@ -78,12 +142,7 @@ fn validate_disk(
             NEW_WAL_BYTES >> 20
         ));
     }
-    // If the sandbox is on the same disk, the download takes half of what is freed.
-    let copies = if disk.snapshot_bytes < disk.free_bytes {
-        2
-    } else {
-        1
-    };
+    let copies = copies_on_disk(disk);
     let after_deletion =
         disk.snapshot_bytes + disk.data_bytes.saturating_sub(NEW_WAL_BYTES) / copies;
     let deletion_helps = bytes <= after_deletion;
@@ -114,12 +173,15 @@ fn validate_disk(
 
 /// Just before the members stop. Staged data has the space that it needs.
 pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
+    if awaits_deletion(draft) {
+        return Verdict::Wait;
+    }
     let mut verdict = Verdict::Stop;
     for pod in draft.state.slots().names().filter(|pod| {
         !staging::is_staged(draft, *pod)
             && !fencing::is_fenced(&draft.state.fenced(), draft.slot(*pod))
     }) {
-        let disk = draft.model.seen(pod).disk_room;
+        let disk = available(draft.model, pod);
         if draft.status(pod).is_serving()
             && disk.is_none_or(|disk| disk.at < restore.since)
         {

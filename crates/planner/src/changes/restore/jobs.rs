@@ -14,6 +14,7 @@ use crate::model::effect::Effect;
 use crate::model::state::{Lifecycle, MembersPhase, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::places::release_guard::{self, Backups, ReleasePermit, Subject, Voters};
+use crate::places::spare_copy;
 use crate::turn::draft::Draft;
 
 /// Executors report changes by themselves, so this only makes up for lost messages.
@@ -26,6 +27,11 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         return;
     }
     for pod in draft.slot_names() {
+        let releases = releases(draft, pod);
+        // Until a cluster has formed, a rollback may still start from released data.
+        let needs_space = !releases.is_empty()
+            && draft.state.cluster().is_formed()
+            && spare_copy::needs_space(draft.model, pod);
         let request = VolumeRequest {
             stage: draft
                 .state
@@ -38,7 +44,8 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
                 .reservation_of(pod)
                 .and_then(|volume| export::job(&draft.state, volume)),
             released: Vec::new(),
-            releases: releases(draft, pod),
+            releases,
+            needs_space,
         };
         let has_job = report(draft.model, pod)
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());

@@ -70,7 +70,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         if !is_current || slot.has_moved() || state.runs_as_found(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }
-        let room = model.seen(pod).disk_room;
+        let room = disk_space::available(model, pod);
         let database = model.readings(pod).map(|readings| readings.db_size_bytes());
         let used = database
             .max(room.map(|it| it.data_bytes))
@@ -127,6 +127,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
         && let Some(restore) = expected_restore(draft.model, &draft.state)
         && let Some(RestoreSource::Backup { bytes, .. }) = restore.source()
         && capacity(draft.model).is_ok_and(|largest| *bytes <= largest)
+        && !disk_space::awaits_deletion(draft)
     {
         let pods: Vec<SlotName> = draft.wanted_pods().collect();
         let staging = Staging {

@@ -377,6 +377,18 @@ impl PersistedState {
         }
     }
 
+    /// Gives up the copies on the slots' volumes whose custody relies on this backup.
+    pub(crate) fn discard_set_aside(&mut self, backup: &str) {
+        let in_slots = self
+            .volumes_mut()
+            .filter(|volume| volume.owner == Owner::Slot);
+        for copy in in_slots.flat_map(|volume| &mut volume.contents.copies) {
+            if copy.backup_id().is_some_and(|id| id == backup) {
+                copy.custody = Custody::Discarded;
+            }
+        }
+    }
+
     /// Gives up the expendable copies of a cluster, once each volume has had its turn to be saved.
     fn discard_expendable(&mut self, cluster: ClusterId) {
         let replaced = self.replaced_cluster(cluster);

@@ -104,6 +104,7 @@ impl State {
         let catalog = Backups {
             known: &known,
             now: Timestamp(2),
+            spare: None,
         };
         let voters = Voters::of(&self.table, true);
         [0, 1, 2].map(|number| {

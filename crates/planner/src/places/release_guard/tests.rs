@@ -116,6 +116,7 @@ impl Catalog {
         Backups {
             known: &self.known,
             now: self.now,
+            spare: None,
         }
     }
 }

@@ -497,6 +497,7 @@ impl World {
                 log_end: (!serves)
                     .then(|| wal.map_or_else(LogPosition::default, Wal::end)),
                 data_bytes: None,
+                set_aside_bytes: None,
                 is_paused: task.spec.paused,
                 etcd: Some(EtcdSigns {
                     serves,

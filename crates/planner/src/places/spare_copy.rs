@@ -1,0 +1,141 @@
+//! The spare copy: one volume keeps the replaced data of the newest restore while its safety backup is only in a sandbox.
+//!
+//! Mesos collects the sandbox of an ended scheduler within a minute if the agent's disk is 90 % full, and loses it with the
+//! host. Such a backup alone is too little for the only copy of clients' writes. So one copy stays until the backup's pin
+//! ends or a durable store has it. If the backup is lost before, the exporter saves that copy again.
+//!
+//! The spare copy is a precaution, and must never be in the way. It goes when its member or the next restore needs the
+//! space, when that restore has replaced newer data, and with its volume when the pod leaves that.
+
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{RoomReport, SlotName};
+
+use crate::model::Model;
+use crate::model::backup_proof::{BackupCheck, BackupChecks, Storage};
+use crate::model::offer::ReservationId;
+use crate::model::state::{
+    Custody, DataCopy, Lifecycle, PersistedState, RestoreSource, Slot,
+};
+
+/// The free space that a member needs beside a second copy of its database. It covers new WAL files, and the growth of the
+/// database between two of the executor's reports.
+const MARGIN_BYTES: u64 = 512 << 20;
+
+/// The copy that stays, with its volume.
+pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
+    let state = &model.state;
+    let newest = state.replaced().last()?;
+    let mut candidates = Vec::new();
+    for (pod, slot) in state.slots().iter() {
+        let Some(volume) = slot.volume() else {
+            continue;
+        };
+        for copy in &volume.contents().copies {
+            let is_reported =
+                copy.cluster_id == newest.cluster_id && copy.found.is_some();
+            if is_reported
+                && has_pinned_backup_in_sandbox(model, copy)
+                && !needs_space(model, pod)
+            {
+                candidates.push((pod, volume.id(), copy));
+            }
+        }
+    }
+    // The best copy is never told to go, so no two copies are deleted on the strength of each other.
+    let (_, volume, best) = candidates.into_iter().max_by_key(|(pod, _, copy)| {
+        (
+            model.runs(*pod) && !model.is_unreachable(*pod),
+            !copy.origin.is_corrupt,
+            copy.found
+                .map(|found| (found.log_end.term, found.log_end.index)),
+            matches!(copy.custody, Custody::Saved(_)),
+        )
+    })?;
+    Some((volume, best.found?))
+}
+
+fn has_pinned_backup_in_sandbox(model: &Model, copy: &DataCopy) -> bool {
+    let check = copy
+        .backup_id()
+        .and_then(|id| model.inventory.known_backups.check(id));
+    check
+        == Some(&BackupCheck::Restorable(Storage::Sandbox {
+            is_pinned: true,
+        }))
+}
+
+/// Whether a slot's member, or the restore that is being prepared, needs the space of the data that is set aside there.
+pub(crate) fn needs_space(model: &Model, pod: SlotName) -> bool {
+    let Some(slot) = model.state.slots().get(pod) else {
+        return false;
+    };
+    if may_wait_for_deletion(&model.state, slot) {
+        return true;
+    }
+    let (Some(volume), Some(disk)) = (slot.volume(), model.seen(pod).disk_room) else {
+        return false;
+    };
+    let set_aside = model.inventory.set_aside_bytes.get(volume.id());
+    // An executor of an earlier release does not report it.
+    let used = disk.data_bytes + set_aside.copied().unwrap_or(disk.data_bytes);
+    let volume_bytes = volume.placement().volume_size().0 << 20;
+    let free = disk.free_bytes.min(volume_bytes.saturating_sub(used));
+    // A defragmentation, a snapshot from the leader and a reseed each write a second copy of the database.
+    let for_member = disk.data_bytes + MARGIN_BYTES;
+    // A restore may have to copy its download.
+    free < for_member + 2 * next_backup_bytes(model)
+}
+
+/// With `--delete-old-data`, a member that lacks space does not start before the replaced data is deleted.
+fn may_wait_for_deletion(state: &PersistedState, slot: &Slot) -> bool {
+    let deletes_old = state.restore().is_some_and(|restore| restore.deletes_old);
+    let has_started = slot
+        .membership()
+        .enrolled()
+        .is_some_and(|member| member.started);
+    deletes_old && state.is_restoring() && !has_started
+}
+
+/// The size of the backup that a restore is about to write beside the current data. 0 if there is none.
+fn next_backup_bytes(model: &Model) -> u64 {
+    let state = &model.state;
+    let Some(restore) = state
+        .restore()
+        .filter(|_| state.lifecycle() == Lifecycle::Staging)
+    else {
+        return 0;
+    };
+    let candidate = match &model.inventory.restore_candidate {
+        Some((number, source)) if *number == restore.number => Some(source),
+        _ => None,
+    };
+    match restore.source().or(candidate) {
+        Some(RestoreSource::Backup { bytes, .. }) => *bytes,
+        _ => 0,
+    }
+}
+
+/// Notes how much data the executor of a slot has set aside.
+pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
+    let (state, sizes) = (&model.state, &mut model.inventory.set_aside_bytes);
+    let pod = state.slot_of_executor(report.pod, report.generation);
+    if let Some(volume) = pod.and_then(|pod| state.reservation_of(pod))
+        && let Some(bytes) = report.set_aside_bytes
+    {
+        sizes.insert(volume.clone(), bytes);
+    }
+    sizes.retain(|volume, _| state.slot_with(volume).is_some());
+}
+
+/// Gives up the copies in slots whose backup was in a sandbox, and has now been deleted on purpose. That has ended its pin,
+/// and a new backup would take the space that the deletion was to free.
+pub(crate) fn follow_deletions(model: &mut Model, checks: &BackupChecks) {
+    for (id, check) in checks {
+        let before = model.inventory.known_backups.check(id);
+        if *check == BackupCheck::Deleted
+            && before.is_some_and(BackupCheck::is_in_sandbox)
+        {
+            model.state.discard_set_aside(id);
+        }
+    }
+}
