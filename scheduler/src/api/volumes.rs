@@ -21,6 +21,7 @@ pub(super) async fn list(
         .volumes
         .borrow()
         .iter()
+        .filter(|row| !row.is_destroyed)
         .map(describe)
         .collect();
     Ok(answer::ok(&volumes))

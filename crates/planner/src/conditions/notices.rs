@@ -179,6 +179,7 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .left_volumes()
         .iter()
         .filter(|old| !is_explained(old) && !was_never_granted(old))
+        .filter(|old| !volumes::is_destroyed(model, old))
         .map(|old| {
             if let Some(save) = kept_volumes::of_save(model, old) {
                 return save;

@@ -33,6 +33,8 @@ pub struct Row {
     pub detail: Option<String>,
     /// Whether the release guard would let it go now, given a proof of its backups.
     pub is_deletable: bool,
+    /// Whether Mesos has been told to destroy it. The row stays in the state until offers confirm that.
+    pub is_destroyed: bool,
     /// Why it stays, or when it goes.
     pub outlook: &'static str,
     /// How an operator releases it.
@@ -78,12 +80,20 @@ pub fn rows(model: &Model) -> Vec<Row> {
                 .or_else(|| save::progress(model, volume)),
             state,
             is_deletable,
+            is_destroyed: is_destroyed(model, volume),
             outlook: outlook(model, volume),
             release: (is_releasable && (is_absent || !is_deletable))
                 .then(|| kept_volumes::release_remedy(model, volume.pod().slot())),
         }
     };
     model.state.volumes().map(row).collect()
+}
+
+/// Whether Mesos has been told to destroy a volume, and has not offered it since. An agent that is away may not have got
+/// that request.
+pub(crate) fn is_destroyed(model: &Model, volume: &Volume) -> bool {
+    model.inventory.destroyed.contains(volume.id())
+        && save::is_agent_listed(model, volume)
 }
 
 fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {

@@ -461,3 +461,23 @@ fn the_release_of_a_volume_says_that_its_backup_is_only_in_a_sandbox() {
     hosts.pass(3);
     assert_eq!(hosts.destroyed, [5].into());
 }
+
+#[test]
+fn a_destroyed_volume_is_no_longer_shown_unless_it_is_offered_again() {
+    let is_shown = |hosts: &Hosts| {
+        let rows = etcd_planner::view::volumes::rows(&hosts.run.model);
+        let has_condition = hosts
+            .conditions
+            .iter()
+            .any(|condition| condition.code == Code::VolumeLeft);
+        assert_eq!(has_condition, !rows.last().unwrap().is_destroyed);
+        has_condition
+    };
+    let mut hosts = released();
+    assert!(is_shown(&hosts));
+    hosts.makes_offers = true;
+    hosts.pass(3);
+    assert!(hosts.destroyed.remove(&5) && !is_shown(&hosts));
+    hosts.pass(1);
+    assert!(is_shown(&hosts));
+}
