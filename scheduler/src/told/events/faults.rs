@@ -29,7 +29,8 @@ impl Faults {
         let mut events = Vec::new();
         self.0.retain(|&(pod, code)| {
             let holds = faults.clone().any(|fault| key(fault) == (pod, code))
-                || !has_recovered(pod, now);
+                || !has_recovered(pod, now)
+                || code == Code::VolumeUnread && is_being_saved(pod, conditions);
             if !holds {
                 events.push(NewEvent {
                     pod,
@@ -62,6 +63,12 @@ fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
         Some(pod) => now.healthy.contains(&pod) || !now.state.slots().has(pod),
         None => !now.healthy.is_empty() || !now.state.cluster().is_formed(),
     }
+}
+
+/// The progress of a save replaces the warning about its volume, whose data is in no backup until that save has ended.
+fn is_being_saved(pod: Option<SlotName>, conditions: &[Condition]) -> bool {
+    let mut of_pod = conditions.iter().filter(|condition| condition.pod() == pod);
+    of_pod.any(|condition| condition.code == Code::SavingReplacedData)
 }
 
 fn is_symptom(fault: &Condition, now: &Published) -> bool {

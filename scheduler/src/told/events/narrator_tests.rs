@@ -653,3 +653,21 @@ fn each_automatic_act_against_history_is_one_event() {
     );
     assert_eq!(texts(&|_| {}), "");
 }
+
+#[test]
+fn the_warning_about_an_unsaved_volume_ends_after_its_save() {
+    use etcd_conditions::{Code, Condition};
+
+    let published = samples::published(&samples::healthy_model());
+    let mut faults = super::faults::Faults::default();
+    let mut events =
+        |code| lines(faults.update_with(&[Condition::new(code, ONE, "")], &published));
+    assert_eq!(events(Code::VolumeUnread).len(), 1);
+    assert_eq!(events(Code::SavingReplacedData), [""; 0]);
+    assert_eq!(
+        events(Code::VolumeKept),
+        [
+            "the fault of etcd-1 has ended: it no longer has a retained volume whose data may be in no backup"
+        ]
+    );
+}
