@@ -14,6 +14,7 @@ use etcd_config::Options;
 use etcd_keys::Scratch;
 use etcd_planner::Event;
 use etcd_planner::health::alarms::megabytes;
+use etcd_planner::model::state::Custody;
 use etcd_planner::view::volumes::Row;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -163,7 +164,11 @@ impl Context {
         let rows = self.volumes.borrow();
         let left = rows.iter().filter(|row| row.slot.is_none());
         let copies = left.flat_map(|row| &row.volume.contents().copies);
+        // A former voter's host may never return, and must not pin the safety backup of its cluster without an end.
         copies
+            .filter(|copy| {
+                copy.found.is_some() || matches!(copy.custody, Custody::Saved(_))
+            })
             .filter_map(|copy| copy.backup_id().cloned())
             .collect()
     }

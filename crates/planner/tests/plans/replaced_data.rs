@@ -6,6 +6,7 @@ use etcd_planner::conditions;
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::observation::Observation;
+use etcd_planner::model::state::Volume;
 use etcd_planner::view::volumes;
 
 use super::resizing::Run;
@@ -240,4 +241,31 @@ fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
         outcome.contains("has space for a backup of 1000 MB"),
         "{outcome}"
     );
+}
+
+#[test]
+fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
+    let mut run = Run::restored();
+    let member = etcd_launch::SupersededIdentity {
+        cluster_id: ClusterId(1),
+        member_id: member_id(5),
+    };
+    let placement = pod(5).placement().cloned().unwrap();
+    let left =
+        Volume::left_by(etcd_launch::PodIndex(1), placement, NOW, "").used_by(member);
+    run.model.state.edit_left_volumes().push(left);
+    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+    assert!(run.exporter().is_some());
+    run.upload_ends(Ok(()));
+    run.wait(10);
+    drop(run.decides());
+
+    let row = |run: &Run| volumes::rows(&run.model).pop().unwrap();
+    assert!(
+        row(&run).outlook.contains("a listing of the backup store"),
+        "{:?}",
+        row(&run)
+    );
+    check_backups(&mut run, &BackupCheck::Lost("it is missing".to_owned()));
+    assert!(!row(&run).is_deletable);
 }

@@ -156,7 +156,14 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
     if volume.owner != Owner::Slot && contents.listing == Listing::Known {
         for copy in &mut contents.copies {
             if copy.custody == Custody::Unsaved && !awaited.contains(&copy.cluster_id) {
-                copy.custody = Custody::Superseded(Successor::Voters);
+                // A safety backup may have taken the place of the voters before this first report.
+                let mut unreported = missing.iter().filter(|other| other.found.is_none());
+                let backup = unreported
+                    .find(|other| other.cluster_id == copy.cluster_id)
+                    .and_then(DataCopy::backup_id);
+                copy.custody = Custody::Superseded(
+                    backup.cloned().map_or(Successor::Voters, Successor::Backup),
+                );
             }
         }
     }
@@ -340,9 +347,48 @@ impl PersistedState {
             .as_ref()
             .is_none_or(|(end, _)| rank(*end) <= rank(kept.log_end));
         if is_trusted && is_latest {
-            replaced.successor = Some((kept.log_end, successor));
+            replaced.successor = Some((kept.log_end, successor.clone()));
         }
+        let best = replaced
+            .successor
+            .clone()
+            .map_or(successor, |(_, best)| best);
         self.apply_successors();
+        if matches!(best, Successor::Backup(_)) {
+            self.supersede_former_voters(kept.owner.cluster_id, &best);
+        }
+    }
+
+    /// The voters had the writes of those that left the cluster before its stop, and now only its safety backup has them.
+    /// So the volumes of those former voters get a copy that relies on this backup, and need its proof like any other.
+    fn supersede_former_voters(&mut self, cluster: ClusterId, backup: &Successor) {
+        for volume in &mut self.left_volumes {
+            let is_covered = volume.contents.listing == Listing::Known
+                && volume.has_had_member_of(cluster)
+                && !volume.is_given_up();
+            if !is_covered {
+                continue;
+            }
+            let custody = Custody::Superseded(backup.clone());
+            let copies = &mut volume.contents.copies;
+            if copies.iter().all(|copy| copy.cluster_id != cluster) {
+                copies.push(DataCopy {
+                    custody,
+                    ..DataCopy::expected(cluster, Origin::default())
+                });
+                continue;
+            }
+            for copy in copies.iter_mut().filter(|copy| copy.cluster_id == cluster) {
+                // A copy without a position has got its backup here, and that may have been lost and made again.
+                let has_earlier_backup =
+                    copy.found.is_none() && copy.backup_id().is_some();
+                if has_earlier_backup
+                    || copy.custody == Custody::Superseded(Successor::Voters)
+                {
+                    copy.custody = custody.clone();
+                }
+            }
+        }
     }
 
     /// As in a Raft election, a log with a later last entry has all that was committed of another. A copy without its WAL
