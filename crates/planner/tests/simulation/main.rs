@@ -925,6 +925,37 @@ fn retained_volumes_are_saved() {
     }
 }
 
+/// The backup store cannot be listed, is slow, or loses its backups, while restores and releases rest on them. In every
+/// other seed it is a sandbox.
+#[test]
+fn the_backup_store_fails() {
+    let situations = std::cell::RefCell::new(std::collections::BTreeSet::new());
+    let count = seeds(120);
+    check_seeds("the_backup_store_fails", count, |seed| {
+        let faults = Faults {
+            store: 25,
+            is_store_in_sandbox: seed % 4 >= 2,
+            restores: by_seed(seed / 4, &[60, 150]),
+            saves: 20,
+            replacements: by_seed(seed / 8, &[0, 60, 60]),
+            changes: by_seed(seed / 24, &[0, 60]),
+            ..at_times(seed, faults(400, 60, 30))
+        };
+        let world = World::new(seed, service(by_seed(seed / 48, &[3, 3, 5]), 2), faults);
+        explained(seed, world, |world| {
+            let ending = run_world(world, 400);
+            situations.borrow_mut().extend(world.store_situations());
+            ending
+        })
+    });
+    if count >= 120 && !tracing() {
+        assert_eq!(
+            situations.into_inner(),
+            ["deleted", "lost", "spare", "unlistable"].into()
+        );
+    }
+}
+
 /// After up to three restores, reseeds, replacements, growths or shrinks, the state store or hosts are lost at any moment.
 /// In every third seed a scale-in comes last, and the state is lost together with the quorum.
 #[test]

@@ -79,6 +79,7 @@ mod shut_out;
 mod sound_members;
 mod sources;
 mod status;
+mod store;
 mod symptoms;
 mod task_list;
 pub(crate) mod update_previews;
@@ -224,6 +225,11 @@ pub(crate) struct Faults {
     pub(crate) restores: u64,
     /// An operator has a pod's retained volumes saved, once in so many ticks; 0 for never.
     pub(crate) saves: u64,
+    /// Once in so many ticks, the backup store cannot be listed or loses its backups, a pin ends, or a volume runs short of
+    /// space; 0 for never.
+    pub(crate) store: u64,
+    /// Whether the backup store is in the scheduler's sandbox.
+    pub(crate) is_store_in_sandbox: bool,
     /// An operator wants databases defragmented, once in so many ticks; 0 for never.
     pub(crate) maintenance: u64,
     /// An operator changes the resources of members, once in so many ticks; 0 for never.
@@ -273,6 +279,8 @@ impl Faults {
         restarts: 0,
         restores: 0,
         saves: 0,
+        store: 0,
+        is_store_in_sandbox: false,
         maintenance: 0,
         resizes: 0,
         etcds: 0,
@@ -339,6 +347,7 @@ pub(crate) struct World {
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
     saves: saves::Saves,
+    store: store::Store,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
     permanent: permanent_faults::PermanentFaults,
@@ -623,6 +632,7 @@ impl World {
             shut_out,
             restores: restores::Restores::default(),
             saves: saves::Saves::default(),
+            store: store::Store::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),
             permanent: permanent_faults::PermanentFaults::default(),
@@ -732,6 +742,7 @@ impl World {
         self.take_backups();
         self.list_backups();
         self.saves_step();
+        self.store_step();
         if self.faulty()
             && self.faults.restores > 0
             && self.chance.once_in(self.faults.restores)
@@ -902,6 +913,7 @@ impl World {
         );
         self.is_scheduler_new = true;
         self.resume_saves();
+        self.store.forget_listings();
         self.inbox.clear();
         self.later.clear();
         self.connected = false;

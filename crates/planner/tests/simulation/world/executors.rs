@@ -488,11 +488,20 @@ impl World {
             let disk = held.and_then(|held| held.volumes.get(&task.placement.volume_id));
             let wal = disk.and_then(|disk| disk.wal.as_ref());
             let is_full = is_troubled && self.chance.once_in(4);
+            let is_short = self
+                .store
+                .is_short_of_space(&task.placement.reservation_id, self.tick);
             self.inbox.push(Event::RoomTold(RoomReport {
                 format: FORMAT,
                 pod: task.spec.pod,
                 generation: task.spec.generation,
-                volume_free_bytes: if is_full { 0 } else { 1 << 40 },
+                volume_free_bytes: if is_full {
+                    0
+                } else if is_short {
+                    400 << 20
+                } else {
+                    1 << 40
+                },
                 snapshot_bytes: None,
                 log_end: (!serves)
                     .then(|| wal.map_or_else(LogPosition::default, Wal::end)),

@@ -27,6 +27,10 @@ impl LastCopies {
         let continued = self.continued.entry(cluster).or_default();
         *continued = writes.max(*continued);
     }
+
+    pub(super) fn continued(&self, cluster: ClusterId) -> u64 {
+        self.continued.get(&cluster).copied().unwrap_or(0)
+    }
 }
 
 impl World {
@@ -70,19 +74,28 @@ impl World {
         }
     }
 
+    /// Whether an operator has given up the writes of a WAL, or it has none that could be read.
+    pub(super) fn is_given_up(&self, volume: &ReservationId, wal: &Wal) -> bool {
+        let copies = &self.last_copies;
+        let is_discarded = copies.discarded_volumes.contains(volume)
+            || copies.discarded_clusters.contains(&wal.identity.cluster_id);
+        // In its first term, a member has only what its cluster began with.
+        is_discarded || wal.term == 1 || wal.is_damaged
+    }
+
+    /// How many acknowledged writes a WAL has.
+    pub(super) fn acknowledged_in(&self, wal: &Wal) -> u64 {
+        let cluster = self.etcd.clusters.get(&wal.identity.cluster_id);
+        wal.log.min(cluster.map_or(0, |cluster| cluster.committed))
+    }
+
     /// Fails if a WAL on a volume that has just been destroyed had acknowledged writes that nothing else has.
     pub(super) fn check_not_last_copy(&mut self, volume: &ReservationId, wal: &Wal) {
-        let (cluster, copies) = (wal.identity.cluster_id, &self.last_copies);
-        let is_given_up = copies.discarded_volumes.contains(volume)
-            || copies.discarded_clusters.contains(&cluster);
-        // In its first term, a member has only what its cluster began with.
-        if is_given_up || wal.term == 1 || wal.is_damaged {
+        if self.is_given_up(volume, wal) {
             return;
         }
-        let committed = self.etcd.clusters.get(&cluster);
-        let acknowledged = wal
-            .log
-            .min(committed.map_or(0, |cluster| cluster.committed));
+        let (cluster, copies) = (wal.identity.cluster_id, &self.last_copies);
+        let acknowledged = self.acknowledged_in(wal);
         // A host that is off may never return. The scheduler needs a moment to notice that it is.
         let hosts = (0..self.agents.len())
             .filter(|host| !self.agents[*host].is_dead || !self.has_settled(*host));

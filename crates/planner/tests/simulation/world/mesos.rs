@@ -777,6 +777,11 @@ impl World {
         for disk in held.volumes.values().filter(|_| is_kept) {
             for wal in disk.wal.iter().chain(&disk.kept) {
                 self.check_not_last_copy(&placement.reservation_id, wal);
+                self.check_backed_up(
+                    &placement.reservation_id,
+                    wal,
+                    super::store::Deleter::Agent,
+                );
             }
         }
         for disk in held.volumes.values().filter(|_| is_kept && !is_warned) {

@@ -10,6 +10,7 @@ use etcd_planner::model::offer::{ExecutorId, ReservationId};
 use etcd_planner::model::state::{MemberData, MembersPhase, VolumeFault};
 
 use super::shut_out::OBEDIENT;
+use super::store::Deleter;
 use super::*;
 
 /// Executors remind the scheduler of kept and staged data every so many ticks.
@@ -208,6 +209,7 @@ impl World {
         // An adopted cluster has only got its real ID.
         if cluster != ClusterId(0) {
             self.restores.stopped_at = self.tick;
+            self.store.last_replaced = Some(cluster);
         }
         let restore = next.restore().filter(|it| !it.without_saving);
         if restore.and_then(Restore::source).is_some() {
@@ -375,7 +377,11 @@ impl World {
                     .extract_if(.., |it| request.covers(&kept_data(it))),
             );
         }
-        released.iter().for_each(|wal| self.check_deleted(wal));
+        let volume = self.tasks[&id].placement.reservation_id.clone();
+        for wal in &released {
+            self.check_deleted(wal);
+            self.check_backed_up(&volume, wal, Deleter::Executor);
+        }
         self.report_volume(&id);
     }
 
@@ -451,7 +457,7 @@ impl World {
             return self.receive_volume(id, owner, log, secret, verified_at);
         }
         let result = log
-            .map(|_| self.store_safety_backup())
+            .map(|writes| self.store_safety_backup(owner.cluster_id, writes))
             .ok_or_else(|| "the store is down".to_owned());
         let secret = secret.to_owned();
         self.later
@@ -504,19 +510,21 @@ impl World {
         }
     }
 
-    /// Whether no running member's volume has staged or kept data, and none waits to be saved.
+    /// Whether no running member's volume has staged or kept data but for one spare copy, and none waits to be saved.
     pub(super) fn are_volumes_tidy(&self) -> bool {
-        let is_tidy = |task: &Task| {
-            let held = self.agents[task.agent]
-                .reserved
-                .get(&task.placement.reservation_id);
-            let mut disks = held.into_iter().flat_map(|it| it.volumes.values());
-            let is_down = self.agents[task.agent].down_until > self.tick;
-            is_down
-                || task.spec.generation.is_reader()
-                || disks.all(|it| it.staged.is_none() && it.kept.is_empty())
-        };
-        self.stored.unsaved().next().is_none() && self.tasks.values().all(is_tidy)
+        let mut disks = Vec::new();
+        for task in self.tasks.values() {
+            let agent = &self.agents[task.agent];
+            if agent.down_until <= self.tick && !task.spec.generation.is_reader() {
+                let held = agent.reserved.get(&task.placement.reservation_id);
+                disks.extend(held.into_iter().flat_map(|held| held.volumes.values()));
+            }
+        }
+        let mut kept = disks.iter().flat_map(|disk| &disk.kept);
+        self.stored.unsaved().next().is_none()
+            && disks.iter().all(|disk| disk.staged.is_none())
+            && kept.next().is_none_or(|wal| self.may_be_spare(wal))
+            && kept.next().is_none()
     }
 
     /// The operator gives up data only if `status` has long said that the hosts with it are gone.

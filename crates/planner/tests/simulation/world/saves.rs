@@ -3,13 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_launch::{SlotName, SupersededIdentity};
+use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, VolumeState};
-use etcd_planner::model::backup_proof::{
-    BackupCheck, BackupChecks, BackupProof, Storage,
-};
-use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::VolumeBackup;
 use etcd_planner::view::volumes;
@@ -32,8 +28,8 @@ struct Backup {
 #[derive(Default)]
 pub(super) struct Saves {
     catalog: BTreeMap<String, Backup>,
-    /// The safety backups of restores, which are pinned for longer than any run.
-    safety_backups: BTreeSet<String>,
+    /// How many safety backups the restores have made.
+    safety_backups: u64,
     next_id: u64,
     /// Uploads that are being read back: until which tick, their secrets, and what they have.
     uploads: Vec<(u64, String, Option<Backup>)>,
@@ -86,9 +82,14 @@ impl World {
     }
 
     /// Enters the safety backup of a restore into the catalog.
-    pub(super) fn store_safety_backup(&mut self) -> VolumeBackup {
-        let id = format!("safety-{}", self.saves.safety_backups.len());
-        self.saves.safety_backups.insert(id.clone());
+    pub(super) fn store_safety_backup(
+        &mut self,
+        cluster: ClusterId,
+        writes: u64,
+    ) -> VolumeBackup {
+        let id = format!("safety-{}", self.saves.safety_backups);
+        self.saves.safety_backups += 1;
+        self.store.add(&id, cluster, writes, true);
         VolumeBackup {
             id,
             is_database_only: false,
@@ -141,36 +142,22 @@ impl World {
                 let pod = pods[self.pick(pods.len() as u64)];
                 self.save_volumes(pod);
             }
-            if self.chance.once_in(DELETED_ONCE_IN) {
-                self.saves.catalog.pop_last();
+            if self.chance.once_in(DELETED_ONCE_IN)
+                && let Some((id, _)) = self.saves.catalog.pop_last()
+            {
+                self.store.delete_by_mistake(&id);
             }
         }
         self.finish_uploads();
-        let named: BTreeSet<&String> = self.model.state.backups_of_copies().collect();
         if self.tick.is_multiple_of(RETENTION_EVERY) {
-            self.saves.catalog.retain(|id, _| named.contains(id));
-        }
-        let check = |id: &String| {
-            let exists = self.saves.catalog.contains_key(id)
-                || self.saves.safety_backups.contains(id);
-            (
-                id.clone(),
-                if exists {
-                    BackupCheck::Restorable(Storage::Durable)
-                } else {
-                    BackupCheck::Lost("it is deleted".to_owned())
-                },
-            )
-        };
-        let checks: BackupChecks = named.into_iter().map(check).collect();
-
-        if !checks.is_empty() {
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "it stands in for the backup store"
-            )]
-            let proof = BackupProof::new(self.now, std::time::Duration::ZERO, checks);
-            self.observe(Observation::BackupProof(proof));
+            let named: BTreeSet<&String> = self.model.state.backups_of_copies().collect();
+            for (id, _) in self
+                .saves
+                .catalog
+                .extract_if(.., |id, _| !named.contains(id))
+            {
+                self.store.delete(&id);
+            }
         }
     }
 
@@ -182,6 +169,8 @@ impl World {
             let id = format!("volume-{:04}", self.saves.next_id);
             let result = match backup {
                 Some(backup) => {
+                    self.store
+                        .add(&id, backup.member.cluster_id, backup.writes, false);
                     self.saves.catalog.insert(id.clone(), backup);
                     Ok(VolumeBackup {
                         id,

@@ -1,0 +1,353 @@
+//! The backup store, its listings and its faults, and the property that a deletion which rests on a backup loses no write.
+//!
+//! No scheduler can know of a loss after the start of its last listing. So a lost backup counts as a copy if that listing
+//! has shown it and is less than 60 s old, and in no other case.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_launch::ClusterId;
+use etcd_planner::Timestamp;
+use etcd_planner::model::backup_proof::{
+    BackupCheck, BackupChecks, BackupProof, Storage,
+};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::offer::ReservationId;
+
+use super::World;
+use super::lineage::wals;
+use crate::etcd::Wal;
+
+/// A proof lasts for so many seconds from the start of its listing.
+const PROOF_SECONDS: u64 = 60;
+
+/// The scheduler lists a sandbox, and a store on the network, every so many seconds.
+const SANDBOX_LISTED_EVERY: u64 = 50;
+const STORE_LISTED_EVERY: u64 = 600;
+
+/// It repeats a failed listing after so many seconds.
+const RETRY_SECONDS: u64 = 4;
+
+struct Backup {
+    cluster: ClusterId,
+    writes: u64,
+    /// Whether a restore has made it, and its pin has not ended.
+    is_pinned: bool,
+    fate: Fate,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Stored,
+    /// The store has lost it at this time, which only a listing shows.
+    Lost(Timestamp),
+    /// It is gone by mistake, and the scheduler knows that.
+    Missing,
+    /// An operator or the retention has deleted it.
+    Deleted,
+}
+
+#[derive(Clone, Copy)]
+struct Listing {
+    began_at: Timestamp,
+    ends_at: Timestamp,
+    has_failed: bool,
+}
+
+/// What deletes a WAL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Deleter {
+    Executor,
+    /// Mesos destroys its volume.
+    Agent,
+}
+
+#[derive(Default)]
+pub(super) struct Store {
+    /// Every backup that was ever made of a volume, by its ID.
+    backups: BTreeMap<String, Backup>,
+    unlistable_until: u64,
+    running: Option<Listing>,
+    /// The last listing of this scheduler that has ended.
+    last: Option<Listing>,
+    /// The volumes that have been short of space, and until when.
+    short_of_space: BTreeMap<ReservationId, u64>,
+    /// The cluster that a restore has stopped last.
+    pub(super) last_replaced: Option<ClusterId>,
+    /// The situations that the checks have seen.
+    seen: BTreeSet<&'static str>,
+}
+
+impl Store {
+    pub(super) fn add(
+        &mut self,
+        id: &str,
+        cluster: ClusterId,
+        writes: u64,
+        is_pinned: bool,
+    ) {
+        let backup = Backup {
+            cluster,
+            writes,
+            is_pinned,
+            fate: Fate::Stored,
+        };
+        self.backups.insert(id.to_owned(), backup);
+    }
+
+    pub(super) fn delete(&mut self, id: &str) {
+        self.end(id, Fate::Deleted);
+    }
+
+    pub(super) fn delete_by_mistake(&mut self, id: &str) {
+        self.end(id, Fate::Missing);
+    }
+
+    fn end(&mut self, id: &str, fate: Fate) {
+        if let Some(backup) = self.backups.get_mut(id) {
+            backup.fate = fate;
+        }
+    }
+
+    /// A scheduler starts, and has not listed the store.
+    pub(super) fn forget_listings(&mut self) {
+        (self.running, self.last) = (None, None);
+    }
+
+    pub(super) fn is_short_of_space(&self, volume: &ReservationId, tick: u64) -> bool {
+        self.short_of_space
+            .get(volume)
+            .is_some_and(|until| tick < *until)
+    }
+}
+
+impl World {
+    /// What happens to the store in one tick, and what the scheduler learns of it.
+    pub(super) fn store_step(&mut self) {
+        if self.faults.store > 0
+            && self.faulty()
+            && self.chance.once_in(self.faults.store)
+        {
+            self.break_store();
+        }
+        if self.model.state.backups_of_copies().next().is_none() {
+            return;
+        }
+        if self.store.running.is_none() && self.is_listing_due() {
+            self.begin_listing();
+        }
+        let now = self.now;
+        if let Some(ended) = self.store.running.take_if(|listing| listing.ends_at <= now)
+        {
+            self.store.last = Some(ended);
+        }
+        match self.store.last {
+            Some(listing) => self.report_listing(listing),
+            None => self.report_deletions(),
+        }
+    }
+
+    /// The scheduler knows of its own deletions before its first listing has ended.
+    fn report_deletions(&mut self) {
+        let mut checks = BackupChecks::new();
+        for id in self.model.state.backups_of_copies() {
+            let check = match self.store.backups.get(id).map(|backup| backup.fate) {
+                Some(Fate::Deleted) => BackupCheck::Deleted,
+                Some(Fate::Missing) => BackupCheck::Lost("it is missing".to_owned()),
+                _ => continue,
+            };
+            checks.insert(id.clone(), check);
+        }
+        self.observe(Observation::VolumeBackups(checks));
+    }
+
+    fn break_store(&mut self) {
+        let ids: Vec<String> = self.store.backups.keys().cloned().collect();
+        let volumes: Vec<ReservationId> = self
+            .stored
+            .volumes()
+            .map(|volume| volume.id().clone())
+            .collect();
+        let kind = self.chance.below(8);
+        if kind <= 2 {
+            self.store.unlistable_until = self.tick + self.chance.below(90);
+            self.note(|| "the backup store cannot be listed".into());
+        }
+        match kind {
+            2..=4 => {
+                self.note(|| "the backup store loses all backups".into());
+                for backup in self.store.backups.values_mut() {
+                    if backup.fate == Fate::Stored {
+                        backup.fate = Fate::Lost(self.now);
+                    }
+                }
+            }
+            5 | 6 if !ids.is_empty() && self.faults.is_store_in_sandbox => {
+                let id = &ids[self.pick(ids.len() as u64)];
+                let backup = self.store.backups.get_mut(id).unwrap();
+                if backup.is_pinned && backup.fate == Fate::Stored {
+                    backup.is_pinned = false;
+                    if kind == 6 {
+                        backup.fate = Fate::Deleted;
+                    }
+                    self.note(|| format!("the pin of {id} ends"));
+                }
+            }
+            7 if !volumes.is_empty() => {
+                let volume = volumes[self.pick(volumes.len() as u64)].clone();
+                self.note(|| format!("{volume} is short of space"));
+                self.store.short_of_space.insert(volume, self.tick + 40);
+            }
+            _ => {}
+        }
+    }
+
+    fn is_listing_due(&self) -> bool {
+        let Some(last) = self.store.last else {
+            return true;
+        };
+        let interval = match (last.has_failed, self.faults.is_store_in_sandbox) {
+            (true, _) => RETRY_SECONDS,
+            (false, true) => SANDBOX_LISTED_EVERY,
+            (false, false) => STORE_LISTED_EVERY,
+        };
+        let needed_after = self.model.needs_listing_after();
+        let is_needed =
+            !last.has_failed && needed_after.is_some_and(|after| last.began_at <= after);
+        is_needed || self.now.since(last.ends_at).as_secs() >= interval
+    }
+
+    fn begin_listing(&mut self) {
+        let seconds = if self.faults.store > 0 && self.faulty() {
+            [0, 0, 1, 3, 20, 45, 70][self.pick(7)]
+        } else {
+            0
+        };
+        self.store.running = Some(Listing {
+            began_at: self.now,
+            ends_at: self.now.plus(std::time::Duration::from_secs(seconds)),
+            has_failed: self.tick < self.store.unlistable_until,
+        });
+    }
+
+    fn report_listing(&mut self, listing: Listing) {
+        let ids = self.model.state.backups_of_copies();
+        let checks: BackupChecks = ids
+            .map(|id| (id.clone(), self.check_backup(id, listing)))
+            .collect();
+        if listing.has_failed {
+            self.store.seen.insert("unlistable");
+            return self.observe(Observation::VolumeBackups(checks));
+        }
+        if checks
+            .values()
+            .any(|check| matches!(check, BackupCheck::Lost(_)))
+        {
+            self.store.seen.insert("lost");
+        }
+        let duration = listing.ends_at.since(listing.began_at);
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "it stands in for the backup store"
+        )]
+        let proof = BackupProof::new(listing.began_at, duration, checks);
+        self.observe(Observation::BackupProof(proof));
+    }
+
+    /// What the scheduler's catalog says of a backup after this listing.
+    fn check_backup(&self, id: &str, listing: Listing) -> BackupCheck {
+        if listing.has_failed {
+            return BackupCheck::Unconfirmed("the store cannot be listed".to_owned());
+        }
+        let lost = || BackupCheck::Lost("it is missing".to_owned());
+        let Some(backup) = self.store.backups.get(id) else {
+            return lost();
+        };
+        match backup.fate {
+            Fate::Deleted => BackupCheck::Deleted,
+            Fate::Missing => lost(),
+            Fate::Lost(at) if at <= listing.began_at => lost(),
+            _ if self.faults.is_store_in_sandbox => {
+                BackupCheck::Restorable(Storage::Sandbox {
+                    is_pinned: backup.is_pinned,
+                })
+            }
+            _ => BackupCheck::Restorable(Storage::Durable),
+        }
+    }
+
+    /// Whether a volume may keep this WAL although all is well, since its only backup is in a sandbox.
+    pub(super) fn may_be_spare(&self, wal: &Wal) -> bool {
+        let mut backups = self.store.backups.values();
+        self.faults.is_store_in_sandbox
+            && backups.any(|backup| {
+                backup.cluster == wal.identity.cluster_id
+                    && backup.is_pinned
+                    && backup.fate == Fate::Stored
+            })
+    }
+
+    /// Fails if a WAL that has just been deleted had acknowledged writes that no volume has, and only backups that do not
+    /// count. `check_not_last_copy` and `check_deleted` cover the writes that have never been in a backup.
+    pub(super) fn check_backed_up(
+        &mut self,
+        volume: &ReservationId,
+        wal: &Wal,
+        deleter: Deleter,
+    ) {
+        let cluster = wal.identity.cluster_id;
+        if self.faults.store == 0 || self.is_given_up(volume, wal) {
+            return;
+        }
+        let acknowledged = self.acknowledged_in(wal);
+        let on_volumes = self.agents.iter().flat_map(|agent| wals(agent, true));
+        let of_cluster = on_volumes.filter(|other| other.identity.cluster_id == cluster);
+        let elsewhere = of_cluster
+            .map(|other| other.log)
+            .fold(self.last_copies.continued(cluster), u64::max);
+        let covers =
+            |backup: &&Backup| backup.cluster == cluster && backup.writes >= acknowledged;
+        let backups: Vec<&Backup> = self.store.backups.values().filter(covers).collect();
+        if elsewhere >= acknowledged || backups.is_empty() {
+            return;
+        }
+
+        let is_space_needed =
+            self.store.short_of_space.contains_key(volume) || self.stored.is_restoring();
+        let must_stay = self.faults.is_store_in_sandbox
+            && deleter == Deleter::Executor
+            && self.store.last_replaced == Some(cluster)
+            && !is_space_needed;
+        let counts = |backup: &&Backup| match backup.fate {
+            Fate::Deleted => true,
+            _ if must_stay && backup.is_pinned => false,
+            Fate::Stored => true,
+            Fate::Missing => false,
+            Fate::Lost(at) => self.store.last.is_some_and(|listing| {
+                !listing.has_failed
+                    && listing.began_at < at
+                    && self.now.since(listing.began_at).as_secs() < PROOF_SECONDS
+            }),
+        };
+        if backups.iter().any(counts) {
+            self.store.seen.insert("deleted");
+        } else {
+            self.broken = Some(format!(
+                "{volume} had the last copy of {acknowledged} acknowledged writes of {cluster}, beside backups that are lost or in a sandbox"
+            ));
+        }
+    }
+
+    /// The situations that this run has had.
+    pub(crate) fn store_situations(&self) -> impl Iterator<Item = &'static str> {
+        let has_spare = self
+            .agents
+            .iter()
+            .flat_map(|agent| wals(agent, true))
+            .any(|wal| self.may_be_spare(wal));
+        self.store
+            .seen
+            .iter()
+            .copied()
+            .chain(has_spare.then_some("spare"))
+    }
+}
