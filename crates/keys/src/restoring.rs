@@ -3,8 +3,13 @@
 //! It keeps no list of what it has written. The revisions in the cluster's database tell what each key
 //! was at the preview, and whether it has changed since. A key that has changed is never written,
 //! whoever changed it. So after any failure, the restore runs again with a new snapshot.
+//!
+//! A compaction removes the tombstones of deleted keys, so a key that a client has deleted since the preview then looks
+//! like one that is still to be restored. [`Deletions`] keeps them apart.
 
 use std::io;
+
+use serde::{Deserialize, Serialize};
 
 use crate::growth::Growth;
 use crate::report::{KeyRemark, NamedKeys, PrefixOrder, Tally};
@@ -142,6 +147,43 @@ impl Tally {
     }
 }
 
+/// The keys that were deleted between the preview and a revision, as recorded before a compaction. It has no names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletions {
+    /// The record is complete up to this revision.
+    revision: i64,
+    /// The first and last position of each run of deleted keys, among the backup's sorted keys with the prefixes.
+    runs: Vec<(u64, u64)>,
+    /// How many keys that the backup does not have were deleted, if the order deletes those.
+    new_keys: u64,
+}
+
+impl Deletions {
+    fn contains(&self, position: u64) -> bool {
+        let index = self.runs.partition_point(|(_, last)| *last < position);
+        let run = self.runs.get(index);
+        run.is_some_and(|(first, _)| *first <= position)
+    }
+
+    /// Adds a position that is higher than all others.
+    fn push(&mut self, position: u64) {
+        match self.runs.last_mut() {
+            Some((_, last)) if *last + 1 == position => *last = position,
+            _ => self.runs.push((position, position)),
+        }
+    }
+}
+
+/// A key of the backup or of the cluster.
+#[derive(Clone, Copy)]
+struct Compared<'a> {
+    name: &'a [u8],
+    /// How many keys of the backup come before it.
+    position: u64,
+    saved: Option<Version>,
+    key: Key,
+}
+
 /// One pass over the keys of a prefix.
 pub struct Restore<'a> {
     /// What the operator has confirmed.
@@ -150,17 +192,91 @@ pub struct Restore<'a> {
     pub backup: &'a Database,
     /// The keys of the cluster, at the revision of the order or later.
     pub cluster: &'a Database,
+    /// What [`Self::record_deletions`] has last returned for this order.
+    pub deletions: Option<&'a Deletions>,
 }
 
 impl Restore<'_> {
-    /// What has to be written of a key. If nothing, the key is counted.
-    fn judge(
+    /// Whether a compaction may have removed the tombstone of a deletion that is not recorded.
+    fn has_hidden_deletions(&self) -> bool {
+        let recorded = self.deletions.map_or(0, |it| it.revision);
+        self.cluster.compacted > recorded.max(self.order.revision)
+    }
+
+    /// The tally before the first key. It has the deletions that [`Self::each_key`] leaves out.
+    fn initial_tally(&self) -> Tally {
+        Tally {
+            deleted: self.deletions.map_or(0, |it| it.new_keys),
+            ..Tally::default()
+        }
+    }
+
+    /// Visits the keys of both databases in order. A recorded deletion counts as a change after the preview.
+    fn each_key(
         &self,
-        name: &[u8],
-        saved: Option<Version>,
-        key: Key,
-        tally: &mut Tally,
-    ) -> Option<Change> {
+        visit: &mut dyn FnMut(Compared<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut next_position = 0;
+        let preview = self.order.revision;
+        self.backup
+            .beside(self.cluster, preview, &mut |name, (saved, mut key)| {
+                let position = next_position;
+                next_position += u64::from(saved.is_some());
+                if let Some(recorded) = self.deletions
+                    && key.now.is_none()
+                    && key.changed <= recorded.revision
+                {
+                    if saved.is_none() {
+                        return Ok(());
+                    }
+                    if recorded.contains(position) {
+                        key.changed = recorded.revision;
+                    }
+                }
+                visit(Compared {
+                    name,
+                    position,
+                    saved,
+                    key,
+                })
+            })
+    }
+
+    /// All deletions since the preview, so that the cluster may be compacted up to the revision of this snapshot.
+    /// Returns `None` if an earlier compaction has already hidden some.
+    ///
+    /// # Errors
+    ///
+    /// If a temporary file cannot be read.
+    pub fn record_deletions(&self) -> io::Result<Option<Deletions>> {
+        if self.has_hidden_deletions() {
+            return Ok(None);
+        }
+        let mut deletions = Deletions {
+            revision: self.cluster.revision,
+            runs: Vec::new(),
+            new_keys: self.initial_tally().deleted,
+        };
+        self.each_key(&mut |compared| {
+            let key = compared.key;
+            if key.now.is_some() || key.changed <= self.order.revision {
+                return Ok(());
+            }
+            if compared.saved.is_some() {
+                deletions.push(compared.position);
+            } else if self.order.delete_new && key.then.is_some() {
+                deletions.new_keys += 1;
+            }
+            Ok(())
+        })?;
+        Ok(Some(deletions))
+    }
+
+    /// What has to be written of a key. If nothing, the key is counted.
+    fn judge(&self, compared: Compared<'_>, tally: &mut Tally) -> Option<Change> {
+        let Compared {
+            name, saved, key, ..
+        } = compared;
         let order = self.order;
         if saved.is_none() && !order.delete_new {
             tally.kept += u64::from(key.now.is_some());
@@ -185,6 +301,9 @@ impl Restore<'_> {
         } else if is_right(key.now) {
             // An earlier pass has written it.
             change.drops_lease &= key.now.is_some_and(|it| it.lease == 0);
+            // A compaction removes the overwritten version, but the key's age still shows that there was one.
+            let existing = key.now.filter(|it| it.create_revision <= order.revision);
+            change.from = key.then.or(existing.map(|it| Version { lease: 0, ..it }));
             tally.count(name, &change);
         } else if key.changed > order.revision {
             tally.name(name, KeyRemark::Changed);
@@ -197,7 +316,7 @@ impl Restore<'_> {
         } else if !order.with_leased && saved.is_some_and(|it| it.lease != 0) {
             // It may be a lock that its owner has released. The owner would keep the lease alive, and never unlock again.
             tally.name(name, KeyRemark::LeaseSkipped);
-        } else if key.now.is_none() && self.cluster.compacted > order.revision {
+        } else if key.now.is_none() && self.has_hidden_deletions() {
             tally.name(name, KeyRemark::Compacted);
         } else {
             return Some(change);
@@ -232,18 +351,14 @@ impl Restore<'_> {
     ///
     /// If a temporary file cannot be read.
     pub fn preview(&self) -> io::Result<(Tally, u64)> {
-        let (mut tally, mut growth) = (Tally::default(), Growth::default());
-        self.backup.beside(
-            self.cluster,
-            self.order.revision,
-            &mut |name, (saved, key)| {
-                if let Some(change) = self.judge(name, saved, key, &mut tally) {
-                    tally.count(name, &change);
-                    growth.append(change.bytes());
-                }
-                Ok(())
-            },
-        )?;
+        let (mut tally, mut growth) = (self.initial_tally(), Growth::default());
+        self.each_key(&mut |compared| {
+            if let Some(change) = self.judge(compared, &mut tally) {
+                tally.count(compared.name, &change);
+                growth.append(change.bytes());
+            }
+            Ok(())
+        })?;
         Ok((tally, growth.bytes()))
     }
 
@@ -257,24 +372,20 @@ impl Restore<'_> {
         transact: Transact<'_>,
         progress: &mut dyn FnMut(&Tally),
     ) -> io::Result<Tally> {
-        let (mut tally, mut batch, mut bytes) = (Tally::default(), Vec::new(), 0);
-        self.backup.beside(
-            self.cluster,
-            self.order.revision,
-            &mut |name, (saved, key)| {
-                let Some(change) = self.judge(name, saved, key, &mut tally) else {
-                    return Ok(());
-                };
-                bytes += change.bytes();
-                if batch.len() == WRITES_AT_ONCE || bytes > BYTES_AT_ONCE {
-                    self.write(&mut std::mem::take(&mut batch), transact, &mut tally)?;
-                    progress(&tally);
-                    bytes = change.bytes();
-                }
-                batch.push((name.to_vec(), change));
-                Ok(())
-            },
-        )?;
+        let (mut tally, mut batch, mut bytes) = (self.initial_tally(), Vec::new(), 0);
+        self.each_key(&mut |compared| {
+            let Some(change) = self.judge(compared, &mut tally) else {
+                return Ok(());
+            };
+            bytes += change.bytes();
+            if batch.len() == WRITES_AT_ONCE || bytes > BYTES_AT_ONCE {
+                self.write(&mut std::mem::take(&mut batch), transact, &mut tally)?;
+                progress(&tally);
+                bytes = change.bytes();
+            }
+            batch.push((compared.name.to_vec(), change));
+            Ok(())
+        })?;
         self.write(&mut batch, transact, &mut tally)?;
         Ok(tally)
     }
@@ -322,5 +433,22 @@ impl Restore<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbouring_deletions_share_a_run() {
+        let deleted = [0, 1, 2, 5, 7, 8];
+        let mut deletions = Deletions::default();
+        for position in deleted {
+            deletions.push(position);
+        }
+        assert_eq!(deletions.runs, [(0, 2), (5, 5), (7, 8)]);
+        let found: Vec<u64> = (0..12).filter(|it| deletions.contains(*it)).collect();
+        assert_eq!(found, deleted);
     }
 }

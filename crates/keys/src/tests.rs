@@ -221,6 +221,7 @@ fn a_prefix_that_matches_nothing_is_found() {
         order: &order,
         backup: &backup,
         cluster: &cluster,
+        deletions: None,
     };
     assert_eq!(restore.unmatched_prefix().unwrap().unwrap(), "/c/*");
     assert_eq!(

@@ -21,13 +21,12 @@ pub(crate) use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Connection;
+use crate::adapters::members::maintenance::SnapshotConsumer;
 use crate::adapters::members::{maintenance, snapshots, trials};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
-use crate::adapters::secrets::SecretReader;
 use crate::controllers::certificates::Certificates;
-use crate::controllers::context::Context;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
 use crate::told::metrics::Metrics;
@@ -408,7 +407,7 @@ pub(crate) async fn ask_etcd(
     id: EffectId,
     effect: Effect,
     client_urls: Vec<String>,
-    context: Arc<Context>,
+    backups: Arc<Backups>,
     results: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
 ) {
@@ -424,7 +423,7 @@ pub(crate) async fn ask_etcd(
     };
     let result = tokio::time::timeout(
         limit,
-        Box::pin(ask_members(&effect, &client_urls, &context)),
+        Box::pin(ask_members(&effect, &client_urls, &backups)),
     )
     .await
     .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
@@ -514,8 +513,9 @@ async fn promote(client: &Connection, member_id: u64) -> Result<(), EtcdError> {
 async fn ask_members(
     effect: &Effect,
     client_urls: &[String],
-    context: &Context,
+    backups: &Backups,
 ) -> Result<(), String> {
+    let context = &backups.context;
     if let Effect::Defragment { pod, limit, .. } = effect
         && !context.readers.have_ended(*pod, *limit).await
     {
@@ -544,7 +544,7 @@ async fn ask_members(
                 continue;
             }
         };
-        match ask(&client, &context.secrets, effect).await? {
+        match ask(&client, backups, effect).await? {
             Ok(()) => return Ok(()),
             // It may have happened: only the member list can tell.
             Err(error) if error.may_have_happened() => return Err(error.to_string()),
@@ -557,7 +557,7 @@ async fn ask_members(
 /// Asks one member. The outer error holds for all members.
 async fn ask(
     client: &Arc<Connection>,
-    secrets: &SecretReader,
+    backups: &Backups,
     effect: &Effect,
 ) -> Result<Result<(), EtcdError>, String> {
     Ok(match effect {
@@ -585,6 +585,7 @@ async fn ask(
         Effect::SwitchAuthentication {
             password, revokes, ..
         } => {
+            let secrets = &backups.context.secrets;
             let password = secrets.root_password_to_set(password.as_deref()).await;
             let password = password.map_err(|why| why.to_string())?;
             // Nobody knows the next one, so only certificates are left.
@@ -596,7 +597,10 @@ async fn ask(
             member_id, limit, ..
         } => Ok(maintenance::defragment(client, *member_id, *limit).await?),
         Effect::Compact { scope } => {
-            maintenance::compact(client, *scope, COMPACTION_LIMIT).await?
+            let recording = backups.prefix_restore.record_deletions();
+            let consumer =
+                recording.map(|(pieces, rest)| SnapshotConsumer::new(pieces, rest));
+            maintenance::compact(client, *scope, COMPACTION_LIMIT, consumer).await?
         }
         Effect::Disarm { alarm } => {
             client.disarm(alarm.member_id.0, alarm.kind.as_str()).await

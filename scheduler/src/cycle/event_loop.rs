@@ -441,7 +441,6 @@ impl EventLoop {
     fn issue_elsewhere(&mut self, id: EffectId, effect: Effect) {
         let results = self.wiring.results_sender.clone();
         let metrics = self.wiring.metrics.clone();
-        let context = Arc::clone(&self.wiring.backups.context);
         let is_of_backups = matches!(
             effect,
             Effect::TakeSnapshot { .. } | Effect::PrepareRestore { .. }
@@ -462,7 +461,7 @@ impl EventLoop {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
             Box::pin(effects::ask_etcd(
-                id, effect, urls, context, results, metrics,
+                id, effect, urls, backups, results, metrics,
             ))
             .await;
         });

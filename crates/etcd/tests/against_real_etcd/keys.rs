@@ -221,6 +221,7 @@ async fn pass(
         order,
         backup,
         cluster: now,
+        deletions: None,
     };
     tokio::task::block_in_place(|| restore.carry_out(&mut transact, &mut |_| {}))
 }
@@ -471,6 +472,7 @@ async fn the_preview_predicts_the_growth_of_the_database() {
             order: &order,
             backup: &backup,
             cluster: &now,
+            deletions: None,
         };
         let (_, predicted) = restore.preview().unwrap();
         pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
@@ -479,5 +481,54 @@ async fn the_preview_predicts_the_growth_of_the_database() {
             predicted.abs_diff(grown) < grown / 20,
             "values of {size} bytes: {predicted} predicted, {grown} used"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recorded_deletions_keep_the_tally_through_compactions() {
+    let (cluster, mut client) = start().await;
+    for key in ["/added", "/overwritten", "/same", "/theirs"] {
+        client.put(key, "old", None).await.unwrap();
+    }
+    let backup = read(&cluster, "/").await;
+    client.delete("/added", None).await.unwrap();
+    for key in ["/new-1", "/new-2", "/overwritten"] {
+        client.put(key, "new", None).await.unwrap();
+    }
+    let order = PrefixOrder {
+        delete_new: true,
+        revision: revision(&mut client).await,
+        ..PrefixOrder::default()
+    };
+    client.delete("/theirs", None).await.unwrap();
+    let mut now = read(&cluster, "/").await;
+    pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+    client.put("outside", "1", None).await.unwrap();
+
+    // The first compaction leaves the tombstones of the pass, and the second one removes them.
+    let mut deletions = None;
+    for compacted in [order.revision + 1, revision(&mut client).await] {
+        now = read(&cluster, "/").await;
+        let before = Restore {
+            order: &order,
+            backup: &backup,
+            cluster: &now,
+            deletions: deletions.as_ref(),
+        };
+        deletions = before.record_deletions().unwrap();
+        let physical = CompactionOptions::new().with_physical();
+        client.compact(compacted, Some(physical)).await.unwrap();
+
+        now = read(&cluster, "/").await;
+        let after = Restore {
+            order: &order,
+            backup: &backup,
+            cluster: &now,
+            deletions: deletions.as_ref(),
+        };
+        let (tally, _) = after.preview().unwrap();
+        let counts = [tally.added, tally.overwritten, tally.deleted, tally.same];
+        assert_eq!(counts, [1, 1, 2, 1], "{compacted}");
+        assert_eq!(named(&tally, KeyRemark::Changed), "/theirs");
     }
 }

@@ -3,10 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use etcd_admin::EtcdError;
 use etcd_keys::compaction::{CompactionError, SafeRevisionSearch};
 use etcd_launch::MemberId;
 use etcd_planner::model::effect::CompactionScope;
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
 
 use super::client::Connection;
 use super::snapshots::GuardedStream;
@@ -14,6 +19,53 @@ use super::snapshots::GuardedStream;
 /// The share of the quota at which the snapshot before a compaction ends. A nearly full database is the usual
 /// reason to compact, so it is higher than for a backup.
 const SNAPSHOT_LIMIT_PERCENT: u64 = 99;
+
+/// How long a [`SnapshotConsumer`] may delay a compaction in all. Clients may be unable to write meanwhile.
+const CONSUMER_DELAY_LIMIT: Duration = Duration::from_secs(30);
+
+/// Work that needs the history which a compaction is about to delete. It gets the snapshot that the compaction reads
+/// anyway, so it sees every revision that is compacted, however many deletions follow.
+pub(crate) struct SnapshotConsumer {
+    pieces: mpsc::Sender<Bytes>,
+    /// The rest of the work. It is polled only after the whole snapshot has passed its checksum.
+    rest: BoxFuture<'static, ()>,
+    /// How much longer the compaction waits for it.
+    remaining: Duration,
+}
+
+impl SnapshotConsumer {
+    pub(crate) fn new(pieces: mpsc::Sender<Bytes>, rest: BoxFuture<'static, ()>) -> Self {
+        SnapshotConsumer {
+            pieces,
+            rest,
+            remaining: CONSUMER_DELAY_LIMIT,
+        }
+    }
+
+    async fn feed(&mut self, piece: Vec<u8>) {
+        if self.remaining.is_zero() {
+            return;
+        }
+        let began = Instant::now();
+        // A consumer that has stopped reading reports why when it is finished.
+        let sent = timeout(self.remaining, self.pieces.send(piece.into())).await;
+        self.remaining = match sent {
+            Ok(_) => self.remaining.saturating_sub(began.elapsed()),
+            Err(_) => Duration::ZERO,
+        };
+    }
+
+    async fn finish(self) {
+        drop(self.pieces);
+        // Without time left, it has missed a piece.
+        if self.remaining.is_zero() || timeout(self.remaining, self.rest).await.is_err() {
+            warn!(
+                limit = ?CONSUMER_DELAY_LIMIT,
+                "compacting before the prefix restore has recorded deleted keys"
+            );
+        }
+    }
+}
 
 /// Defragments a member's database, if the member is the one that is meant.
 pub(crate) async fn defragment(
@@ -36,8 +88,9 @@ pub(crate) async fn compact(
     client: &Arc<Connection>,
     scope: CompactionScope,
     limit: Duration,
+    consumer: Option<SnapshotConsumer>,
 ) -> Result<Result<(), EtcdError>, String> {
-    let compacted = match safe_revision(client, scope).await {
+    let compacted = match safe_revision(client, scope, consumer).await {
         Ok(None) => Ok(()),
         Ok(Some(found)) => {
             let revision = found.map_err(|error| error.to_string())?;
@@ -56,6 +109,7 @@ pub(crate) async fn compact(
 async fn safe_revision(
     client: &Arc<Connection>,
     scope: CompactionScope,
+    mut consumer: Option<SnapshotConsumer>,
 ) -> Result<Option<Result<i64, CompactionError>>, EtcdError> {
     let newest = client.linearizable_read().await?;
     let wanted = match scope {
@@ -73,9 +127,49 @@ async fn safe_revision(
     let (mut snapshot, first, _) =
         GuardedStream::open(Arc::clone(client), SNAPSHOT_LIMIT_PERCENT).await?;
     let mut search = SafeRevisionSearch::new(wanted);
-    search.feed(&first);
-    while let Some(piece) = snapshot.next().await? {
+    let mut next = Some(first);
+    while let Some(piece) = next {
         search.feed(&piece);
+        if let Some(consumer) = &mut consumer {
+            consumer.feed(piece).await;
+        }
+        next = snapshot.next().await?;
+    }
+    if let Some(consumer) = consumer {
+        consumer.finish().await;
     }
     Ok(Some(search.finish()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_consumer_that_hangs_delays_the_compaction_once() {
+        for pieces in [1, 100] {
+            let (sender, _unread) = mpsc::channel(1);
+            let mut consumer = SnapshotConsumer::new(sender, Box::pin(pending()));
+            let began = Instant::now();
+            for _ in 0..pieces {
+                consumer.feed(vec![0]).await;
+            }
+            consumer.finish().await;
+            assert_eq!(began.elapsed().as_secs(), 30, "{pieces}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_consumer_that_has_missed_a_piece_stores_nothing() {
+        let (sender, _unread) = mpsc::channel(1);
+        let (store, mut stored) = tokio::sync::oneshot::channel();
+        let rest = Box::pin(async move { store.send(()).unwrap() });
+        let mut consumer = SnapshotConsumer::new(sender, rest);
+        consumer.feed(vec![0]).await;
+        consumer.feed(vec![1]).await;
+        consumer.finish().await;
+        assert!(stored.try_recv().is_err());
+    }
 }

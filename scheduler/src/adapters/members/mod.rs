@@ -20,6 +20,7 @@ pub(crate) mod trials;
 pub(crate) mod users;
 
 use etcd_admin::EtcdError;
+use etcd_planner::model::alarm::{Alarm, AlarmKind};
 
 use crate::state::published::Published;
 
@@ -36,6 +37,18 @@ fn describe(error: &EtcdError) -> String {
         EtcdError::NoQuorum { message, .. } => message.clone(),
         error => error.to_string(),
     }
+}
+
+/// Whether the errors in a member's status include a NOSPACE alarm.
+fn reports_no_space(errors: &[String]) -> bool {
+    let mut alarms = errors.iter().filter_map(|error| Alarm::parse(error));
+    alarms.any(|alarm| alarm.kind == AlarmKind::NoSpace)
+}
+
+/// Whether any member has reported a NOSPACE alarm in its last probe.
+pub(crate) fn has_no_space_alarm(published: &Published) -> bool {
+    let mut answers = published.probes.values().flat_map(|probe| &probe.answer);
+    answers.any(|answer| reports_no_space(&answer.errors))
 }
 
 /// The smallest memory limit of a member. During an update, some still have the former one.

@@ -1,6 +1,7 @@
 //! The newest partial restore, so that the next scheduler goes on with it.
 
 use etcd_api::keys::PartialRestore;
+use etcd_keys::restoring::Deletions;
 use serde::{Deserialize, Serialize};
 
 use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
@@ -17,7 +18,60 @@ struct Entry {
     restore: PartialRestore,
 }
 
+const DELETIONS_KEY: &str = "partial-restore-deletions";
+const DELETIONS_WHAT: &str = "the record of deleted keys";
+const DELETIONS_FORMAT: u32 = 1;
+
+/// The deletions have an entry of their own, because they are written beside the task that writes the restore.
+#[derive(Serialize, Deserialize)]
+struct DeletionsEntry {
+    format: u32,
+    /// The start of the restore that they belong to. The entry outlasts that restore.
+    begun_at_ms: u64,
+    deletions: Deletions,
+}
+
 impl Store {
+    /// What was recorded before a compaction for the restore that began at this time. An entry that is damaged or of a
+    /// newer release counts as missing, so the restore reports the keys that it cannot decide on.
+    ///
+    /// # Errors
+    ///
+    /// When the store cannot be read.
+    pub(crate) fn partial_restore_deletions(
+        &self,
+        begun_at_ms: u64,
+    ) -> Result<Option<Deletions>, StoreError> {
+        match self.value::<DeletionsEntry>(DELETIONS_KEY, DELETIONS_WHAT) {
+            Ok(Some(entry))
+                if entry.format == DELETIONS_FORMAT
+                    && entry.begun_at_ms == begun_at_ms =>
+            {
+                Ok(Some(entry.deletions))
+            }
+            Ok(_) | Err(StoreError::Damaged { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces the recorded deletions.
+    ///
+    /// # Errors
+    ///
+    /// When they cannot be written, or exceed the limit of an entry, as about 30,000 separate runs of keys do.
+    pub(crate) fn put_partial_restore_deletions(
+        &self,
+        begun_at_ms: u64,
+        deletions: Deletions,
+    ) -> Result<(), StoreError> {
+        let entry = DeletionsEntry {
+            format: DELETIONS_FORMAT,
+            begun_at_ms,
+            deletions,
+        };
+        self.put_value(DELETIONS_KEY, DELETIONS_WHAT, &entry, LIMIT_BYTES)
+    }
+
     /// The newest partial restore, if there was one.
     ///
     /// # Errors
@@ -85,6 +139,26 @@ mod tests {
             assert_eq!(restore.order.with_leased, with_leased, "{fields}");
             store.put_partial_restore(restore.clone()).unwrap();
             assert_eq!(store.partial_restore().unwrap(), Some(restore));
+        }
+    }
+
+    #[test]
+    fn recorded_deletions_count_only_for_their_restore_and_in_a_known_format() {
+        const DELETIONS: &str = r#"{"revision":9,"runs":[[0,2],[5,5]],"new_keys":1}"#;
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path()).unwrap();
+        let read = |begun_at_ms| {
+            let deletions = store.partial_restore_deletions(begun_at_ms).unwrap();
+            deletions.map(|it| serde_json::to_string(&it).unwrap())
+        };
+        assert_eq!(read(7), None);
+        let entry = format!(r#"{{"format":1,"begun_at_ms":7,"deletions":{DELETIONS}}}"#);
+        store.put_sample(DELETIONS_KEY, &entry);
+        assert_eq!(read(7).as_deref(), Some(DELETIONS));
+        assert_eq!(read(8), None);
+        for unusable in [&entry.replace(r#""format":1"#, r#""format":2"#), "{"] {
+            store.put_sample(DELETIONS_KEY, unusable);
+            assert_eq!(read(7), None, "{unusable}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The life of a partial restore: stored before it begins, tried again after failures, and resumed by the
 //! next scheduler. No member stops for it, so the planner has no part in it.
 
+mod compaction;
 mod writing_back;
 
 use std::sync::Arc;
@@ -34,6 +35,9 @@ const BACKOFF: Backoff = Backoff::from_secs(1, 30);
 
 /// Keys that come back much later would surprise their clients.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(15 * 60);
+/// A client that fills the database raises NOSPACE soon after the restore has found too little space, and the probes show
+/// it within this time.
+const ALARM_SEEN_WITHIN: Duration = Duration::from_secs(10);
 /// How often the end is offered to a state store that does not take it.
 const STORE_TRIES: u32 = 20;
 
@@ -59,6 +63,8 @@ pub(crate) struct PrefixRestore {
 
     /// The newest one.
     restore: watch::Sender<Option<PartialRestore>>,
+    /// Set from when the restore in progress has read its backup until it ends.
+    inputs: watch::Sender<Option<compaction::Inputs>>,
     is_stopped: watch::Sender<bool>,
     /// Who has last stopped one.
     stopped_by: watch::Sender<Option<String>>,
@@ -82,6 +88,7 @@ impl PrefixRestore {
             snapshots,
             full,
             restore: watch::Sender::default(),
+            inputs: watch::Sender::default(),
             is_stopped: watch::Sender::default(),
             stopped_by: watch::Sender::default(),
             request: watch::Sender::default(),
@@ -314,31 +321,45 @@ impl PrefixRestore {
                     Some(read) => read,
                     None => &*backup.insert(self.values_for(&order, job).await?),
                 };
+                let inputs = (Arc::clone(store), Arc::clone(backup));
+                self.inputs.send_replace(Some(inputs.clone()));
                 self.save_present(store, job).await?;
                 hold = hold_saved();
-                let written = self.context.fence.run(self.write_back(
-                    &order,
-                    Arc::clone(backup),
-                    job,
-                ));
+                let written =
+                    self.context.fence.run(self.write_back(&order, inputs, job));
                 written.await.map_err(NoBackup::from)?
             };
             let why = match tried.await {
                 Err(why) if why.may_pass() => why,
+                Err(why @ NoKeys::NoRoom(..)) => {
+                    if !self.sees_alarm(true, ALARM_SEEN_WITHIN).await {
+                        return Err(why);
+                    }
+                    why
+                }
                 ended => return ended,
             };
             let written = self.get().keys.writes();
             if written > most {
                 (most, failing_since, failures) = (written, None, 0);
             }
-            if failing_since.get_or_insert_with(Instant::now).elapsed() >= GIVES_UP_AFTER
-            {
+            let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if failing_for >= GIVES_UP_AFTER {
                 return Err(why);
             }
             warn!(%why, "the partial restore is tried again");
             job.set_step(format!("waiting to try again: {why}"));
             failures += 1;
             sleep(BACKOFF.delay(failures)).await;
+            // The snapshot of another try would hold up the defragmentation that clears the alarm.
+            if self.sees_alarm(true, Duration::ZERO).await {
+                job.set_step("waiting until the NOSPACE alarm is cleared");
+                let remaining = GIVES_UP_AFTER.saturating_sub(failing_for);
+                if !job.wait_for(self.sees_alarm(false, remaining)).await {
+                    return Err(why);
+                }
+                failures = 0;
+            }
         }
     }
 
@@ -392,6 +413,7 @@ impl PrefixRestore {
         self.context
             .events
             .add(vec![event.because(Some(how))], self.context.clock.now());
+        self.inputs.send_replace(None);
         self.restore.send_replace(Some(ended));
         self.report_result();
     }

@@ -12,6 +12,7 @@ use etcd_planner::health::alarms::megabytes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
+use super::compaction::{Inputs, recorded};
 use crate::adapters::members::breaker::Initiator;
 use crate::controllers::errors::NoKeys;
 use crate::controllers::jobs::Job;
@@ -89,6 +90,7 @@ impl PrefixRestore {
                 order: &order,
                 backup: &backup,
                 cluster: &cluster,
+                deletions: None,
             };
             if let Some(prefix) = restore.unmatched_prefix()? {
                 return Err(NoKeys::NoMatch(prefix.clone()));
@@ -114,7 +116,7 @@ impl PrefixRestore {
     pub(crate) async fn write_back(
         self: &Arc<Self>,
         order: &PrefixOrder,
-        backup: Arc<Database>,
+        (store, backup): Inputs,
         job: &Job,
     ) -> Result<(), NoKeys> {
         let wanted = order.wanted(false);
@@ -127,11 +129,19 @@ impl PrefixRestore {
             .await?;
         let (sender, mut batches) = mpsc::channel(1);
         let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
+        let begun_at_ms = self.get().begun_at_ms;
         let pass = aside(move || {
+            // The record is read after the snapshot, so that it is not older than the snapshot's compaction.
+            let deletions = if cluster.compacted > own_order.revision {
+                recorded(&store, begun_at_ms)?
+            } else {
+                None
+            };
             let restore = Restore {
                 order: &own_order,
                 backup: &backup,
                 cluster: &cluster,
+                deletions: deletions.as_ref(),
             };
             let all = judged(&restore, quota)?.writes();
             // A pass that was dropped must not speak for the next one.

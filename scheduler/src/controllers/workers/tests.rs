@@ -2,6 +2,7 @@
 
 mod default_schedule;
 mod encryption;
+mod full_database;
 mod full_store;
 mod missing_backups;
 mod prefix_restore;

@@ -395,12 +395,12 @@ impl World {
     }
 
     async fn free_space(&mut self) {
-        let context = Arc::clone(&self.backups().context);
+        let backups = self.backups();
         let urls = vec![self.line.url()];
         self.retry("defragment --free-space", async || {
             let effect = Effect::Compact {
                 scope: CompactionScope::Round {
-                    since: context.clock.monotonic(),
+                    since: backups.context.clock.monotonic(),
                     keep_revisions: 0,
                     is_automatic: false,
                 },
@@ -411,7 +411,7 @@ impl World {
                 EffectId(1),
                 effect,
                 urls.clone(),
-                Arc::clone(&context),
+                Arc::clone(&backups),
                 results,
                 metrics,
             ))
