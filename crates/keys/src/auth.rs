@@ -13,6 +13,7 @@ use crate::text;
 pub(crate) const BUCKETS: [&[u8]; 3] = [b"auth", b"authUsers", b"authRoles"];
 
 const ROOT: &[u8] = b"root";
+const REVISION_KEY: &[u8] = b"authRevision";
 const READ_WRITE: i32 = 2;
 
 type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -134,6 +135,22 @@ impl AuthData {
     pub fn is_enabled(&self) -> bool {
         let switch = self.settings.get(&b"authEnabled"[..]);
         switch.is_some_and(|value| value == &[1])
+    }
+
+    /// The auth revision, which each change of users or roles increments. 0 if none is stored.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        let stored = self.settings.get(REVISION_KEY);
+        let bytes = stored.and_then(|value| value.first_chunk());
+        bytes.map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    }
+
+    /// Raises the auth revision to `at_least`, and by 1 in any case. etcd then rejects the JWTs of all lower revisions
+    /// (etcd: `authStore.isOpPermitted`).
+    pub fn raise_revision(&mut self, at_least: u64) {
+        let revision = at_least.max(self.revision().saturating_add(1));
+        let value = revision.to_be_bytes().to_vec();
+        self.settings.insert(REVISION_KEY.to_vec(), value);
     }
 
     /// The names of all users, sorted.
@@ -276,6 +293,15 @@ mod tests {
         ] {
             let covers = permission(granted).covers(&permission(wanted));
             assert_eq!(covers, expected, "{granted:?} {wanted:?}");
+        }
+    }
+
+    #[test]
+    fn the_auth_revision_only_rises() {
+        let mut users = AuthData::default();
+        for (at_least, expected) in [(100, 100), (7, 101), (101, 102)] {
+            users.raise_revision(at_least);
+            assert_eq!(users.revision(), expected);
         }
     }
 

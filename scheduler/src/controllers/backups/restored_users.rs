@@ -247,6 +247,37 @@ impl RestoredUsers {
         Ok(backup_id::with_saved_users(id, saved_at_ms))
     }
 
+    /// A snapshot with the keys and users of `manifest` that accepts no earlier JWT. `None` if the members issue no JWTs,
+    /// or `migrate` has to compare the data with its source.
+    ///
+    /// A JWT has the auth revision of its login, and etcd rejects only those below its own. After the restore of an older
+    /// revision, a password change would thus not end the JWTs of the replaced cluster. The time in milliseconds is above
+    /// that cluster's revision, and is known without a quorum.
+    pub(crate) async fn revoke_jwts(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<Option<Manifest>, NoBackup> {
+        let published = Arc::clone(&self.context.published.borrow());
+        let mut flags = published.target.tuning.extra_flags.iter();
+        let issues_jwts = flags.any(|flag| flag.starts_with("--auth-token=jwt"));
+        if !issues_jwts || self.is_migration_running() {
+            return Ok(None);
+        }
+        let mut users = match self.snapshots.keys_of(&manifest.id, &no_keys(), job).await
+        {
+            Ok(database) => database.auth,
+            Err(why) => {
+                return Err(NoBackup::UsersUnknown("the backup", why.to_string()));
+            }
+        };
+        users.raise_revision(self.context.clock.now().0);
+        let saved_at_ms = job.wait_for(self.snapshots.save_users(&users)).await?;
+        let (id, _) = backup_id::split_saved_users(&manifest.id);
+        let id = backup_id::with_saved_users(id, saved_at_ms);
+        self.snapshots.find(&id, job).await.map(Some)
+    }
+
     /// Adds the event that names the users of a restored cluster, if it has any.
     pub(crate) fn announce(&self, mut users: Vec<String>) {
         if users.is_empty() {

@@ -168,10 +168,27 @@ impl RestoreChecker {
             None => self.check_announcing(id, choices, &announce, &job).await?,
         };
         let Checked {
-            manifest,
-            passed_over,
+            mut manifest,
+            mut passed_over,
             users,
         } = checked;
+        if choices.users != Some(UserChoice::Current) {
+            match Box::pin(self.users.revoke_jwts(&manifest, &job)).await {
+                Ok(None) => {}
+                Ok(Some(revoking)) => {
+                    announce(&revoking);
+                    manifest = revoking;
+                }
+                // A recovery does not fail for this, since another signing key also ends the JWTs.
+                Err(why) => {
+                    let note = format!(
+                        "earlier JWTs stay valid until they expire or their signing key changes: {why}"
+                    );
+                    let notes: Vec<_> = passed_over.into_iter().chain([note]).collect();
+                    passed_over = Some(notes.join("; "));
+                }
+            }
+        }
         info!(id = manifest.id, "the backup can be restored");
         if !without_saving {
             self.check_can_save(Some(&manifest.id), must_save).await?;

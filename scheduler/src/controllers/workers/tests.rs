@@ -4,6 +4,7 @@ mod default_schedule;
 mod encryption;
 mod full_database;
 mod full_store;
+mod jwts;
 mod missing_backups;
 mod prefix_restore;
 mod store_faults;
