@@ -148,10 +148,15 @@ async fn can_check(database: &Path, free_memory: Option<u64>) -> io::Result<bool
         return Ok(true);
     };
     let file = files::open(database)?;
-    let revisions = spawn_blocking(move || in_place::count_revisions(&file))
+    let estimate = move || -> io::Result<u64> {
+        // The map has a copy of each key, and Go's heap grows to twice the live data.
+        let bytes_per_key = BYTES_PER_KEY + 2 * in_place::sample_key_length(&file)?;
+        Ok(in_place::count_revisions(&file)? * bytes_per_key)
+    };
+    let needed = spawn_blocking(estimate)
         .await?
         .with_path("count the keys of", database)?;
-    Ok(revisions * BYTES_PER_KEY <= free_memory)
+    Ok(needed <= free_memory)
 }
 
 /// Lets `etcdutl` copy a snapshot into the member's data directory in [`UNFINISHED`].
@@ -410,6 +415,25 @@ mod tests {
             [(None, true), (Some(12 << 20), true), (Some(8 << 20), false)]
         {
             assert_eq!(can_check(file.path(), free_memory).await.unwrap(), fits);
+        }
+    }
+
+    #[tokio::test]
+    async fn long_keys_need_more_memory() {
+        // Field 1 of a `KeyValue` is its key. The older half has keys of 1,000 bytes, and the newer half of 1 byte.
+        let record = |revision: u32| match revision {
+            0..5_000 => [&[0x0a, 0xe8, 0x07][..], &[b'k'; 1000]].concat(),
+            _ => [&[0x0a, 0x01, b'k', 0x2a, 0xe4, 0x07][..], &[b'v'; 996]].concat(),
+        };
+        let keys = (0..10_000_u32).map(|it| (it.to_be_bytes().to_vec(), record(it)));
+        let buckets = Buckets::from([("key".to_owned(), keys.collect())]);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        write_buckets(file.reopen().unwrap(), &buckets, PAGE).unwrap();
+        for (free_memory, fits) in [(16 << 20, true), (8 << 20, false)] {
+            assert_eq!(
+                can_check(file.path(), Some(free_memory)).await.unwrap(),
+                fits
+            );
         }
     }
 }

@@ -76,6 +76,28 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Visits the entries of a few leaves that are spread over a bucket.
+    pub(crate) fn sample(&self, header: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        match u64_at(header, 0).ok_or_else(damaged)? {
+            0 => self.scan(header, visit),
+            root => self.sample_below(root, 0, visit),
+        }
+    }
+
+    fn sample_below(&self, number: u64, depth: u8, visit: Visit<'_>) -> io::Result<()> {
+        const CHILDREN_PER_BRANCH: usize = 8;
+        let page = self.page(number)?;
+        if u16_at(&page, 8) == Some(LEAF) {
+            return self.walk(&page, depth, visit);
+        }
+        let step = elements(&page).count().div_ceil(CHILDREN_PER_BRANCH).max(1);
+        for at in elements(&page).step_by(step) {
+            let child = u64_at(&page, at + 8).filter(|_| depth < DEPTH_LIMIT);
+            self.sample_below(child.ok_or_else(damaged)?, depth + 1, visit)?;
+        }
+        Ok(())
+    }
+
     /// The number of a bucket's entries. Of its leaves, only the headers are read.
     pub(crate) fn count(&self, header: &[u8]) -> io::Result<u64> {
         match u64_at(header, 0).ok_or_else(damaged)? {

@@ -6,7 +6,10 @@
 use std::fs::File;
 use std::io;
 
+use prost::Message;
+
 use super::bulk::{Reader, Writer, damaged};
+use crate::reading::StoredKey;
 
 const KEYS: &[u8] = b"key";
 
@@ -40,6 +43,25 @@ fn open_supported(database: &File) -> io::Result<Reader<'_>> {
 pub fn count_revisions(database: &File) -> io::Result<u64> {
     let reader = Reader::open(database)?;
     reader.count(&keys_header(&reader)?)
+}
+
+/// The mean length of the keys in a sample of the stored revisions, in bytes.
+///
+/// # Errors
+///
+/// If the file cannot be read, or the database is damaged.
+pub fn sample_key_length(database: &File) -> io::Result<u64> {
+    let reader = Reader::open(database)?;
+    let (mut keys, mut bytes) = (0, 0);
+    reader.sample(&keys_header(&reader)?, &mut |_, value| {
+        // etcdutl reports a record that cannot be decoded.
+        if let Ok(stored) = StoredKey::decode(value) {
+            keys += 1;
+            bytes += stored.key.len() as u64;
+        }
+        Ok(())
+    })?;
+    Ok(bytes / keys.max(1))
 }
 
 fn keys_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
