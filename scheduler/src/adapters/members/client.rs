@@ -203,6 +203,13 @@ impl Connection {
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 
+    /// The free bytes on the member's volume, as its executor has last reported them.
+    pub(super) fn free_disk(&self) -> Option<u64> {
+        let published = self.client.published()?;
+        let disk = published.disk_room.get(&self.pod(&published)?)?;
+        Some(disk.free_bytes)
+    }
+
     fn pod(&self, published: &Published) -> Option<SlotName> {
         let mut members = running_members(published).into_iter();
         members

@@ -3,26 +3,94 @@
 use std::time::Duration;
 
 use super::client::Connection;
+use super::reports_no_space;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The share of the quota at which a snapshot ends.
-pub(super) const LIMIT_PERCENT: u64 = 90;
 /// A database that is nearly full already can still be read while little is written.
 const TOLERATED_BYTES: u64 = 1 << 20;
+/// Disk space that the database must leave to the WAL, which etcd allocates in segments of 64 MB.
+const WAL_RESERVE_BYTES: u64 = 128_000_000;
 
-fn is_near_quota(initial_size: u64, size: u64, quota: u64, percent: u64) -> bool {
-    size > initial_size + TOLERATED_BYTES && size > quota / 100 * percent
+/// Why a snapshot is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A backup or a scan, which can be repeated later.
+    Copy,
+    /// The search for a compaction's revision. A nearly full database is the usual reason for it.
+    Compaction,
 }
 
-/// Returns when the snapshot on this connection has to end to avoid a NOSPACE alarm.
-pub(super) async fn nears_quota(snapshot: &Connection, initial_size: u64, percent: u64) {
-    let quota = snapshot.quota().unwrap_or(u64::MAX);
+/// Why a snapshot has to end early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Overgrown {
+    #[error(
+        "writes meanwhile grew the database close to the quota. Try again when clients write less, or raise etcd.quota"
+    )]
+    Quota,
+    #[error(
+        "deletions meanwhile grew the database until the member's disk was nearly full. Free up disk space there, or \
+         stop the clients that delete keys"
+    )]
+    Disk,
+}
+
+/// How far a database may grow during one snapshot. Sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    purpose: Purpose,
+    initial_size: u64,
+    quota: u64,
+    /// The last report before the snapshot, if there is one.
+    free_disk: Option<u64>,
+}
+
+impl Limits {
+    /// Once NOSPACE is raised, the quota has nothing left to protect. Deletions and lease expiry still grow the file (etcd:
+    /// `applierV3Capped`), and they must not cancel the compaction that brings writes back. Only the disk limits it then.
+    fn check(&self, size: u64, has_alarm: bool) -> Result<(), Overgrown> {
+        let growth = size.saturating_sub(self.initial_size);
+        if growth <= TOLERATED_BYTES {
+            return Ok(());
+        }
+        let percent = match self.purpose {
+            Purpose::Compaction if has_alarm => {
+                return match self.free_disk {
+                    Some(free) if growth + WAL_RESERVE_BYTES > free => {
+                        Err(Overgrown::Disk)
+                    }
+                    _ => Ok(()),
+                };
+            }
+            Purpose::Compaction => 99,
+            Purpose::Copy => 90,
+        };
+        if size > self.quota / 100 * percent {
+            return Err(Overgrown::Quota);
+        }
+        Ok(())
+    }
+}
+
+/// Returns when the snapshot on this connection has to end, to avoid a NOSPACE alarm or a full disk.
+pub(super) async fn watch(
+    snapshot: &Connection,
+    initial_size: u64,
+    purpose: Purpose,
+) -> Overgrown {
+    let limits = Limits {
+        purpose,
+        initial_size,
+        quota: snapshot.quota().unwrap_or(u64::MAX),
+        free_disk: snapshot.free_disk(),
+    };
     loop {
         // A snapshot that is not read holds up its own connection.
         if let Ok(client) = snapshot.client().connect(snapshot.url()).await {
             while let Ok(status) = client.status().await {
-                if is_near_quota(initial_size, status.db_size, quota, percent) {
-                    return;
+                if let Err(why) =
+                    limits.check(status.db_size, reports_no_space(&status.errors))
+                {
+                    return why;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -35,12 +103,44 @@ pub(super) async fn nears_quota(snapshot: &Connection, initial_size: u64, percen
 mod tests {
     use super::*;
 
+    /// With a quota of 100 MiB, and 300 MiB of free disk space.
+    fn check(
+        purpose: Purpose,
+        from: u64,
+        to: u64,
+        has_alarm: bool,
+    ) -> Result<(), Overgrown> {
+        let limits = Limits {
+            purpose,
+            initial_size: from << 20,
+            quota: 100 << 20,
+            free_disk: Some(300 << 20),
+        };
+        limits.check(to << 20, has_alarm)
+    }
+
     #[test]
     fn only_growth_close_to_the_quota_ends_a_snapshot() {
-        let ends = |from: u64, to: u64| {
-            is_near_quota(from << 20, to << 20, 100 << 20, LIMIT_PERCENT)
-        };
+        let ends = |from, to| check(Purpose::Copy, from, to, false).is_err();
         assert!(ends(50, 91) && ends(95, 97));
         assert!(!ends(50, 89) && !ends(95, 96) && !ends(101, 101));
+    }
+
+    #[test]
+    fn at_nospace_only_the_disk_ends_the_snapshot_of_a_compaction() {
+        for (purpose, to, has_alarm, expected) in [
+            (Purpose::Compaction, 98, false, Ok(())),
+            (Purpose::Compaction, 110, false, Err(Overgrown::Quota)),
+            (Purpose::Compaction, 110, true, Ok(())),
+            (Purpose::Compaction, 270, true, Ok(())),
+            (Purpose::Compaction, 280, true, Err(Overgrown::Disk)),
+            (Purpose::Copy, 110, true, Err(Overgrown::Quota)),
+        ] {
+            assert_eq!(
+                check(purpose, 95, to, has_alarm),
+                expected,
+                "{purpose:?} {to}"
+            );
+        }
     }
 }

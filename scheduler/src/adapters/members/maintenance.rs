@@ -14,11 +14,8 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::client::Connection;
+use super::growth::Purpose;
 use super::snapshots::GuardedStream;
-
-/// The share of the quota at which the snapshot before a compaction ends. A nearly full database is the usual
-/// reason to compact, so it is higher than for a backup.
-const SNAPSHOT_LIMIT_PERCENT: u64 = 99;
 
 /// How long a [`SnapshotConsumer`] may delay a compaction in all. Clients may be unable to write meanwhile.
 const CONSUMER_DELAY_LIMIT: Duration = Duration::from_secs(30);
@@ -125,7 +122,7 @@ async fn safe_revision(
     }
     client.check_retained(wanted - 1).await?;
     let (mut snapshot, first, _) =
-        GuardedStream::open(Arc::clone(client), SNAPSHOT_LIMIT_PERCENT).await?;
+        GuardedStream::open(Arc::clone(client), Purpose::Compaction).await?;
     let mut search = SafeRevisionSearch::new(wanted);
     let mut next = Some(first);
     while let Some(piece) = next {

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::breaker::{Initiator, Permit};
 use super::client::{Client, Connection};
-use super::growth;
+use super::growth::{self, Purpose};
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::freshness;
@@ -190,16 +190,16 @@ fn cancelled(url: &str, cause: &str) -> EtcdError {
 }
 
 impl GuardedStream {
-    /// Also returns the first piece, and the length of the whole snapshot. It ends at this `percent` of the quota.
+    /// Also returns the first piece, and the length of the whole snapshot.
     pub(super) async fn open(
         member: Arc<Connection>,
-        percent: u64,
+        purpose: Purpose,
     ) -> Result<(Self, Vec<u8>, u64), EtcdError> {
         let (mut stream, permit) = member.snapshot().await?;
         let first = stream.next().await?.unwrap_or_default();
         let length = stream.length();
         Ok((
-            GuardedStream::start(stream, member, percent, permit),
+            GuardedStream::start(stream, member, purpose, permit),
             first,
             length,
         ))
@@ -208,7 +208,7 @@ impl GuardedStream {
     fn start(
         mut stream: SnapshotStream,
         member: Arc<Connection>,
-        percent: u64,
+        purpose: Purpose,
         permit: Permit,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
@@ -226,11 +226,7 @@ impl GuardedStream {
             };
             let end = tokio::select! {
                 end = forward => end,
-                () = Box::pin(growth::nears_quota(&member, length, percent)) => Err(cancelled(
-                    url,
-                    "writes meanwhile grew the database close to the quota. Try again when \
-                     clients write less, or raise etcd.quota",
-                )),
+                why = Box::pin(growth::watch(&member, length, purpose)) => Err(cancelled(url, &why.to_string())),
             };
             let _ = sender.send(end).await;
         });
@@ -307,7 +303,7 @@ async fn begin(
         false => status.revision,
     };
     let (stream, first, length) =
-        GuardedStream::open(Arc::new(client), growth::LIMIT_PERCENT).await?;
+        GuardedStream::open(Arc::new(client), Purpose::Copy).await?;
     Ok(Begun {
         length,
         stream,
