@@ -22,7 +22,7 @@ use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::maintenance::SnapshotConsumer;
-use crate::adapters::members::{maintenance, snapshots, trials};
+use crate::adapters::members::{maintenance, snapshots, trials, used_bytes};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
@@ -38,10 +38,6 @@ const MEMBERSHIP_LIMIT: Duration = Duration::from_secs(10);
 /// How long and how often the scheduler asks etcd to promote a learner.
 const ASK_FOR_VOTE: Duration = Duration::from_secs(5);
 const ASK_FOR_VOTE_EVERY: Duration = Duration::from_millis(100);
-
-/// How long old revisions are cleared away on the member that is asked: etcd clears
-/// ten thousand in ten milliseconds or so, unless the disk is busy.
-const COMPACTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// How long etcd has from SIGTERM to SIGKILL where nobody needs it any more. Clients wait for all of it, since the leader
 /// first tries to hand over to members that are stopping too (`Stop` in etcdserver). Its WAL is synced either way.
@@ -401,6 +397,10 @@ fn operation_messages(
     })
 }
 
+fn compaction_limit(backups: &Backups) -> Duration {
+    maintenance::compaction_limit(used_bytes(&backups.context.published.borrow()))
+}
+
 /// Carries out an effect on etcd, through the members at these client URLs:
 /// the leader's first, since only it can do some of them.
 pub(crate) async fn ask_etcd(
@@ -417,7 +417,7 @@ pub(crate) async fn ask_etcd(
         // It says itself when its own limit is over.
         Effect::Defragment { limit, .. } => 2 * *limit + MEMBERSHIP_LIMIT,
         Effect::Compact { .. } => {
-            snapshots::ENDED_WITHIN + COMPACTION_LIMIT + MEMBERSHIP_LIMIT
+            snapshots::ENDED_WITHIN + compaction_limit(&backups) + MEMBERSHIP_LIMIT
         }
         _ => MEMBERSHIP_LIMIT,
     };
@@ -600,7 +600,8 @@ async fn ask(
             let recording = backups.prefix_restore.record_deletions();
             let consumer =
                 recording.map(|(pieces, rest)| SnapshotConsumer::new(pieces, rest));
-            maintenance::compact(client, *scope, COMPACTION_LIMIT, consumer).await?
+            maintenance::compact(client, *scope, compaction_limit(backups), consumer)
+                .await?
         }
         Effect::Disarm { alarm } => {
             client.disarm(alarm.member_id.0, alarm.kind.as_str()).await

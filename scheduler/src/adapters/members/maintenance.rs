@@ -79,6 +79,16 @@ pub(crate) async fn defragment(
     defragmented.map_err(|error| error.to_string())
 }
 
+/// How long a member may take to remove compacted revisions from a database with so many bytes in use.
+///
+/// etcd goes through all records up to the revision in batches of 1,000, each with a commit and a pause of 10 ms (etcd:
+/// `scheduleCompaction`). A GiB has up to 20 million records, and a batch is allowed 30 ms.
+pub(crate) fn compaction_limit(used_bytes: u64) -> Duration {
+    const AT_LEAST: Duration = Duration::from_secs(300);
+    const SECONDS_PER_GIB: u64 = 600;
+    AT_LEAST + Duration::from_secs((used_bytes >> 20) * SECONDS_PER_GIB / 1024)
+}
+
 /// Forgets the revisions in `scope`, and waits until the member that is asked
 /// has cleared them away. The outer error holds for all members.
 pub(crate) async fn compact(
@@ -143,6 +153,13 @@ mod tests {
     use std::future::pending;
 
     use super::*;
+
+    #[test]
+    fn a_large_database_gets_more_time_for_its_compaction() {
+        let seconds =
+            [0, 512 << 20, 8 << 30].map(|bytes| compaction_limit(bytes).as_secs());
+        assert_eq!(seconds, [300, 600, 5100]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_consumer_that_hangs_delays_the_compaction_once() {
