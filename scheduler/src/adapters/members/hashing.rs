@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_admin::maintenance::is_hashed_quickly;
 use etcd_admin::{CallLimits, EtcdError};
-use etcd_launch::MemberId;
+use etcd_launch::{MemberId, SlotName};
 use etcd_planner::Event;
 use etcd_planner::model::alarm::{Alarm, AlarmKind};
 use etcd_planner::model::observation::Observation;
@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::client::Client;
+use super::client::{Client, Connection};
 use super::{memory_bytes, used_bytes};
 use crate::adapters::members::probing;
 use crate::state::clock;
@@ -115,7 +115,7 @@ fn is_corrupt(published: &Published) -> bool {
 }
 
 /// Asks every member for its hash at the newest revision that all of them have. None if
-/// no member answers.
+/// no member answers, or the hashes prove nothing.
 async fn compare(published: &Published, client: &Client) -> Option<Observation> {
     let mut clients = Vec::new();
     for (pod, url) in probing::running_members(published) {
@@ -132,7 +132,7 @@ async fn compare(published: &Published, client: &Client) -> Option<Observation> 
     // Each answers for its own newest revision, so the smallest is everybody's.
     let revision = members.iter().map(|(_, _, status)| status.revision).min()?;
     let mut hashes = BTreeMap::new();
-    for (pod, client, status) in members {
+    for (pod, client, status) in &members {
         match client.hash_kv(revision).await {
             Ok(hash) => {
                 let seen = HashSeen {
@@ -140,7 +140,7 @@ async fn compare(published: &Published, client: &Client) -> Option<Observation> 
                     hash: hash.hash,
                     compact_revision: hash.compact_revision,
                 };
-                hashes.insert(pod, seen);
+                hashes.insert(*pod, seen);
             }
             Err(EtcdError::NotSent { .. }) => return None,
             // It is still hashing, and a second stalled member would cost the quorum.
@@ -148,15 +148,86 @@ async fn compare(published: &Published, client: &Client) -> Option<Observation> 
             Err(error) => debug!(%pod, %error, "the member gave no hash"),
         }
     }
+    // The repair of a member that etcd has found corrupt needs the hashes of the others in any case.
+    if !is_corrupt(published) && differ_after_compaction(&hashes) {
+        let hashed = members.iter().filter(|(pod, ..)| hashes.contains_key(pod));
+        let clients: Vec<_> = hashed.map(|(_, client, _)| client).collect();
+        if have_no_keys(&clients, revision).await {
+            return None;
+        }
+    }
     Some(Observation::Hashes(revision, hashes))
+}
+
+/// Whether two members with the same compaction have different hashes.
+fn differ_after_compaction(hashes: &BTreeMap<SlotName, HashSeen>) -> bool {
+    let mut compacted = hashes.values().filter(|it| it.compact_revision > 0);
+    compacted.any(|one| {
+        hashes.values().any(|other| {
+            one.compact_revision == other.compact_revision && one.hash != other.hash
+        })
+    })
+}
+
+/// Whether none of these members has a key at the revision, so that their data is equal whatever their hashes are.
+///
+/// etcd leaves compacted revisions out of a hash only if at least one key exists (etcd: `kvHasher.WriteKeyValue`).
+/// Otherwise the hash depends on how many of them the member has removed so far, which can take minutes.
+async fn have_no_keys(members: &[&Connection], revision: i64) -> bool {
+    for member in members {
+        if !matches!(member.count_keys(revision).await, Ok(0)) {
+            return false;
+        }
+    }
+    true
 }
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::SlotName;
+    use etcd_launch::ClusterId;
 
     use super::*;
+    use crate::adapters::members::client::tests::Etcd;
     use crate::samples;
+
+    /// Two servers with the same cluster ID stand in for members that have removed different compacted revisions so far.
+    #[tokio::test]
+    async fn different_hashes_count_only_while_a_key_exists() {
+        let (one, other) = tokio::join!(Etcd::start("ours"), Etcd::start("ours"));
+        let mut published = samples::published(&samples::healthy_model());
+        let cluster = published.state.edit_cluster().edit_incarnation();
+        cluster.cluster_id = ClusterId(one.client.status().await.unwrap().cluster_id);
+        let ports = [one.port, one.port, other.port];
+        for (slot, port) in published.state.edit_slots().values_mut().zip(ports) {
+            let placement = slot.edit_placement();
+            (placement.address, placement.needs.client_port) = ("127.0.0.1".into(), port);
+        }
+        let published = watch::Sender::new(Arc::new(published));
+        let client = Client::without_store(&published.subscribe());
+        let published = Arc::clone(&published.borrow());
+
+        let mut writers = Vec::new();
+        for (etcd, value) in [(&one, "one"), (&other, "other")] {
+            let url = format!("http://127.0.0.1:{}", etcd.port);
+            let mut writer = etcd_client::Client::connect([url], None).await.unwrap();
+            writer.put("key", value, None).await.unwrap();
+            writer.put("next", "same", None).await.unwrap();
+            let limit = Duration::from_secs(60);
+            etcd.client.compact_and_clear(2, limit).await.unwrap();
+            writers.push(writer);
+        }
+        let compared = Box::pin(compare(&published, &client)).await;
+        let Some(Observation::Hashes(_, hashes)) = compared else {
+            panic!("a difference of keys is not reported");
+        };
+        assert!(differ_after_compaction(&hashes), "{hashes:?}");
+
+        for writer in &mut writers {
+            writer.delete("key", None).await.unwrap();
+            writer.delete("next", None).await.unwrap();
+        }
+        assert!(Box::pin(compare(&published, &client)).await.is_none());
+    }
 
     #[test]
     fn when_members_are_compared() {
