@@ -69,9 +69,9 @@ pub(crate) fn disarm_those_of_former_members(draft: &mut Draft<'_>) {
 
 /// Clears the first of these alarms. Does so one at a time, and waits after a refusal.
 pub(crate) fn disarm(draft: &mut Draft<'_>, alarms: Vec<Alarm>) {
-    let is_in_flight = draft
-        .model
-        .is_in_flight(|effect| matches!(effect, Effect::Disarm { .. }));
+    let is_disarm = |effect: &Effect| matches!(effect, Effect::Disarm { .. });
+    let is_in_flight =
+        draft.model.is_in_flight(is_disarm) || draft.effects.iter().any(is_disarm);
     if draft.backs_off(Call::Disarm).is_some() {
         return;
     }
@@ -95,27 +95,32 @@ fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
 }
 
 /// Clears NOSPACE alarms once every member has room again, because an operator set a
-/// larger quota or made room. A maintenance round that frees space clears them itself.
+/// larger quota or made room. Writes do not wait for the rest of a round that frees space.
 pub(crate) fn disarm_where_there_is_room(draft: &mut Draft<'_>) {
     let full = of_members(draft.model, &AlarmKind::NoSpace);
-    if full.is_empty() || is_freeing_space(&draft.state) {
+    if full.is_empty() {
         return;
     }
     let asked = draft.model.observed.membership_asked.unwrap_or_default();
     let has_room = |index: SlotName| {
-        let launch_config = draft.slot(index).last_launch_config();
-        let answer = answers::current_with_time(draft.model, index);
-        answer
-            .zip(launch_config)
-            .is_some_and(|((at, answer), launch_config)| {
-                let quota = launch_config.tuning.quota_backend_bytes;
-                at > asked && answer.db_size_bytes <= quota / 100 * ROOMY_BELOW_PERCENT
-            })
+        seen_with_space(draft.model, &draft.state, index).is_some_and(|at| at > asked)
     };
     let all_have_room = quorum::voters(&draft.state).into_iter().all(has_room);
     if all_have_room && full.iter().all(|it| is_told_by_its_member(draft.model, it)) {
         disarm(draft, full);
     }
+}
+
+/// The time of a member's current answer, if its database has enough space under its quota for NOSPACE to be cleared.
+pub(crate) fn seen_with_space(
+    model: &Model,
+    state: &PersistedState,
+    pod: SlotName,
+) -> Option<Timestamp> {
+    let (at, answer) = answers::current_with_time(model, pod)?;
+    let launch_config = state.slots().get(pod)?.last_launch_config()?;
+    let limit = launch_config.tuning.quota_backend_bytes / 100 * ROOMY_BELOW_PERCENT;
+    (answer.db_size_bytes <= limit).then_some(at)
 }
 
 /// Whether the current maintenance round frees space.

@@ -635,11 +635,11 @@ fn give_room(cared: &mut Cared, size_after: u64) {
     cared.leads(1);
     let said = cared.turn();
     assert!(said.starts_with("defragment etcd-0"), "{said}");
-    cared.all_say(|answer| answer.db_size_bytes = size_after);
     cared.done();
     // Sizes are looked at again before the alarm is taken back.
     let said = cared.turn();
     assert!(!said.contains("disarm"), "{said}");
+    cared.all_say(|answer| answer.db_size_bytes = size_after);
     cared.wait(1);
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use policy::{Action, Alarm, Database, Facts, FailedRound};
 
-use super::{ask, is_begun};
+use super::{ask, end, is_begun};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::Model;
 use crate::model::alarm::AlarmKind;
@@ -43,6 +43,10 @@ pub(super) fn advance(draft: &mut Draft<'_>) {
     }
     track_compaction(draft);
     track_round(draft);
+    if is_round_superfluous(draft) {
+        end(draft, None);
+        draft.state.maintenance_mut().reclaim.round = None;
+    }
     match policy::decide(&facts(draft)) {
         None => {}
         Some(Action::Compact {
@@ -225,6 +229,31 @@ fn track_round(draft: &mut Draft<'_>) {
         }
     }
     draft.state.maintenance_mut().reclaim.round = (!is_settled).then_some(automatic);
+}
+
+/// Whether the automatic round would only pause members for nothing, as after a raise of the quota: it has compacted,
+/// and all databases have enough space for the alarm to be cleared without it.
+fn is_round_superfluous(draft: &Draft<'_>) -> bool {
+    let (model, state) = (draft.model, &draft.state);
+    let round = state.maintenance().automatic_round();
+    let Some(round) = round.filter(|round| round.end.is_none()) else {
+        return false;
+    };
+    let is_busy = is_compacting(model) || round.steps.values().any(is_begun);
+    let has_pending_step = round
+        .steps
+        .values()
+        .any(|step| step.stage == Stage::Pending);
+    let has_compacted = round
+        .space
+        .as_ref()
+        .is_some_and(|it| it.compacted.is_some());
+    // The members may be about to get a smaller quota, for which another round would begin at once.
+    let fits_quota = alarm(draft).is_none_or(|alarm| alarm.fits_quota);
+    let mut voters = quorum::voters(state).into_iter();
+    let all_have_space =
+        voters.all(|pod| alarms::seen_with_space(model, state, pod).is_some());
+    has_compacted && has_pending_step && !is_busy && fits_quota && all_have_space
 }
 
 fn has_made_space(round: &Round, limit: u64) -> bool {

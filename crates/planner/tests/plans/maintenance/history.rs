@@ -367,6 +367,37 @@ fn a_round_that_has_not_compacted_ends_with_the_option() {
 }
 
 #[test]
+fn a_raised_quota_clears_the_alarm_without_a_defragmentation() {
+    for is_automatic in [true, false] {
+        let mut cluster = Cluster::new();
+        cluster.cared.model.target.keeps_history = !is_automatic;
+        cluster.run(2, Writer::filling_in(1, 10));
+        if !is_automatic {
+            cluster.cared.ask(None, Some(0));
+        }
+        cluster.run(CALLS_TAKE + 1, IDLE);
+        assert!(cluster.has_alarm && cluster.oldest > 1, "{is_automatic}");
+
+        // The update has restarted all members before the first defragmentation.
+        let model = &mut cluster.cared.model;
+        model.target.tuning.quota_backend_bytes = 2 * QUOTA;
+        let config = model.target.launch_config(model.target.tls);
+        for slot in model.state.edit_slots().values_mut() {
+            *slot.edit_launch_config() = Some(config.clone());
+        }
+        let files = cluster.files;
+        cluster.run(CALLS_TAKE + 1, IDLE);
+        assert_eq!((cluster.has_alarm, cluster.files), (false, files));
+
+        // An operator has asked for the defragmentation itself.
+        cluster.run(120, IDLE);
+        assert_eq!(cluster.files == files, is_automatic);
+        let round = cluster.cared.model.state.maintenance().round.clone();
+        assert_eq!(round.unwrap().end.unwrap().why, None);
+    }
+}
+
+#[test]
 fn only_an_operator_frees_space_on_a_version_that_a_defragmentation_can_corrupt() {
     for (version, fixed_in) in [
         ("3.4.23", "3.4.38"),
