@@ -226,6 +226,10 @@ pub(crate) fn full_databases(
         };
         return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
     }
+    if is_being_cleared(model, state) {
+        let cause = "the NOSPACE alarm is being cleared, since the databases have enough space again";
+        return Some(Condition::of_service(Code::NoSpace, cause));
+    }
     if is_mended {
         let cause =
             format!("{cause}. Space is being freed, see `plan status maintenance`");
@@ -265,10 +269,26 @@ pub(crate) fn full_databases(
     )
 }
 
+/// Whether NOSPACE is about to be cleared, or only answers from before that still report it.
+fn is_being_cleared(model: &Assessment<'_>, state: &PersistedState) -> bool {
+    let absent = absent_members(model);
+    let mut voters = quorum::voters(state);
+    voters.retain(|voter| !absent.contains(voter));
+    let has_space = |pod: &SlotName| seen_with_space(model, state, *pod).is_some();
+    let is_confirmed = |alarm: &Alarm| {
+        let is_of_absent = pod_of(model, alarm).is_some_and(|pod| absent.contains(&pod));
+        is_of_absent || is_told_by_its_member(model, alarm)
+    };
+    voters.iter().all(has_space)
+        && of_members(model, &AlarmKind::NoSpace)
+            .iter()
+            .all(is_confirmed)
+}
+
 fn said_of(model: &Model, state: &PersistedState, index: SlotName) -> String {
     let quota = state.slots().get(index).and_then(quota).unwrap_or_default();
     answers::current(model, index).map_or_else(
-        || index.to_string(),
+        || format!("{index} has raised the alarm and does not answer"),
         |answer| fullness(index, answer, quota),
     )
 }

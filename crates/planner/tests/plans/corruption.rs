@@ -105,7 +105,10 @@ fn alarms_of_former_members_are_taken_back() {
     // With a larger quota, or after room was made, writes are taken again.
     let has_room = with(alarm, &ALL_EQUAL);
     let turn = said.replace("2048 MB of 2048 MB", "0 MB of 2048 MB");
-    check(&has_room, &format!("disarm NOSPACE of member 2\n{turn}"));
+    check(
+        &has_room,
+        "disarm NOSPACE of member 2\nservice: the NOSPACE alarm is being cleared, since the databases have enough space again",
+    );
     // A database can fill between two answers of its member, and another one tells of it first.
     let mut not_asked_since = has_room;
     let probes = not_asked_since.observed.probes_mut();

@@ -610,6 +610,28 @@ fn a_full_database_is_explained() {
     );
 }
 
+#[test]
+fn a_full_member_without_an_answer_gets_a_whole_sentence() {
+    let mut cared = full();
+    fail(&mut cared.model, 2);
+    let why = plan(&cared.model, &turn_at(NOW)).service_waiting.unwrap();
+    let expected = "old revisions), etcd-2 has raised the alarm and does not answer. ";
+    assert!(why.to_string().contains(expected), "{why}");
+}
+
+#[test]
+fn answers_from_before_the_alarm_was_cleared_show_no_full_database() {
+    let mut cared = full();
+    cared.ask(None, Some(5));
+    give_room(&mut cared, 10 * MIB);
+    cared.check("disarm NOSPACE of member 1\nservice: no_space");
+    cared.done();
+    let why = plan(&cared.model, &turn_at(cared.now))
+        .service_waiting
+        .unwrap();
+    assert!(why.to_string().contains("alarm is being cleared"), "{why}");
+}
+
 /// Goes through all members of a round that frees space.
 fn give_room(cared: &mut Cared, size_after: u64) {
     cared.check(
