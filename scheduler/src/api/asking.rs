@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use etcd_launch::SlotName;
-use etcd_planner::changes::volumes::save::SaveError;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::ApiState;
 use super::refusal::Refusal;
-use crate::state::commands::{Accepted, Actor, Command, Mode, Order, SaveOrder};
+use crate::state::commands::{Accepted, Actor, Command, Mode, Order};
 use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
@@ -75,6 +73,16 @@ async fn send(
     mode: Mode,
 ) -> Result<Accepted, Refusal> {
     freshness::wait_for_probes(&state.published).await;
+    send_without_probes(state, by, command, mode).await
+}
+
+/// Sends a command whose validation does not depend on the members' health, and waits for the answer.
+pub(super) async fn send_without_probes(
+    state: &ApiState,
+    by: Actor,
+    command: Command,
+    mode: Mode,
+) -> Result<Accepted, Refusal> {
     state.agent_list.renew().await;
     let (reply, answered) = oneshot::channel();
     let order = Order {
@@ -83,38 +91,12 @@ async fn send(
         mode,
         reply,
     };
-    Ok(exchange(&state.commands, order, answered).await??)
-}
-
-/// Asks for the retained volumes of a pod to be saved.
-pub(crate) async fn save_volumes(
-    state: &ApiState,
-    by: Actor,
-    pod: SlotName,
-    is_dry_run: bool,
-) -> Result<Result<Accepted, SaveError>, Refusal> {
-    state.agent_list.renew().await;
-    let (reply, answered) = oneshot::channel();
-    let order = SaveOrder {
-        by,
-        pod,
-        is_dry_run,
-        reply,
-    };
-    exchange(&state.backups.context.volume_orders, order, answered).await
-}
-
-async fn exchange<Request, Answer>(
-    queue: &mpsc::Sender<Request>,
-    request: Request,
-    answered: oneshot::Receiver<Answer>,
-) -> Result<Answer, Refusal> {
-    queue.try_send(request).map_err(|why| match why {
+    state.commands.try_send(order).map_err(|why| match why {
         TrySendError::Full(_) => Refusal::TooManyCommands,
         TrySendError::Closed(_) => Refusal::Stopping,
     })?;
     match tokio::time::timeout(LOOP_ANSWERS_WITHIN, answered).await {
-        Ok(Ok(answer)) => Ok(answer),
+        Ok(Ok(answer)) => Ok(answer?),
         Ok(Err(_)) => Err(Refusal::Stopping),
         Err(_) => Err(Refusal::Unconfirmed(LOOP_ANSWERS_WITHIN.as_secs())),
     }

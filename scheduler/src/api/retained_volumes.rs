@@ -9,9 +9,9 @@ use etcd_conditions::Pod;
 use etcd_planner::changes::volumes::save::{SaveError, VolumeState};
 use etcd_planner::view::volumes::Row;
 
-use super::refusal::{Answer, Refused};
+use super::refusal::{Answer, Refusal, Refused};
 use super::{ApiState, Authorized, answer, asking};
-use crate::state::commands::Actor;
+use crate::state::commands::{Actor, Command, CommandRefusal, Mode};
 
 pub(super) async fn save(
     Authorized(SaveRetainedVolumes { pod, dry_run }): Authorized<SaveRetainedVolumes>,
@@ -21,25 +21,30 @@ pub(super) async fn save(
     // The pod may have left the service, so its name need not be a known one.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     state.backups.monitor.confirm_saved_volumes().await;
-    match asking::save_volumes(&state, by, pod, dry_run).await? {
-        Ok(accepted) => {
-            let message = accepted.remarks.unwrap_or_default();
-            Ok(answer::with_operation(
-                answer::result(&Message { message }, dry_run),
-                accepted.operation,
-            ))
-        }
-        Err(error) => {
-            let status = match error {
-                SaveError::NoVolume(_) => StatusCode::NOT_FOUND,
-                _ => StatusCode::CONFLICT,
-            };
-            Err(Refused::in_words(
-                status,
-                format!("Nothing is saved: {error}"),
-            ))
-        }
-    }
+    let mode = if dry_run { Mode::DryRun } else { Mode::Run };
+    let accepted =
+        asking::send_without_probes(&state, by, Command::SaveVolumes { pod }, mode)
+            .await
+            .map_err(refuse_save)?;
+    let message = accepted.remarks.unwrap_or_default();
+    Ok(answer::with_operation(
+        answer::result(&Message { message }, dry_run),
+        accepted.operation,
+    ))
+}
+
+/// This route gives the planner's refusals as plain text.
+fn refuse_save(refusal: Refusal) -> Refused {
+    let error = match refusal {
+        Refusal::Command(CommandRefusal::Save(error)) => error,
+        Refusal::Command(CommandRefusal::Uninstalled) => SaveError::Uninstalling,
+        other => return other.into(),
+    };
+    let status = match error {
+        SaveError::NoVolume(_) => StatusCode::NOT_FOUND,
+        _ => StatusCode::CONFLICT,
+    };
+    Refused::in_words(status, CommandRefusal::Save(error).to_string())
 }
 
 pub(super) async fn list(

@@ -32,7 +32,7 @@ use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::{Job, Jobs};
 use crate::state::clock::Clock;
-use crate::state::commands::{JobReport, SaveOrder};
+use crate::state::commands::JobReport;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
@@ -92,7 +92,6 @@ pub(crate) struct Context {
     /// To the task that saves the workers' state. Each of its starts puts a new channel here, which is closed while it does not run.
     pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
     /// To the event loop. It is closed unless the start has connected it.
-    pub(crate) volume_orders: mpsc::Sender<SaveOrder>,
     pub(crate) job_reports: mpsc::Sender<JobReport>,
     /// Only the event loop writes them.
     pub(crate) volumes: watch::Sender<Vec<Row>>,
@@ -134,7 +133,6 @@ impl Context {
             findings: watch::Sender::default(),
             task_faults: watch::Sender::default(),
             save_requests: watch::Sender::new(mpsc::channel(1).0),
-            volume_orders: mpsc::channel(1).0,
             job_reports: mpsc::channel(1).0,
             volumes: watch::Sender::default(),
             needs_task_list: watch::Sender::default(),

@@ -35,7 +35,7 @@ use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
 use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
 use crate::state::clock;
-use crate::state::commands::{JobReport, Order, SaveOrder};
+use crate::state::commands::{JobReport, Order};
 use crate::state::observer::ObservationReceiver;
 use crate::state::published::Published;
 use crate::state::task::spawn_detached;
@@ -54,7 +54,7 @@ mod preview;
 mod storing;
 
 use inverse_offers::InverseOffers;
-use orders::{Answer, SaveAnswer};
+use orders::Answer;
 
 /// Events in one turn. One plan is enough for the thousand statuses after a failover,
 /// but a flood of events must not stop the planner.
@@ -161,7 +161,6 @@ pub(crate) struct EventLoop {
     launch_errors: BTreeMap<String, &'static str>,
     /// To be given once the state is stored.
     answers: Vec<Answer>,
-    save_answers: Vec<SaveAnswer>,
     started_jobs: Vec<(tokio::sync::oneshot::Sender<OperationId>, OperationId)>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
@@ -174,7 +173,6 @@ pub(crate) struct EventLoop {
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,
     observations: ObservationReceiver,
-    save_orders: mpsc::Receiver<SaveOrder>,
     job_reports: mpsc::Receiver<JobReport>,
     /// When the loop has last read its clock.
     awake_at: MonotonicTime,
@@ -197,7 +195,6 @@ impl EventLoop {
             acknowledgements: Vec::new(),
             launch_errors: BTreeMap::new(),
             answers: Vec::new(),
-            save_answers: Vec::new(),
             started_jobs: Vec::new(),
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
@@ -207,7 +204,6 @@ impl EventLoop {
             executor_tls: None,
             has_left: false,
             observations: mpsc::channel(1).1,
-            save_orders: mpsc::channel(1).1,
             job_reports: mpsc::channel(1).1,
             awake_at: clock::monotonic_time(),
         }
@@ -223,13 +219,6 @@ impl EventLoop {
     pub(crate) fn with_observations(self, observations: ObservationReceiver) -> Self {
         EventLoop {
             observations,
-            ..self
-        }
-    }
-
-    pub(crate) fn with_save_orders(self, save_orders: mpsc::Receiver<SaveOrder>) -> Self {
-        EventLoop {
-            save_orders,
             ..self
         }
     }
@@ -258,7 +247,6 @@ impl EventLoop {
                 Some(order) = self.wiring.commands.recv() => {
                     needs_plan = self.take_order(order);
                 }
-                Some(order) = self.save_orders.recv() => self.take_save_order(order),
                 Some(report) = self.job_reports.recv() => self.take_job_report(report),
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
                 () = tokio::time::sleep(HEARTBEAT) => {

@@ -35,7 +35,7 @@ use crate::http::ApiState;
 use crate::options_gate::Binaries;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
-use crate::state::commands::{JobReport, Order, QUEUE_LENGTH, SaveOrder};
+use crate::state::commands::{JobReport, Order, QUEUE_LENGTH};
 use crate::state::observer::{ObservationReceiver, Observer};
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
@@ -57,7 +57,6 @@ pub(super) struct LoopChannels {
     pub(super) commands: mpsc::Receiver<Order>,
     pub(super) results: mpsc::Receiver<Event>,
     pub(super) observations: ObservationReceiver,
-    pub(super) save_orders: mpsc::Receiver<SaveOrder>,
     pub(super) job_reports: mpsc::Receiver<JobReport>,
     pub(super) published: watch::Sender<Arc<Published>>,
 }
@@ -71,7 +70,6 @@ pub(super) async fn build(
     let (commands, command_receiver) = mpsc::channel(QUEUE_LENGTH);
     let (results, result_receiver) = mpsc::channel(RESULTS_AT_MOST);
     let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
-    let (volume_orders, save_orders) = mpsc::channel(QUEUE_LENGTH);
     let (job_reporter, job_reports) = mpsc::channel(QUEUE_LENGTH);
 
     let marathon = &started.marathon;
@@ -139,7 +137,6 @@ pub(super) async fn build(
         Arc::clone(&metrics),
     );
     context.secrets = secrets;
-    context.volume_orders = volume_orders;
     context.job_reports = job_reporter;
     context.task_faults = task_faults;
     context.mesos_credential.clone_from(&credentials.mesos);
@@ -179,7 +176,6 @@ pub(super) async fn build(
             commands: command_receiver,
             results: result_receiver,
             observations,
-            save_orders,
             job_reports,
             published: publisher,
         },

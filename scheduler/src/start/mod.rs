@@ -203,7 +203,6 @@ async fn run_active(
     };
     let event_loop = EventLoop::new(model, api.store, version, wiring)
         .with_observations(channels.observations)
-        .with_save_orders(channels.save_orders)
         .with_job_reports(channels.job_reports)
         .with_executor_tls(masters::executor_tls(&options)?);
     run_essential("event-loop", event_loop.run(shutdown)).await?;

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use etcd_launch::SlotName;
-use etcd_planner::changes::volumes::save::SaveError;
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
 use etcd_planner::model::state::{Goal, OperationId, OperationResult};
 use tokio::sync::oneshot;
@@ -35,15 +33,6 @@ pub(crate) enum Mode {
     DryRun,
     /// A question of the web UI or of a check. It leaves no event, and the answer also says what would be waited for.
     Preview,
-}
-
-/// The request to save a pod's retained volumes. It has a refusal of its own, so it is no [`Command`].
-#[derive(Debug)]
-pub(crate) struct SaveOrder {
-    pub(crate) by: Actor,
-    pub(crate) pod: SlotName,
-    pub(crate) is_dry_run: bool,
-    pub(crate) reply: oneshot::Sender<Result<Accepted, SaveError>>,
 }
 
 /// Tells the event loop of a change that a controller makes, so that it is stored as an operation.

@@ -3,7 +3,7 @@
 use etcd_launch::SlotName;
 
 use crate::changes::lifecycle::{reseed, switching};
-use crate::changes::volumes::release;
+use crate::changes::volumes::{release, save};
 use crate::changes::{agents, defragment, pause, replacement, restart, uninstall};
 use crate::commands::{operations, plan_commands};
 use crate::model::Model;
@@ -82,6 +82,8 @@ impl Model {
             Command::DiscardVolumes { pod } => {
                 release::discard(self, pod);
             }
+            // A refusal changes nothing, and the validation has already reported it.
+            Command::SaveVolumes { pod } => drop(save::request(self, pod)),
             Command::DiscardKeptData => self.state.discard_replaced(),
             Command::ChangeTarget {
                 id,

@@ -9,6 +9,7 @@ use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replacement::{CancelRefusal, ReplaceRefusal};
 use crate::changes::restore::{self, RestoreRefusal};
+use crate::changes::volumes::save::{self, SaveError};
 use crate::changes::volumes::{ReleaseError, release};
 use crate::changes::{replacement, restart};
 use crate::commands::client_impact;
@@ -51,7 +52,8 @@ impl Command {
                 let own_name = model.target.service.clone();
                 return Err(CommandRefusal::OtherService(own_name));
             }
-            Command::Uninstall { .. } => {}
+            // A save has its own refusal during an uninstall.
+            Command::Uninstall { .. } | Command::SaveVolumes { .. } => {}
             Command::FreeReservation { id, .. } if may_be_ours(model, id) => {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
@@ -158,6 +160,12 @@ fn judge(
         Command::DiscardVolumes { pod } => {
             return Ok(release::validate_discard(model, *pod)?);
         }
+        Command::SaveVolumes { pod } => {
+            let hosts = hosts_to_save(model, *pod)?;
+            return Ok(Some(format!(
+                "Saving the retained volume of {pod} on {hosts}. See `status`."
+            )));
+        }
         &Command::Maintain {
             pod,
             keep_revisions,
@@ -194,6 +202,28 @@ fn judge(
         _ => {}
     }
     Ok(None)
+}
+
+/// The answer to a dry run of [`Command::SaveVolumes`].
+///
+/// # Errors
+///
+/// Why the command would be refused.
+pub fn preview_save(model: &Model, pod: SlotName) -> Result<String, CommandRefusal> {
+    let hosts = hosts_to_save(model, pod)?;
+    Ok(format!(
+        "The retained volume of {pod} on {hosts} would be saved."
+    ))
+}
+
+/// The hosts of the retained volumes that would be saved, as part of a sentence.
+fn hosts_to_save(model: &Model, pod: SlotName) -> Result<String, SaveError> {
+    let volumes = save::validate(model, pod)?;
+    let hosts: Vec<&str> = volumes
+        .iter()
+        .map(|volume| volume.placement().hostname.0.as_str())
+        .collect();
+    Ok(hosts.join(" and on "))
 }
 
 fn preview_replacement(
@@ -289,6 +319,9 @@ pub enum CommandRefusal {
     /// Retained volumes that cannot be released.
     #[error("Nothing is released: {0}")]
     Release(#[from] ReleaseError),
+    /// Retained volumes that cannot be saved.
+    #[error("Nothing is saved: {0}")]
+    Save(#[from] SaveError),
     /// Nothing can be stored now.
     #[error("Cannot accept commands now: {0}")]
     NoStore(String),

@@ -114,6 +114,7 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         Command::AwaitTarget => update(before.target(), Default::default()),
         Command::AnnounceTarget(target) => Goal::Announcement(target.clone()),
         Command::Uninstall { .. } => Goal::Uninstall,
+        Command::SaveVolumes { pod } => Goal::SaveVolumes(*pod),
         Command::TellPlan { .. }
         | Command::DiscardKeptData
         | Command::DiscardVolumes { .. }

@@ -107,6 +107,11 @@ pub enum Command {
         /// The pod, which may have left the service.
         pod: SlotName,
     },
+    /// Save a pod's retained volumes as backups.
+    SaveVolumes {
+        /// The pod, which may have left the service.
+        pod: SlotName,
+    },
     /// Free a reservation that no service uses. The event loop only says whether it does.
     FreeReservation {
         /// Its id.
@@ -182,6 +187,7 @@ impl Command {
             Command::Restore { .. }
             | Command::DiscardKeptData
             | Command::DiscardVolumes { .. }
+            | Command::SaveVolumes { .. }
             | Command::AgentGone { .. }
             | Command::DrainAgent { .. }
             | Command::MayDeleteHost { .. }
@@ -273,6 +279,9 @@ impl fmt::Display for Command {
             }
             Command::DiscardVolumes { pod } => {
                 write!(f, "discard the retained volumes of {pod}")
+            }
+            Command::SaveVolumes { pod } => {
+                write!(f, "save the retained volumes of {pod}")
             }
             Command::Reseed { pod, .. } => {
                 write!(f, "re-bootstrap from the data of {pod}")

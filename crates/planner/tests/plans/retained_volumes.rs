@@ -5,12 +5,12 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::{self, SaveError, VolumeState};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::judging::{self, Command, CommandRefusal};
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::model::state::{Custody, PlacementStage, Volume};
+use etcd_planner::model::state::{Custody, Goal, PlacementStage, Volume};
 
 use super::hosts::{Host, Hosts};
 use super::resizing::Run;
@@ -105,6 +105,35 @@ fn restart_scheduler(before: &Hosts) -> Hosts {
 
     hosts.pass(5);
     hosts
+}
+
+#[test]
+fn the_command_starts_a_save_and_its_operation() {
+    let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
+    let model = &mut hosts.run.model;
+    let former = SlotName::of(7);
+    let refusal = Command::SaveVolumes { pod: former }
+        .judge(model, "alice".into())
+        .unwrap_err();
+    assert_eq!(refusal, CommandRefusal::Save(SaveError::NoVolume(former)));
+
+    let host = model.state.left_volumes()[0].placement().hostname.clone();
+    assert_eq!(
+        judging::preview_save(model, POD).unwrap(),
+        format!("The retained volume of etcd-1 on {host} would be saved.")
+    );
+    let (event, remarks) = Command::SaveVolumes { pod: POD }
+        .judge(model, "alice".into())
+        .unwrap();
+    assert_eq!(
+        remarks.unwrap(),
+        format!("Saving the retained volume of etcd-1 on {host}. See `status`.")
+    );
+    model.apply(event, hosts.run.now);
+    let operation = model.state.operations().running().last().unwrap();
+    assert_eq!(operation.goal, Goal::SaveVolumes(POD));
+    assert_eq!(operation.request, "save the retained volumes of etcd-1");
+    assert!(state(&hosts).is_in_progress());
 }
 
 #[test]

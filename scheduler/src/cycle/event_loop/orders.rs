@@ -3,19 +3,18 @@
 
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
-use etcd_planner::changes::volumes::save::{self, SaveError};
-use etcd_planner::commands::{operations, plan_commands};
+
+use etcd_planner::commands::{judging, operations, plan_commands};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanCommand;
-use etcd_planner::model::state::{Goal, OperationId};
-use tokio::sync::oneshot;
+use etcd_planner::model::state::OperationId;
+
 use tracing::info;
 
 use super::EventLoop;
 use crate::state::clock;
 use crate::state::commands::{
-    Accepted, Actor, Command, CommandRefusal, JobReport, Mode, Order, Reply, SaveOrder,
-    Taken,
+    Accepted, Actor, Command, CommandRefusal, JobReport, Mode, Order, Reply, Taken,
 };
 
 /// An answer that waits until the command is stored.
@@ -23,16 +22,11 @@ pub(super) struct Answer {
     by: Actor,
     request: String,
     about: Option<SlotName>,
-    is_dry_run: bool,
+    /// Whether later events are attributed to the command, if it is accepted.
+    has_consequences: bool,
     said: Taken,
     operation: Option<OperationId>,
     reply: Reply,
-}
-
-/// The answer to a [`SaveOrder`], which waits until the volumes' protection is stored and their states are published.
-pub(super) struct SaveAnswer {
-    reply: oneshot::Sender<Result<Accepted, SaveError>>,
-    accepted: Accepted,
 }
 
 impl EventLoop {
@@ -75,6 +69,9 @@ impl EventLoop {
         }
         let about = command.pod();
         let is_of_plan = matches!(command, Command::TellPlan { .. });
+        // A save changes no member, so the events of members do not follow from it.
+        let has_consequences =
+            !is_dry_run && !matches!(command, Command::SaveVolumes { .. });
         let newest = self.newest_operation();
         let said = if is_dry_run {
             self.dry_run(command, &by)
@@ -87,7 +84,7 @@ impl EventLoop {
             by,
             request,
             about,
-            is_dry_run,
+            has_consequences,
             reply,
         });
         is_of_plan
@@ -95,58 +92,6 @@ impl EventLoop {
 
     fn newest_operation(&self) -> Option<OperationId> {
         Some(self.model.state.operations().all().last()?.id)
-    }
-
-    /// Has the retained volumes of a pod saved.
-    pub(super) fn take_save_order(
-        &mut self,
-        SaveOrder {
-            by,
-            pod,
-            is_dry_run,
-            reply,
-        }: SaveOrder,
-    ) {
-        self.apply(Event::Tick);
-        if is_dry_run {
-            let preview = save::request(&mut self.model.clone(), pod).map(|hosts| {
-                let hosts: Vec<String> = hosts.into_iter().map(|host| host.0).collect();
-                Accepted::without_operation(Some(format!(
-                    "The retained volume of {pod} on {} would be saved.",
-                    hosts.join(" and on ")
-                )))
-            });
-            let _ = reply.send(preview);
-            return;
-        }
-        let request = format!("save the retained volumes of {pod}");
-        info!(%by, command = request, "an operator sent a command");
-        let answer = save::request(&mut self.model, pod).map(|hosts| {
-            let hosts: Vec<String> = hosts.into_iter().map(|host| host.0).collect();
-            format!(
-                "Saving the retained volume of {pod} on {}. See `status`.",
-                hosts.join(" and on ")
-            )
-        });
-        match answer {
-            Ok(message) => {
-                let journal = &mut self.wiring.journal;
-                journal.note_request(&by, &request, None, &Ok(None), clock::now());
-                let goal = Goal::SaveVolumes(pod);
-                let accepted = Accepted {
-                    remarks: Some(message),
-                    operation: Some(operations::add(
-                        &mut self.model,
-                        request,
-                        &by.to_string(),
-                        goal,
-                    )),
-                };
-                self.save_answers.push(SaveAnswer { reply, accepted });
-            }
-            // The client may have disconnected.
-            Err(refusal) => drop(reply.send(Err(refusal))),
-        }
     }
 
     pub(super) fn take_job_report(&mut self, report: JobReport) {
@@ -172,9 +117,6 @@ impl EventLoop {
 
     /// Answers the commands that are stored.
     pub(super) fn answer(&mut self) {
-        for SaveAnswer { reply, accepted } in self.save_answers.drain(..) {
-            let _ = reply.send(Ok(accepted));
-        }
         for (reply, id) in self.started_jobs.drain(..) {
             let _ = reply.send(id);
         }
@@ -183,14 +125,14 @@ impl EventLoop {
                 by,
                 request,
                 about,
-                is_dry_run,
+                has_consequences,
                 said,
                 operation,
                 reply,
             } = answer;
             let journal = &mut self.wiring.journal;
             let noted = journal.note_request(&by, &request, about, &said, clock::now());
-            if said.is_ok() && !is_dry_run {
+            if said.is_ok() && has_consequences {
                 journal.note_begun(noted, about, by);
             }
             let _ = reply.send(said.map(|remarks| Accepted { remarks, operation }));
@@ -199,6 +141,9 @@ impl EventLoop {
 
     /// A command that has no text of its own gets that of its preview.
     fn dry_run(&self, command: Command, by: &Actor) -> Taken {
+        if let Command::SaveVolumes { pod } = command {
+            return judging::preview_save(&self.model, pod).map(Some);
+        }
         let (event, said) = self.judge(command.clone(), by)?;
         // For a plan, that could create a CA.
         if !matches!(command, Command::TellPlan { .. }) {

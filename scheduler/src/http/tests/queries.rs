@@ -113,6 +113,7 @@ async fn a_dry_run_reaches_the_event_loop_only_as_one() {
         ("POST", "/v1/agents/h/gone?"),
         ("POST", "/v1/agents/h/drain?"),
         ("DELETE", "/v1/kept-data?"),
+        ("POST", "/v1/pod/etcd-0/retained-volumes/save?"),
         ("POST", "/v1/uninstall?service=etcd&"),
         ("POST", "/v1/plans/maintenance/start?"),
         ("POST", "/v1/plans/rolling-restart/start?"),
