@@ -20,6 +20,7 @@ use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::api::Authorized;
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::Upload;
+use crate::state::published::find_once_published;
 use crate::state::task::spawn_detached;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
@@ -53,7 +54,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
     let path = format!("{ARTIFACT_PATH}{}", request.path);
     let find =
         || restored_at(state, &path).or_else(|| state.backups.verifier.served_at(&path));
-    state.backups.context.find_once_published(find).await?;
+    find_once_published(&state.published, find).await?;
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
             let published = state.published();

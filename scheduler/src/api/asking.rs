@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::ApiState;
 use super::refusal::Refusal;
-use crate::state::commands::{Accepted, Actor, Command, Mode, Order};
+use crate::state::commands::{Accepted, Actor, Command, LoopCommand, Mode, Order};
 use crate::state::freshness;
 
 /// The loop takes a command within milliseconds, storing included.
@@ -91,10 +91,13 @@ pub(super) async fn send_without_probes(
         mode,
         reply,
     };
-    state.commands.try_send(order).map_err(|why| match why {
-        TrySendError::Full(_) => Refusal::TooManyCommands,
-        TrySendError::Closed(_) => Refusal::Stopping,
-    })?;
+    state
+        .commands
+        .try_send(LoopCommand::Operator(order))
+        .map_err(|why| match why {
+            TrySendError::Full(_) => Refusal::TooManyCommands,
+            TrySendError::Closed(_) => Refusal::Stopping,
+        })?;
     match tokio::time::timeout(LOOP_ANSWERS_WITHIN, answered).await {
         Ok(Ok(answer)) => Ok(answer?),
         Ok(Err(_)) => Err(Refusal::Stopping),

@@ -21,10 +21,11 @@ use super::ApiState;
 use super::access::Access;
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::mesos;
+use crate::adapters::mesos::credential::MesosCredentialStatus;
 use crate::adapters::start_files;
 use crate::adapters::store::{StandbyReport, ZooKeeper};
 use crate::controllers::certificates::KEY_FILE;
-use crate::controllers::context::PROBER_TASK;
+use crate::controllers::findings::PROBER_TASK;
 use crate::state::published::Published;
 
 /// All that the checks read.
@@ -72,7 +73,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let notice = |code, cause: Option<String>| {
         cause.map(|cause| Condition::of_service(code, cause))
     };
-    let state_file = backups.context.findings.borrow().state_file.clone();
+    let state_file = state.findings.borrow().state_file.clone();
     let reported = [
         state.certificates.expiry(published.state.authority()),
         state.tls.as_ref().and_then(|tls| tls.expiry()),
@@ -100,11 +101,10 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .store
             .zookeeper()
             .and_then(ZooKeeper::credentials_condition),
-        backups
-            .context
+        state
             .mesos_credential
             .as_ref()
-            .and_then(|mesos| mesos.file.condition()),
+            .and_then(MesosCredentialStatus::condition),
         state_file,
         backups.repository.moved_condition(),
         backups::newer_data(state, published),
@@ -121,9 +121,9 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             backups.prefix_restore.partial_restore_warning(),
         ),
     ];
-    let outdated_files = backups.context.findings.borrow().outdated_files.clone();
-    let task_faults = backups.context.task_faults.borrow().clone();
-    let role = backups.context.findings.borrow().role.clone();
+    let outdated_files = state.findings.borrow().outdated_files.clone();
+    let task_faults = state.task_faults.borrow().clone();
+    let role = state.findings.borrow().role.clone();
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
     let catalog = backups.repository.catalog();
@@ -133,7 +133,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         options: &options,
         scheduler: SchedulerFacts {
             is_on_dcos: state.started.marathon.app.is_some(),
-            has_temporary_sandbox: backups.context.has_temporary_sandbox(),
+            has_temporary_sandbox: state.has_temporary_sandbox(),
             is_api_open: matches!(*state.access, Access::Open),
             is_state_world_writable: state
                 .store
@@ -169,8 +169,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
         explain_missing_probes(&fault, &mut conditions);
     }
     if has_failed_update(published)
-        && let Some(alternative) =
-            &backups.context.findings.borrow().alternative_to_cancel
+        && let Some(alternative) = &state.findings.borrow().alternative_to_cancel
     {
         replace_cancel(alternative, &mut conditions);
     }

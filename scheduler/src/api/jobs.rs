@@ -2,6 +2,7 @@
 //!
 //! A backup must not depend on the state store. So the change goes ahead without an ID if the event loop cannot store one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -9,7 +10,8 @@ use etcd_planner::model::state::{Goal, OperationId};
 use tokio::sync::oneshot;
 
 use super::{ApiState, answer};
-use crate::state::commands::{Actor, JobReport};
+use crate::state::commands::{Actor, LoopCommand, OperationStart};
+use crate::state::facts::Fact;
 use crate::state::task::spawn_detached;
 
 /// The event loop stores an operation within milliseconds.
@@ -33,18 +35,13 @@ pub(super) async fn track(
     work: impl Future<Output = Result<(), String>> + Send + 'static,
     response: Response,
 ) -> Response {
+    let facts = state.facts.clone();
     let stored = report_start(state, by, request, Goal::Job);
-    let reports = state.backups.context.job_reports.clone();
-    let (forward, forwarded) = oneshot::channel();
-    spawn_detached(async move {
-        if let Ok(id) = stored.await {
-            // The client may have its response already.
-            let _ = forward.send(id);
-            // If the event loop is gone, the next scheduler ends the operation.
-            let _ = reports.send(JobReport::Ended(id, work.await)).await;
-        }
+    let stored = once_stored(stored, move |id| async move {
+        // If the event loop is gone, the next scheduler ends the operation.
+        let _ = facts.send(Fact::JobEnded(id, work.await)).await;
     });
-    with_id(response, forwarded).await
+    with_id(response, stored).await
 }
 
 /// For a restore of single keys that has begun. Its controller reports the result.
@@ -55,9 +52,27 @@ pub(super) async fn track_partial_restore(
     response: Response,
 ) -> Response {
     let stored = report_start(state, by, request, Goal::PartialRestore);
-    // It may have ended before its start was reported.
-    state.backups.prefix_restore.report_result();
+    // The restore may end before its operation exists, and the event loop then ignores that result. So it is repeated.
+    let restore = Arc::clone(&state.backups.prefix_restore);
+    let stored = once_stored(stored, move |_| async move { restore.report_result() });
     with_id(response, stored).await
+}
+
+/// Runs `report_end` in a task of its own once the operation is stored, and passes the ID on. A start is a command and
+/// an end is a fact, so an end that was sent earlier could overtake its start.
+fn once_stored<F: Future<Output = ()> + Send>(
+    stored: oneshot::Receiver<OperationId>,
+    report_end: impl FnOnce(OperationId) -> F + Send + 'static,
+) -> oneshot::Receiver<OperationId> {
+    let (forward, forwarded) = oneshot::channel();
+    spawn_detached(async move {
+        if let Ok(id) = stored.await {
+            // The client may have its response already.
+            let _ = forward.send(id);
+            report_end(id).await;
+        }
+    });
+    forwarded
 }
 
 fn report_start(
@@ -67,14 +82,14 @@ fn report_start(
     goal: Goal,
 ) -> oneshot::Receiver<OperationId> {
     let (reply, stored) = oneshot::channel();
-    let report = JobReport::Started {
+    let start = OperationStart {
         by,
         request,
         goal,
         reply,
     };
     // A full queue drops the reply, which the receiver notices.
-    let _ = state.backups.context.job_reports.try_send(report);
+    let _ = state.commands.try_send(LoopCommand::StartOperation(start));
     stored
 }
 

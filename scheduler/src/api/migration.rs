@@ -1,5 +1,7 @@
 //! `/v1/migration`: the CLI runs a migration, and may be interrupted after the data has been replaced.
 
+use std::sync::atomic::Ordering;
+
 use axum::extract::{Extension, State};
 use etcd_api::Message;
 use etcd_api::requests::restores::{
@@ -76,8 +78,8 @@ async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
     state
         .backups
         .context
-        .findings
-        .send_modify(|findings| findings.is_migration_incomplete = is_incomplete);
+        .is_migration_incomplete
+        .store(is_incomplete, Ordering::SeqCst);
     state.backups.persist().await;
     let message = if is_incomplete {
         "A migration is incomplete."
@@ -90,7 +92,7 @@ async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
 }
 
 pub(crate) fn condition(state: &ApiState) -> Option<Condition> {
-    state.backups.context.findings.borrow().is_migration_incomplete.then(|| {
+    state.backups.context.is_migration_incomplete.load(Ordering::SeqCst).then(|| {
         let cause = "A migration is running, was interrupted, or has found differences. This service may lack data of the source";
         let remedy = "Keep the source, and move no clients until `migrate` has exited with 0. To give the migration up, run \
                       `debug dismiss-migration`";

@@ -73,17 +73,23 @@ use etcd_config::Options;
 use mesos_v1::OperatorClient;
 use refusal::Refusal;
 use routes::Routes;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::adapters::artifacts::Artifacts;
+use crate::adapters::members::client::Client;
+use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::agents::ListAge;
+use crate::adapters::mesos::credential::MesosCredentialStatus;
+use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
+use crate::controllers::findings::{Findings, TaskFaults};
 use crate::controllers::options::rollback::Rollback;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::workers::Backups;
-use crate::state::commands::Order;
+use crate::state::commands::LoopCommand;
+use crate::state::facts::FactSender;
 use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::told::events::EventLog;
@@ -97,7 +103,21 @@ pub(crate) struct ApiState {
     /// The newest picture.
     pub(crate) published: PublishedReceiver,
     /// To the event loop.
-    pub(crate) commands: mpsc::Sender<Order>,
+    pub(crate) commands: mpsc::Sender<LoopCommand>,
+    /// The event loop learns here that a job has ended.
+    pub(crate) facts: FactSender,
+    /// Opens connections to members.
+    pub(crate) members: Client,
+    /// The members whose databases are being read whole.
+    pub(crate) readers: Readers,
+    /// Reads the secrets that options name.
+    pub(crate) secrets: SecretReader,
+    /// What controllers report for `status`. The API writes only the alternative to `update cancel`.
+    pub(crate) findings: watch::Sender<Findings>,
+    /// The tasks that the supervisor is restarting.
+    pub(crate) task_faults: watch::Receiver<TaskFaults>,
+    /// It is `None` without `scheduler.mesos_credential`.
+    pub(crate) mesos_credential: Option<MesosCredentialStatus>,
     /// What happened.
     pub(crate) events: Arc<EventLog>,
     /// What became of offers.
@@ -142,10 +162,15 @@ impl ApiState {
             .filter(|_| is_needed && !published.waits_for_state_copy())
     }
 
+    /// Whether the next scheduler starts without this one's state directory.
+    fn has_temporary_sandbox(&self) -> bool {
+        let sandbox = self.started.marathon.sandbox_with_state(&self.options);
+        sandbox.is_some_and(|sandbox| sandbox.is_temporary)
+    }
+
     /// Makes `status` advise this rollback if the update to the current target fails.
     pub(crate) fn set_rollback(&self, rollback: &Rollback) {
-        let findings = &self.backups.context.findings;
-        findings.send_modify(|findings| {
+        self.findings.send_modify(|findings| {
             findings.alternative_to_cancel = rollback.alternative()
         });
     }

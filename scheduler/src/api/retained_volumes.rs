@@ -52,7 +52,7 @@ pub(super) async fn list(
     State(state): State<ApiState>,
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
-    let current = || state.backups.context.volumes.borrow().clone();
+    let current = || state.published.borrow().volumes.clone();
     // A client polls while a save is in progress, and acts on the answer only afterwards.
     if !current().iter().any(|volume| volume.state.is_in_progress()) {
         state.backups.monitor.confirm_saved_volumes().await;

@@ -71,8 +71,8 @@ pub(crate) async fn take(
     }
     let begun = begin_any(
         &published,
-        &state.backups.context.members,
-        &state.backups.context.readers,
+        &state.members,
+        &state.readers,
         Donors::Healthy,
         Initiator::Scheduler,
     )

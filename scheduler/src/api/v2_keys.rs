@@ -46,7 +46,7 @@ async fn create(
     let members = snapshots::watchable(&state.published());
     let write = async {
         let url = &members.first().ok_or(WriteError::NoMember)?.url;
-        let member = state.backups.context.members.connect(url).await?;
+        let member = state.members.connect(url).await?;
         match prefix {
             Some(prefix) => write_v3(&member, &prefix, nodes).await,
             None => Ok(member.create_v2_keys(&nodes).await?),

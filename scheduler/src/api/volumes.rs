@@ -16,10 +16,9 @@ pub(super) async fn list(
     // Whoever reads "saved" may release the volume next.
     state.backups.monitor.confirm_saved_volumes().await;
     let volumes: Vec<ServiceVolume> = state
-        .backups
-        .context
-        .volumes
+        .published
         .borrow()
+        .volumes
         .iter()
         .filter(|row| !row.is_destroyed)
         .map(describe)

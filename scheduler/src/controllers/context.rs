@@ -1,38 +1,31 @@
 //! What every worker needs of the scheduler.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
 
 use etcd_api::What;
-use etcd_conditions::Condition;
 use etcd_config::Options;
 use etcd_keys::Scratch;
-use etcd_planner::Event;
 use etcd_planner::health::alarms::megabytes;
 use etcd_planner::model::state::Custody;
-use etcd_planner::view::volumes::Row;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::timeout;
 
 use crate::adapters::marathon::Sandbox;
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
-use crate::adapters::mesos::credential::MesosCredentialFile;
-use crate::adapters::mesos::fetch_errors::FetchErrors;
-use crate::adapters::mesos::role::RoleFacts;
 use crate::adapters::mesos::sandbox_files::{self, SandboxOpener};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
 use crate::controllers::errors::NoBackup;
 use crate::controllers::jobs::{Job, Jobs};
 use crate::state::clock::Clock;
-use crate::state::commands::JobReport;
+use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
@@ -40,29 +33,6 @@ use crate::told::metrics::Metrics;
 /// Disk space that a backup leaves free, because the scheduler still writes its state store and
 /// program copies.
 pub(crate) const STAYS_FREE_BYTES: u64 = 128 << 20;
-
-/// The faults of the tasks that the supervisor is restarting, by their names.
-pub(crate) type TaskFaults = BTreeMap<&'static str, Condition>;
-
-/// The task without which the scheduler sees no member.
-pub(crate) const PROBER_TASK: &str = "prober";
-
-/// What controllers publish for `status`. Each field has one writer.
-#[derive(Default)]
-pub(crate) struct Findings {
-    pub(crate) outdated_files: Vec<Condition>,
-    pub(crate) role: RoleFacts,
-    /// What undoes a failed update to the current target, if `update cancel` cannot.
-    pub(crate) alternative_to_cancel: Option<etcd_conditions::Remedy>,
-    /// The options whose files have changed since the operator copied them.
-    pub(crate) changed_since_kept: Vec<String>,
-    /// Why the backup store may lack the current CAs and options.
-    pub(crate) state_copy_failure: Option<String>,
-    /// The fault of a state file that was deleted.
-    pub(crate) state_file: Option<Condition>,
-    /// It is persisted.
-    pub(crate) is_migration_incomplete: bool,
-}
 
 #[derive(Clone)]
 pub(crate) struct Context {
@@ -72,15 +42,14 @@ pub(crate) struct Context {
     pub(crate) secrets: SecretReader,
     /// Whose database is being read whole.
     pub(crate) readers: Readers,
-    pub(crate) results: mpsc::Sender<Event>,
+    pub(crate) results: FactSender,
     pub(crate) events: Arc<EventLog>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) fence: Fence,
     pub(crate) clock: Clock,
     pub(crate) jobs: Arc<Jobs>,
-    pub(crate) findings: watch::Sender<Findings>,
-    /// Only the supervisor writes them.
-    pub(crate) task_faults: watch::Sender<TaskFaults>,
+    /// Whether a migration has begun and not succeeded. It is persisted.
+    pub(crate) is_migration_incomplete: Arc<AtomicBool>,
     /// In the state directory.
     pub(crate) scratch: Scratch,
     /// The Mesos sandbox that has the state directory, if Marathon runs the scheduler.
@@ -89,22 +58,12 @@ pub(crate) struct Context {
     pub(crate) sandbox_opener: SandboxOpener,
     /// `scheduler.disk` in bytes.
     disk_limit: Option<u64>,
-    /// To the task that saves the workers' state. Each of its starts puts a new channel here, which is closed while it does not run.
-    pub(crate) save_requests: watch::Sender<mpsc::Sender<oneshot::Sender<()>>>,
-    /// To the event loop. It is closed unless the start has connected it.
-    pub(crate) job_reports: mpsc::Sender<JobReport>,
-    /// Only the event loop writes them.
-    pub(crate) volumes: watch::Sender<Vec<Row>>,
-    /// Whether the planner needs the master's list of tasks. Only the event loop writes it.
-    pub(crate) needs_task_list: watch::Sender<bool>,
-    /// For the event loop, which words the next such failure with them.
-    pub(crate) fetch_errors: watch::Sender<FetchErrors>,
+    /// To the task that saves the workers' state. Each of its starts puts a new channel here.
+    pub(crate) save_requests: watch::Sender<Option<mpsc::Sender<oneshot::Sender<()>>>>,
     /// Puts a stand-in around each backup store.
     #[cfg(test)]
     pub(crate) store_layer:
         Arc<dyn Fn(etcd_backup::Store) -> etcd_backup::Store + Send + Sync>,
-    /// `None` without `scheduler.mesos_credential`.
-    pub(crate) mesos_credential: Option<MesosCredentialFile>,
 }
 
 impl Context {
@@ -112,7 +71,7 @@ impl Context {
         options: &Options,
         published: PublishedReceiver,
         members: Client,
-        results: mpsc::Sender<Event>,
+        results: FactSender,
         events: Arc<EventLog>,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -130,16 +89,11 @@ impl Context {
             fence: Fence::default(),
             clock: Clock::system(),
             jobs: Arc::default(),
-            findings: watch::Sender::default(),
-            task_faults: watch::Sender::default(),
-            save_requests: watch::Sender::new(mpsc::channel(1).0),
-            job_reports: mpsc::channel(1).0,
-            volumes: watch::Sender::default(),
-            needs_task_list: watch::Sender::default(),
-            fetch_errors: watch::Sender::default(),
+            is_migration_incomplete: Arc::default(),
+            save_requests: watch::Sender::default(),
             #[cfg(test)]
             store_layer: Arc::new(|store| store),
-            mesos_credential: None,
+
             sandbox: None,
             sandbox_opener: sandbox_files::opener(Arc::default()),
             scratch: Scratch {
@@ -150,17 +104,10 @@ impl Context {
         }
     }
 
-    /// Whether the next scheduler starts without this one's state directory.
-    pub(crate) fn has_temporary_sandbox(&self) -> bool {
-        self.sandbox
-            .as_ref()
-            .is_some_and(|sandbox| sandbox.is_temporary)
-    }
-
     /// The backups that have data of the volumes that pods have left. Retention must not delete them.
     pub(crate) fn volume_backups(&self) -> BTreeSet<String> {
-        let rows = self.volumes.borrow();
-        let left = rows.iter().filter(|row| row.slot.is_none());
+        let published = self.published.borrow();
+        let left = published.volumes.iter().filter(|row| row.slot.is_none());
         let copies = left.flat_map(|row| &row.volume.contents().copies);
         // A former voter's host may never return, and must not pin the safety backup of its cluster without an end.
         copies
@@ -169,27 +116,6 @@ impl Context {
             })
             .filter_map(|copy| copy.backup_id().cloned())
             .collect()
-    }
-
-    /// Looks up what an executor's request refers to. The event loop publishes a pass only after its effects, so an
-    /// executor that acts on one of them can be faster.
-    pub(crate) async fn find_once_published<T>(
-        &self,
-        find: impl Fn() -> Option<T>,
-    ) -> Option<T> {
-        const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
-
-        // These are published last.
-        let mut passes = self.volumes.subscribe();
-        let search = async {
-            loop {
-                if let Some(found) = find() {
-                    return Some(found);
-                }
-                passes.changed().await.ok()?;
-            }
-        };
-        timeout(PUBLISHED_WITHIN, search).await.ok()?
     }
 
     /// The parent of the jobs for a command that an operator gave at this calendar time.
@@ -216,7 +142,9 @@ impl Context {
     pub(crate) async fn persist(&self) {
         let (request, answer) = oneshot::channel();
         let requests = self.save_requests.borrow().clone();
-        if requests.send(request).await.is_ok() {
+        if let Some(requests) = requests
+            && requests.send(request).await.is_ok()
+        {
             let _ = answer.await;
         }
     }

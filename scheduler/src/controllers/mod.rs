@@ -4,6 +4,7 @@ pub(crate) mod backups;
 pub(crate) mod certificates;
 pub(crate) mod context;
 mod errors;
+pub(crate) mod findings;
 pub(crate) mod jobs;
 mod keyspace;
 pub(crate) mod options;

@@ -11,17 +11,20 @@ use std::time::Duration;
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::error;
 
 use super::certificates::KEY_FILE;
-use super::context::Context;
+use super::findings::Findings;
 use crate::adapters::store::Store;
+use crate::state::published::PublishedReceiver;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct StateFileWatcher {
-    context: Arc<Context>,
+    published: PublishedReceiver,
+    findings: watch::Sender<Findings>,
     store: Arc<Store>,
     key_path: PathBuf,
     /// By default the CA encryption key is deleted with the state, whose CAs are then of no use. An open file keeps it.
@@ -30,7 +33,8 @@ pub(crate) struct StateFileWatcher {
 
 impl StateFileWatcher {
     pub(crate) fn new(
-        context: Arc<Context>,
+        published: PublishedReceiver,
+        findings: watch::Sender<Findings>,
         store: Arc<Store>,
         options: &Options,
     ) -> Self {
@@ -40,7 +44,8 @@ impl StateFileWatcher {
             .clone()
             .unwrap_or_else(|| scheduler.state_dir.join(KEY_FILE));
         StateFileWatcher {
-            context,
+            published,
+            findings,
             store,
             key_path,
             key: Mutex::default(),
@@ -61,9 +66,9 @@ impl StateFileWatcher {
     /// Updates the fault that `status` shows. It blocks.
     pub(crate) fn check(&self) {
         // An uninstall on DC/OS deletes the file.
-        let is_uninstalling = self.context.published.borrow().state.uninstall().is_some();
+        let is_uninstalling = self.published.borrow().state.uninstall().is_some();
         let fault = self.fault().filter(|_| !is_uninstalling);
-        self.context.findings.send_modify(|findings| {
+        self.findings.send_modify(|findings| {
             if let (Some(fault), None) = (&fault, &findings.state_file) {
                 error!("{fault}");
             }
@@ -142,10 +147,11 @@ mod tests {
         let directory = root.path().join("the state");
         let store = Arc::new(Store::open(&directory).unwrap());
         fs::write(directory.join(KEY_FILE), "secret").unwrap();
-        let backups =
-            samples::backups(&directory, samples::published(&samples::healthy_model()));
+        let (_, published) =
+            watch::channel(Arc::new(samples::published(&samples::healthy_model())));
         let watcher = StateFileWatcher::new(
-            Arc::clone(&backups.context),
+            published,
+            watch::Sender::default(),
             Arc::clone(&store),
             &samples::options_in(&directory),
         );

@@ -20,8 +20,9 @@ use crate::adapters::artifacts::reuse::LaunchKind;
 pub(crate) use crate::adapters::artifacts::source::{FileSource, NoCall};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
-use crate::adapters::members::client::Connection;
+use crate::adapters::members::client::{Client, Connection};
 use crate::adapters::members::maintenance::SnapshotConsumer;
+use crate::adapters::members::reading::Readers;
 use crate::adapters::members::{maintenance, snapshots, trials, used_bytes};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
@@ -29,6 +30,8 @@ use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::controllers::certificates::Certificates;
 use crate::controllers::workers::{Backups, NoBackup};
 use crate::cycle::failpoint::{self, Stage};
+use crate::state::facts::FactSender;
+use crate::state::published::PublishedReceiver;
 use crate::told::metrics::Metrics;
 
 /// How long etcd is asked to agree on a change of members. It gives up itself
@@ -87,14 +90,14 @@ impl Kind {
 pub(crate) async fn send_to_master(
     handle: SchedulerHandle,
     mut jobs: mpsc::Receiver<MesosJob>,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
     metrics: Arc<Metrics>,
 ) {
     let mut senders = Vec::new();
     let lanes = Kind::ALL.map(|_| {
         let (lane, jobs) = mpsc::channel(JOBS_AT_MOST);
-        let (handle, results) = (handle.clone(), results.clone());
-        senders.push(send_in_order(handle, jobs, results, Arc::clone(&metrics)));
+        let (handle, facts) = (handle.clone(), facts.clone());
+        senders.push(send_in_order(handle, jobs, facts, Arc::clone(&metrics)));
         lane
     });
     let distribute = async move {
@@ -110,7 +113,7 @@ pub(crate) async fn send_to_master(
 async fn send_in_order(
     handle: SchedulerHandle,
     mut jobs: mpsc::Receiver<MesosJob>,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
     metrics: Arc<Metrics>,
 ) {
     while let Some(job) = jobs.recv().await {
@@ -126,7 +129,7 @@ async fn send_in_order(
             let outcome = outcome(result);
             metrics.note_effect_done(name, &outcome);
             // Fails only when the loop is gone.
-            let _ = results.send(Event::EffectDone { id, outcome }).await;
+            let _ = facts.send_event(Event::EffectDone { id, outcome }).await;
         }
     }
 }
@@ -397,8 +400,22 @@ fn operation_messages(
     })
 }
 
-fn compaction_limit(backups: &Backups) -> Duration {
-    maintenance::compaction_limit(used_bytes(&backups.context.published.borrow()))
+/// What the effects on etcd need to reach the members.
+#[derive(Clone)]
+pub(crate) struct EtcdAccess {
+    pub(crate) published: PublishedReceiver,
+    pub(crate) members: Client,
+    /// A defragmentation waits for those who read a member's snapshot.
+    pub(crate) readers: Readers,
+    pub(crate) secrets: SecretReader,
+    /// A prefix restore reads the snapshot that precedes a compaction.
+    pub(crate) backups: Arc<Backups>,
+}
+
+impl EtcdAccess {
+    fn compaction_limit(&self) -> Duration {
+        maintenance::compaction_limit(used_bytes(&self.published.borrow()))
+    }
 }
 
 /// Carries out an effect on etcd, through the members at these client URLs:
@@ -407,8 +424,8 @@ pub(crate) async fn ask_etcd(
     id: EffectId,
     effect: Effect,
     client_urls: Vec<String>,
-    backups: Arc<Backups>,
-    results: mpsc::Sender<Event>,
+    etcd: EtcdAccess,
+    facts: FactSender,
     metrics: Arc<Metrics>,
 ) {
     let name = effect.name();
@@ -417,16 +434,14 @@ pub(crate) async fn ask_etcd(
         // It says itself when its own limit is over.
         Effect::Defragment { limit, .. } => 2 * *limit + MEMBERSHIP_LIMIT,
         Effect::Compact { .. } => {
-            snapshots::ENDED_WITHIN + compaction_limit(&backups) + MEMBERSHIP_LIMIT
+            snapshots::ENDED_WITHIN + etcd.compaction_limit() + MEMBERSHIP_LIMIT
         }
         _ => MEMBERSHIP_LIMIT,
     };
-    let result = tokio::time::timeout(
-        limit,
-        Box::pin(ask_members(&effect, &client_urls, &backups)),
-    )
-    .await
-    .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
+    let result =
+        tokio::time::timeout(limit, Box::pin(ask_members(&effect, &client_urls, &etcd)))
+            .await
+            .unwrap_or_else(|_| Err(format!("no answer within {limit:?}")));
     failpoint::hit(Stage::After, name);
     match &result {
         Ok(()) => info!(%effect, "etcd confirmed"),
@@ -435,7 +450,7 @@ pub(crate) async fn ask_etcd(
     let outcome = outcome(result);
     metrics.note_effect_done(name, &outcome);
     // Fails only when the loop is gone.
-    let _ = results.send(Event::EffectDone { id, outcome }).await;
+    let _ = facts.send_event(Event::EffectDone { id, outcome }).await;
 }
 
 /// Carries out an effect on the backups. The event loop hears of the result before the effect is
@@ -444,7 +459,7 @@ pub(crate) async fn ask_backups(
     id: EffectId,
     effect: Effect,
     backups: Arc<Backups>,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
     metrics: Arc<Metrics>,
 ) {
     let name = effect.name();
@@ -474,7 +489,7 @@ pub(crate) async fn ask_backups(
     let outcome = match result {
         Ok(event) => {
             // Fails only when the loop is gone.
-            let _ = results.send(event).await;
+            let _ = facts.send_event(event).await;
             Outcome::Done
         }
         Err(why) => {
@@ -493,7 +508,7 @@ pub(crate) async fn ask_backups(
         }
     };
     metrics.note_effect_done(name, &outcome);
-    let _ = results.send(Event::EffectDone { id, outcome }).await;
+    let _ = facts.send_event(Event::EffectDone { id, outcome }).await;
 }
 
 /// Asks for a vote until etcd finds that the learner has nearly all, for a while.
@@ -513,11 +528,10 @@ async fn promote(client: &Connection, member_id: u64) -> Result<(), EtcdError> {
 async fn ask_members(
     effect: &Effect,
     client_urls: &[String],
-    backups: &Backups,
+    etcd: &EtcdAccess,
 ) -> Result<(), String> {
-    let context = &backups.context;
     if let Effect::Defragment { pod, limit, .. } = effect
-        && !context.readers.have_ended(*pod, *limit).await
+        && !etcd.readers.have_ended(*pod, *limit).await
     {
         return Err("a client is reading a snapshot from this member".to_owned());
     }
@@ -533,7 +547,7 @@ async fn ask_members(
         } => Initiator::Operator { asked_at: *since },
         _ => Initiator::Scheduler,
     };
-    let members = context.members.on_behalf_of(initiator);
+    let members = etcd.members.on_behalf_of(initiator);
     // A refusal says more than a member that is down.
     let (mut refused, mut away) = (None, "no member is running".to_owned());
     for url in client_urls {
@@ -544,7 +558,7 @@ async fn ask_members(
                 continue;
             }
         };
-        match ask(&client, backups, effect).await? {
+        match ask(&client, etcd, effect).await? {
             Ok(()) => return Ok(()),
             // It may have happened: only the member list can tell.
             Err(error) if error.may_have_happened() => return Err(error.to_string()),
@@ -557,7 +571,7 @@ async fn ask_members(
 /// Asks one member. The outer error holds for all members.
 async fn ask(
     client: &Arc<Connection>,
-    backups: &Backups,
+    etcd: &EtcdAccess,
     effect: &Effect,
 ) -> Result<Result<(), EtcdError>, String> {
     Ok(match effect {
@@ -585,7 +599,7 @@ async fn ask(
         Effect::SwitchAuthentication {
             password, revokes, ..
         } => {
-            let secrets = &backups.context.secrets;
+            let secrets = &etcd.secrets;
             let password = secrets.root_password_to_set(password.as_deref()).await;
             let password = password.map_err(|why| why.to_string())?;
             // Nobody knows the next one, so only certificates are left.
@@ -597,10 +611,10 @@ async fn ask(
             member_id, limit, ..
         } => Ok(maintenance::defragment(client, *member_id, *limit).await?),
         Effect::Compact { scope } => {
-            let recording = backups.prefix_restore.record_deletions();
+            let recording = etcd.backups.prefix_restore.record_deletions();
             let consumer =
                 recording.map(|(pieces, rest)| SnapshotConsumer::new(pieces, rest));
-            maintenance::compact(client, *scope, compaction_limit(backups), consumer)
+            maintenance::compact(client, *scope, etcd.compaction_limit(), consumer)
                 .await?
         }
         Effect::Disarm { alarm } => {

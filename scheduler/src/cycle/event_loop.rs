@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::SlotName;
+use etcd_planner::commands::operations;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::{member_status, quorum};
@@ -13,19 +14,20 @@ use etcd_planner::model::effect::{CompactionScope, Outcome};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
 use etcd_planner::model::state::MembersPhase;
-use etcd_planner::view::volumes;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,
-    WaitingReason, needs_task_list,
+    WaitingReason,
 };
 use mesos_v1::scheduler::Call;
-use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
+use mesos_v1::{Epoch, SubscriptionError, v1};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::adapters::members::probing;
 use crate::adapters::mesos::executor_tls::ExecutorTls;
+use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::translate::offers::Claims;
 use crate::adapters::mesos::translate::operations::Feedback;
 use crate::adapters::mesos::translate::tasks::LaunchFrame;
@@ -33,10 +35,12 @@ use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::{Certificates, Refusals};
 use crate::controllers::jobs::JobKind;
 use crate::controllers::workers::Backups;
-use crate::cycle::effects::{self, FileSource, JOBS_AT_MOST, MesosJob, NoCall};
+use crate::cycle::effects::{
+    self, EtcdAccess, FileSource, JOBS_AT_MOST, MesosJob, NoCall,
+};
 use crate::state::clock;
-use crate::state::commands::{JobReport, Order};
-use crate::state::observer::ObservationReceiver;
+use crate::state::commands::LoopCommand;
+use crate::state::facts::{Fact, FactReceiver, FactSender};
 use crate::state::published::Published;
 use crate::state::task::spawn_detached;
 use crate::told::events::Journal;
@@ -70,9 +74,6 @@ const LISTS_AGENTS_WITHIN: Duration = Duration::from_secs(2);
 /// How long Mesos must not offer them again.
 const REFUSES_EARLY_OFFERS_FOR: Duration = Duration::from_secs(10);
 
-/// Results that may wait for the event loop. Whoever has one more waits with it.
-pub(crate) const RESULTS_AT_MOST: usize = 1024;
-
 /// The pause before the pass that looks for the results of operations.
 const SETTLES_AFTER: Duration = Duration::from_millis(20);
 
@@ -102,14 +103,18 @@ pub(crate) enum LoopError {
 
 /// What the loop is wired to.
 pub(crate) struct Wiring {
-    /// From the Mesos session.
-    pub(crate) session: mpsc::Receiver<SessionEvent>,
-    /// Results of effects, and probes.
-    pub(crate) results: mpsc::Receiver<Event>,
-    /// To the senders of results, for effects that the loop starts.
-    pub(crate) results_sender: mpsc::Sender<Event>,
-    /// From the API.
-    pub(crate) commands: mpsc::Receiver<Order>,
+    /// The API's commands, which the loop answers.
+    pub(crate) commands: mpsc::Receiver<LoopCommand>,
+    /// Mesos events, results of effects, observations, and the ends of jobs.
+    pub(crate) facts: FactReceiver,
+    /// The tasks that the loop starts send their results here.
+    pub(crate) fact_sender: FactSender,
+    /// The loop cancels it to end the Mesos session, once the service is removed.
+    pub(crate) unsubscribe: CancellationToken,
+    /// The loop words the next failed fetch of a pod with these.
+    pub(crate) fetch_errors: watch::Receiver<FetchErrors>,
+    pub(crate) etcd: EtcdAccess,
+    pub(crate) executor_tls: Option<ExecutorTls>,
     /// To the one that sends calls to the master.
     pub(crate) mesos_jobs: mpsc::Sender<MesosJob>,
     /// To everyone who looks.
@@ -166,14 +171,11 @@ pub(crate) struct EventLoop {
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
     refused_certificates: Refusals,
-    executor_tls: Option<ExecutorTls>,
     /// Why pods and the service wait, as the newest decision says.
     waiting: (BTreeMap<SlotName, WaitingReason>, Option<WaitingReason>),
     wake_at: Instant,
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,
-    observations: ObservationReceiver,
-    job_reports: mpsc::Receiver<JobReport>,
     /// When the loop has last read its clock.
     awake_at: MonotonicTime,
 }
@@ -201,32 +203,8 @@ impl EventLoop {
             refused_certificates: Refusals::default(),
             waiting: Default::default(),
             wake_at: Instant::now(),
-            executor_tls: None,
             has_left: false,
-            observations: mpsc::channel(1).1,
-            job_reports: mpsc::channel(1).1,
             awake_at: clock::monotonic_time(),
-        }
-    }
-
-    pub(crate) fn with_executor_tls(self, executor_tls: Option<ExecutorTls>) -> Self {
-        EventLoop {
-            executor_tls,
-            ..self
-        }
-    }
-
-    pub(crate) fn with_observations(self, observations: ObservationReceiver) -> Self {
-        EventLoop {
-            observations,
-            ..self
-        }
-    }
-
-    pub(crate) fn with_job_reports(self, job_reports: mpsc::Receiver<JobReport>) -> Self {
-        EventLoop {
-            job_reports,
-            ..self
         }
     }
 
@@ -241,13 +219,11 @@ impl EventLoop {
             tokio::select! {
                 biased;
                 _ = shutdown.changed() => return Ok(()),
-                Some(event) = self.wiring.session.recv() => self.take_session_event(event)?,
-                Some(event) = self.wiring.results.recv() => self.apply(event),
-                Some((at, seen)) = self.observations.recv() => self.observe(at, seen),
-                Some(order) = self.wiring.commands.recv() => {
-                    needs_plan = self.take_order(order);
+                // Facts come first, so that a command is validated with all that is known.
+                Some(fact) = self.wiring.facts.recv() => self.take_fact(fact)?,
+                Some(command) = self.wiring.commands.recv() => {
+                    needs_plan = self.take_command(command);
                 }
-                Some(report) = self.job_reports.recv() => self.take_job_report(report),
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
                 () = tokio::time::sleep(HEARTBEAT) => {
                     if !self.detect_pause() {
@@ -258,14 +234,10 @@ impl EventLoop {
             for _ in 1..EVENTS_A_TURN {
                 if needs_plan {
                     break;
-                } else if let Ok(event) = self.wiring.session.try_recv() {
-                    self.take_session_event(event)?;
-                } else if let Ok(event) = self.wiring.results.try_recv() {
-                    self.apply(event);
-                } else if let Ok((at, seen)) = self.observations.try_recv() {
-                    self.observe(at, seen);
-                } else if let Ok(order) = self.wiring.commands.try_recv() {
-                    needs_plan = self.take_order(order);
+                } else if let Ok(fact) = self.wiring.facts.try_recv() {
+                    self.take_fact(fact)?;
+                } else if let Ok(command) = self.wiring.commands.try_recv() {
+                    needs_plan = self.take_command(command);
                 } else {
                     break;
                 }
@@ -275,6 +247,23 @@ impl EventLoop {
                 () = has_hung(shutdown.clone()) => return Ok(()),
             }
         }
+    }
+
+    fn take_fact(&mut self, fact: Fact) -> Result<(), LoopError> {
+        match fact {
+            Fact::Session(event) => self.take_session_event(event)?,
+            Fact::Event(event) => self.apply(event),
+            Fact::Observation(at, observation) => self.observe(at, observation),
+            Fact::JobEnded(id, result) => {
+                self.apply(Event::Tick);
+                operations::finish_job(&mut self.model, id, result);
+            }
+            Fact::PartialRestoreEnded(result) => {
+                self.apply(Event::Tick);
+                operations::finish_partial_restore(&mut self.model, &result);
+            }
+        }
+        Ok(())
     }
 
     /// The planner's time. Also tells the model what the calendar shows meanwhile.
@@ -413,11 +402,6 @@ impl EventLoop {
         published.conditions.extend(self.inverse_offers.condition());
         let published = Arc::new(published);
         let before = self.wiring.published.send_replace(Arc::clone(&published));
-        let context = &self.wiring.backups.context;
-        context.volumes.send_replace(volumes::rows(&self.model));
-        context
-            .needs_task_list
-            .send_replace(needs_task_list(&self.model));
         // Only now, so that a client that reads after its command sees that command.
         self.answer();
         self.wiring.journal.note_turn(&before, &published);
@@ -427,7 +411,7 @@ impl EventLoop {
 
     /// Effects on etcd run in their own tasks, so that the event loop never waits.
     fn issue_elsewhere(&mut self, id: EffectId, effect: Effect) {
-        let results = self.wiring.results_sender.clone();
+        let facts = self.wiring.fact_sender.clone();
         let metrics = self.wiring.metrics.clone();
         let is_of_backups = matches!(
             effect,
@@ -435,10 +419,11 @@ impl EventLoop {
         );
         if is_of_backups {
             let backups = Arc::clone(&self.wiring.backups);
-            spawn_detached(effects::ask_backups(id, effect, backups, results, metrics));
+            spawn_detached(effects::ask_backups(id, effect, backups, facts, metrics));
             return;
         }
         let urls = self.client_urls(&effect);
+        let etcd = self.wiring.etcd.clone();
         let backups = Arc::clone(&self.wiring.backups);
         spawn_detached(async move {
             // Before NOSPACE the planner has considered the continuous backup, and writes cannot wait.
@@ -448,10 +433,7 @@ impl EventLoop {
             {
                 backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
             }
-            Box::pin(effects::ask_etcd(
-                id, effect, urls, backups, results, metrics,
-            ))
-            .await;
+            Box::pin(effects::ask_etcd(id, effect, urls, etcd, facts, metrics)).await;
         });
     }
 
@@ -558,7 +540,7 @@ impl Shell for EventLoop {
             &self.wiring.certificates,
         ) {
             Ok(Some(mut call)) => {
-                if let Some(tls) = &self.executor_tls {
+                if let Some(tls) = &self.wiring.executor_tls {
                     tls.add_to(&mut call, &self.model);
                 }
                 let epoch = self.model.session().map_or(0, |session| session.epoch);

@@ -28,7 +28,8 @@ use crate::api::access::Access;
 use crate::controllers::certificates::Certificates;
 use crate::controllers::options::start_options::StartOptions;
 use crate::samples;
-use crate::state::commands::{Actor, Command, CommandRefusal, Order};
+use crate::state::commands::{Actor, Command, CommandRefusal, LoopCommand, Order};
+use crate::state::facts::FactSender;
 use crate::state::published::Published;
 use crate::told::events::EventLog;
 
@@ -57,9 +58,32 @@ const WRITE: &str = "Bearer write-write-write";
 /// A service behind the router, and the ends that the loop would hold.
 pub(crate) struct Service {
     pub(crate) state: ApiState,
-    commands: mpsc::Receiver<Order>,
+    commands: Orders,
     publisher: watch::Sender<Arc<Published>>,
     _directory: TempDir,
+}
+
+/// The event loop's end of the command queue, for tests that only answer operators' commands.
+struct Orders(mpsc::Receiver<LoopCommand>);
+
+impl Orders {
+    fn channel() -> (mpsc::Sender<LoopCommand>, Self) {
+        let (sender, receiver) = mpsc::channel(1);
+        (sender, Orders(receiver))
+    }
+
+    /// The starts of operations are dropped, so their requests are answered without an ID.
+    async fn recv(&mut self) -> Option<Order> {
+        loop {
+            if let LoopCommand::Operator(order) = self.0.recv().await? {
+                return Some(order);
+            }
+        }
+    }
+
+    fn close(&mut self) {
+        self.0.close();
+    }
 }
 
 struct Answer {
@@ -99,11 +123,18 @@ impl Service {
         let store = Store::open(&directory.path().join("state")).unwrap();
         let store = Arc::new(store);
         let (sender, receiver) = watch::channel(Arc::new(published));
-        let (commands, received) = mpsc::channel(1);
+        let (commands, received) = Orders::channel();
         Service {
             state: ApiState {
                 published: receiver,
                 commands,
+                facts: FactSender::without_loop(),
+                members: Default::default(),
+                readers: Default::default(),
+                secrets: Default::default(),
+                findings: Default::default(),
+                task_faults: watch::channel(Default::default()).1,
+                mesos_credential: None,
                 events: Arc::new(EventLog::starting("0.1.0", samples::NOW)),
                 offer_history: Arc::default(),
                 history: Arc::default(),
@@ -243,10 +274,7 @@ async fn commands_have_the_master_asked_first() {
             () = list.rest(&mut published, Duration::from_secs(300)) => {}
             answer = service.ask(method, path, Some(WRITE)) => panic!("{path}: {}", answer.body),
         }
-        assert!(
-            service.commands.try_recv().is_err(),
-            "{path} has not waited"
-        );
+        assert!(service.commands.0.is_empty(), "{path} has not waited");
     }
 }
 

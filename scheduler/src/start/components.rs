@@ -17,26 +17,27 @@ use crate::adapters::artifacts::Artifacts;
 use crate::adapters::marathon::Marathon;
 use crate::adapters::members::breaker::Breaker;
 use crate::adapters::members::client::Client;
+use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
+use crate::adapters::mesos::credential::MesosCredentialFile;
 use crate::adapters::mesos::sandbox_files;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Store;
 use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::{self, Certificates};
-use crate::controllers::context::TaskFaults;
+use crate::controllers::findings::TaskFaults;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::{self, InitialState};
 use crate::controllers::options::{binaries, rollback};
 use crate::controllers::secrets::SecretWatcher;
-use crate::controllers::state_copies::StateCopies;
+use crate::controllers::state_copies::{self, StateCopies};
 use crate::controllers::workers::{Backups, Context};
-use crate::cycle::event_loop::RESULTS_AT_MOST;
 use crate::http::ApiState;
 use crate::options_gate::Binaries;
 use crate::start::credentials::Credentials;
 use crate::state::clock;
-use crate::state::commands::{JobReport, Order, QUEUE_LENGTH};
-use crate::state::observer::{ObservationReceiver, Observer};
+use crate::state::commands::{LoopCommand, QUEUE_LENGTH};
+use crate::state::facts::{self, FactReceiver};
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
 use crate::told::past::{Keeper, Past};
@@ -54,10 +55,8 @@ pub(super) struct Components {
 
 /// The event loop's ends of the channels.
 pub(super) struct LoopChannels {
-    pub(super) commands: mpsc::Receiver<Order>,
-    pub(super) results: mpsc::Receiver<Event>,
-    pub(super) observations: ObservationReceiver,
-    pub(super) job_reports: mpsc::Receiver<JobReport>,
+    pub(super) commands: mpsc::Receiver<LoopCommand>,
+    pub(super) facts: FactReceiver,
     pub(super) published: watch::Sender<Arc<Published>>,
 }
 
@@ -65,12 +64,10 @@ pub(super) async fn build(
     started: StartOptions,
     credentials: &Credentials,
     store: Arc<Store>,
-    task_faults: watch::Sender<TaskFaults>,
+    task_faults: watch::Receiver<TaskFaults>,
 ) -> Result<Components, StartError> {
     let (commands, command_receiver) = mpsc::channel(QUEUE_LENGTH);
-    let (results, result_receiver) = mpsc::channel(RESULTS_AT_MOST);
-    let (observer, observations) = mpsc::channel(RESULTS_AT_MOST);
-    let (job_reporter, job_reports) = mpsc::channel(QUEUE_LENGTH);
+    let (facts, fact_receiver) = facts::channel();
 
     let marathon = &started.marathon;
     let past = Past::read(&store);
@@ -113,13 +110,8 @@ pub(super) async fn build(
         tls.clone(),
         clock::Clock::system(),
     )?;
-    let members = Client::new(
-        published.clone(),
-        Observer::new(observer),
-        store.fence(),
-        breaker,
-    )
-    .with_tls(tls);
+    let members = Client::new(published.clone(), facts.clone(), store.fence(), breaker)
+        .with_tls(tls);
     report_snapshot_target(&store, &beginning.model, &members).await?;
     // The planner waits for the backups and the tasks only if it knows that somebody lists them.
     for unlisted in [
@@ -128,26 +120,31 @@ pub(super) async fn build(
     ] {
         members.report(clock::monotonic_time(), unlisted).await;
     }
+    let readers = Readers::default();
     let mut context = Context::new(
         options,
         published.clone(),
-        members,
-        results,
+        members.clone(),
+        facts.clone(),
         Arc::clone(&events),
         Arc::clone(&metrics),
     );
-    context.secrets = secrets;
-    context.job_reports = job_reporter;
-    context.task_faults = task_faults;
-    context.mesos_credential.clone_from(&credentials.mesos);
+    context.secrets = secrets.clone();
+    context.readers = readers.clone();
     context.sandbox = marathon.sandbox_with_state(options);
     let master = Arc::default();
     context.sandbox_opener = sandbox_files::opener(Arc::clone(&master));
     let backups = Backups::open(options, context, &store)?;
-    backups.publish_volumes(&beginning.model);
     let api = ApiState {
         published,
         commands,
+        facts,
+        members,
+        readers,
+        secrets,
+        findings: watch::Sender::default(),
+        task_faults,
+        mesos_credential: credentials.mesos.as_ref().map(MesosCredentialFile::status),
         events,
         offer_history: Arc::default(),
         history,
@@ -174,23 +171,32 @@ pub(super) async fn build(
         beginning,
         channels: LoopChannels {
             commands: command_receiver,
-            results: result_receiver,
-            observations,
-            job_reports,
+            facts: fact_receiver,
             published: publisher,
         },
     })
 }
 
 fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
-    let secrets =
-        SecretWatcher::open(Arc::clone(&api.backups.context), &api.store, &api.options)?;
-    let copies = StateCopies::open(
-        &api.backups.repository,
-        &api.certificates,
+    let secrets = SecretWatcher::open(
+        api.published.clone(),
+        api.facts.clone(),
+        api.secrets.revoked.clone(),
+        Arc::clone(&api.events),
+        api.findings.clone(),
         &api.store,
         &api.options,
     )?;
+    let wiring = state_copies::Wiring {
+        repository: Arc::clone(&api.backups.repository),
+        jobs: Arc::clone(&api.backups.context.jobs),
+        certificates: Arc::clone(&api.certificates),
+        store: Arc::clone(&api.store),
+        published: api.published.clone(),
+        facts: api.facts.clone(),
+        findings: api.findings.clone(),
+    };
+    let copies = StateCopies::open(wiring, &api.options)?;
     Ok(StateOwners {
         secrets: Arc::new(secrets),
         copies: Arc::new(copies),

@@ -37,6 +37,7 @@ use etcd_config::Options;
 use mesos_v1::Masters;
 pub(crate) use store::open_store;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 pub(crate) use uninstall_options::UninstallOptions;
 
 use self::components::Components;
@@ -52,7 +53,7 @@ use crate::adapters::store::Store;
 pub(crate) use crate::controllers::options::binaries::sources;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::InitialState;
-use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
+use crate::cycle::effects::{EtcdAccess, FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
 use crate::told::events::Journal;
 
@@ -134,7 +135,7 @@ async fn run_active(
         started,
         &credentials,
         store,
-        supervisor.faults(),
+        supervisor.faults().subscribe(),
     ))
     .await?;
     let InitialState {
@@ -167,28 +168,39 @@ async fn run_active(
     });
 
     let (mesos_jobs, jobs) = mpsc::channel(JOBS_AT_MOST);
-    let session = if is_removed(&model) {
-        // A framework that subscribes would exist again.
-        mpsc::channel(1).1
-    } else {
+    let (fetch_error_sender, fetch_errors) = watch::channel(Default::default());
+    let unsubscribe = CancellationToken::new();
+    // A removed framework that subscribes would exist again.
+    if !is_removed(&model) {
         let subscriber = Subscriber {
             masters: masters?,
             credential: credentials.mesos_credential(),
             web_url,
             lost_state: owners.copies.lost_state(),
+            fetch_errors: fetch_error_sender,
+            unsubscribe: unsubscribe.clone(),
         };
         tokio::select! {
-            session = subscriber.subscribe(&api, &model, jobs, supervisor) => session?,
+            subscribed = subscriber.subscribe(&api, &model, jobs, supervisor) => subscribed?,
             () = stopped(shutdown.clone()) => return Ok(()),
         }
-    };
+    }
     tasks::register_members(supervisor, &api);
 
     let wiring = Wiring {
-        session,
-        results: channels.results,
-        results_sender: api.backups.context.results.clone(),
         commands: channels.commands,
+        facts: channels.facts,
+        fact_sender: api.facts,
+        unsubscribe,
+        fetch_errors,
+        etcd: EtcdAccess {
+            published: api.published,
+            members: api.members,
+            readers: api.readers,
+            secrets: api.secrets,
+            backups: Arc::clone(&api.backups),
+        },
+        executor_tls: masters::executor_tls(&options)?,
         mesos_jobs,
         published: channels.published,
         journal: Journal::new(api.events),
@@ -201,10 +213,7 @@ async fn run_active(
         certificates: api.certificates,
         leaves_nothing: api.started.marathon.removes_service,
     };
-    let event_loop = EventLoop::new(model, api.store, version, wiring)
-        .with_observations(channels.observations)
-        .with_job_reports(channels.job_reports)
-        .with_executor_tls(masters::executor_tls(&options)?);
+    let event_loop = EventLoop::new(model, api.store, version, wiring);
     run_essential("event-loop", event_loop.run(shutdown)).await?;
 
     supervisor.begin_shutdown();

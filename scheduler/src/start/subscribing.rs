@@ -9,16 +9,19 @@ use mesos_v1::{
     SessionEvent, v1,
 };
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::credentials::service_account;
 use super::supervisor::Supervisor;
 use super::{StartError, masters};
-use crate::adapters::mesos::adoption::{EVENT_QUEUE, Looker, LostState, NoStart};
+use crate::adapters::mesos::adoption::{Looker, LostState, NoStart};
+use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::witness::Witness;
 use crate::adapters::mesos::{agents, fetch_errors, framework, role, task_list};
 use crate::adapters::service_account::Login;
 use crate::cycle::effects::{self, MesosJob};
 use crate::http::ApiState;
+use crate::state::facts::{Fact, FactSender};
 
 /// What a subscription needs beside the options.
 pub(super) struct Subscriber {
@@ -27,10 +30,13 @@ pub(super) struct Subscriber {
     /// Mesos links to the web UI.
     pub(super) web_url: String,
     pub(super) lost_state: watch::Receiver<LostState>,
+    pub(super) fetch_errors: watch::Sender<FetchErrors>,
+    /// The session ends when it is cancelled.
+    pub(super) unsubscribe: CancellationToken,
 }
 
 impl Subscriber {
-    /// Registers the tasks that talk to the master, and returns the session's events. Without a state, the master is
+    /// Registers the tasks that talk to the master. Without a state, the master is
     /// asked first whether the service runs already.
     pub(super) async fn subscribe(
         self,
@@ -38,16 +44,14 @@ impl Subscriber {
         model: &Model,
         jobs: mpsc::Receiver<MesosJob>,
         supervisor: &Supervisor,
-    ) -> Result<mpsc::Receiver<SessionEvent>, StartError> {
-        let (events, session) = mpsc::channel(EVENT_QUEUE);
-
+    ) -> Result<(), StartError> {
         let access = self.access(api, supervisor).await?;
         let operator_client = || OperatorClient::new(self.masters.clone(), &access);
         // It is set only here.
         let _ = api.master.set(operator_client()?);
         supervisor.spawn(
             "agent-list",
-            &(operator_client()?, api.clone()),
+            &(operator_client()?, api.clone(), self.fetch_errors.clone()),
             watch_agents_and_tasks,
         );
         supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
@@ -57,7 +61,7 @@ impl Subscriber {
             witness: Witness::of(self.session_config(framework, access.clone())),
             master: operator_client()?,
             published: api.published.clone(),
-            results: api.backups.context.results.clone(),
+            facts: api.facts.clone(),
             had_authorities: api.options.signer() != Signer::Dcos,
         };
         let (api, state) = (api.clone(), model.state.clone());
@@ -66,22 +70,22 @@ impl Subscriber {
                 Ok(state)
             } else {
                 looker
-                    .state_to_begin_with(
-                        self.lost_state.clone(),
-                        &api.backups.context.members,
-                    )
+                    .state_to_begin_with(self.lost_state.clone(), &api.members)
                     .await
             };
             match state {
-                Ok(state) => self.run_session(&api, &state, access, jobs, events).await,
+                Ok(state) => self.run_session(&api, &state, access, jobs).await,
                 Err(NoStart::Refused(error)) => {
-                    let _ = events.send(SessionEvent::Failed { error }).await;
+                    let _ = api
+                        .facts
+                        .send(Fact::Session(SessionEvent::Failed { error }))
+                        .await;
                     Ok(())
                 }
                 Err(NoStart::LoopEnded) => Ok(()),
             }
         });
-        Ok(session)
+        Ok(())
     }
 
     /// How the scheduler proves to the masters who it is, and how they prove it.
@@ -124,7 +128,6 @@ impl Subscriber {
         state: &PersistedState,
         access: Access,
         jobs: mpsc::Receiver<MesosJob>,
-        events: mpsc::Sender<SessionEvent>,
     ) -> Result<(), StartError> {
         let framework = v1::FrameworkInfo {
             webui_url: Some(self.web_url.clone()),
@@ -133,10 +136,14 @@ impl Subscriber {
         let config = self.session_config(framework, access);
         let (handle, session) =
             SchedulerSession::start_elected(config, api.store.fence().0)?;
-        let results = api.backups.context.results.clone();
         tokio::join!(
-            effects::send_to_master(handle, jobs, results, Arc::clone(&api.metrics)),
-            forward_events(session, events),
+            effects::send_to_master(
+                handle,
+                jobs,
+                api.facts.clone(),
+                Arc::clone(&api.metrics)
+            ),
+            forward_events(session, &api.facts, &self.unsubscribe),
         );
         Ok(())
     }
@@ -145,46 +152,38 @@ impl Subscriber {
 /// The event loop decides what follows from a failed subscription. It would not notice one that ends without a word.
 async fn forward_events(
     mut session: mpsc::Receiver<SessionEvent>,
-    events: mpsc::Sender<SessionEvent>,
+    facts: &FactSender,
+    unsubscribe: &CancellationToken,
 ) {
     loop {
         let event = tokio::select! {
             biased;
-            () = events.closed() => return,
+            () = facts.closed() => return,
+            () = unsubscribe.cancelled() => return,
             event = session.recv() => event,
         };
         let Some(event) = event else {
             panic!("the Mesos session has ended unexpectedly");
         };
         let is_last = matches!(event, SessionEvent::Failed { .. });
-        if events.send(event).await.is_err() || is_last {
+        if facts.send(Fact::Session(event)).await.is_err() || is_last {
             return;
         }
     }
 }
 
-async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
-    let context = &api.backups.context;
-    let observer = api.backups.context.members.observer();
-    let tasks = task_list::watch_tasks(
-        &master,
-        context.needs_task_list.subscribe(),
-        api.published.clone(),
-        observer.clone(),
-        &api.backups.context.members,
-    );
-    let fetches = fetch_errors::watch_fetches(
-        &master,
-        api.published.clone(),
-        &context.fetch_errors,
-    );
+async fn watch_agents_and_tasks(
+    (master, api, errors): (OperatorClient, ApiState, watch::Sender<FetchErrors>),
+) {
+    let tasks =
+        task_list::watch_tasks(&master, api.published.clone(), &api.facts, &api.members);
+    let fetches = fetch_errors::watch_fetches(&master, api.published.clone(), &errors);
     let agents = agents::watch_agents(
         master.clone(),
         api.options.service.name.as_str().to_owned(),
         api.agent_list,
         api.published,
-        context.results.clone(),
-        observer,
+        api.facts.clone(),
     );
     // Each ends only with the event loop.
     tokio::select! {
@@ -196,7 +195,7 @@ async fn watch_agents_and_tasks((master, api): (OperatorClient, ApiState)) {
 
 async fn watch_role((master, api): (OperatorClient, ApiState)) {
     let name = framework::role_of_new_places(&api.options.service);
-    let findings = &api.backups.context.findings;
+    let findings = &api.findings;
     let publish = |facts| findings.send_modify(|findings| findings.role = facts);
     role::watch(master, name, api.published.clone(), publish).await;
 }

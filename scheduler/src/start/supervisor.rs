@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::StartError;
-use crate::controllers::context::TaskFaults;
+use crate::controllers::findings::TaskFaults;
 use crate::cycle::failpoint;
 
 const RESTART_BACKOFF: Backoff = Backoff::from_secs(1, 60);

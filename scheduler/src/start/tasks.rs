@@ -15,7 +15,7 @@ use crate::controllers::backups::repository::Repository;
 use crate::controllers::backups::restored_users::RestoredUsers;
 use crate::controllers::backups::schedule::BackupSchedule;
 use crate::controllers::certificates::{self, Certificates};
-use crate::controllers::context::PROBER_TASK;
+use crate::controllers::findings::PROBER_TASK;
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::state_file::StateFileWatcher;
@@ -98,7 +98,8 @@ pub(super) fn register_state(
     supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
     supervisor.spawn("event-store", past, Keeper::keep);
     let state_file = StateFileWatcher::new(
-        Arc::clone(&api.backups.context),
+        api.published.clone(),
+        api.findings.clone(),
         Arc::clone(&api.store),
         &api.options,
     );
@@ -107,47 +108,41 @@ pub(super) fn register_state(
 
 /// What asks the members, and tells the event loop.
 pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
-    let context = &api.backups.context;
     let links = (
-        context.members.clone(),
-        context.published.clone(),
-        context.results.clone(),
+        api.members.clone(),
+        api.published.clone(),
+        api.facts.clone(),
     );
-    supervisor.spawn(PROBER_TASK, &links, |(client, published, results)| {
-        probing::probe_members(client, published, results)
+    supervisor.spawn(PROBER_TASK, &links, |(client, published, facts)| {
+        probing::probe_members(client, published, facts)
     });
-    supervisor.spawn("hash-comparison", &links, |(client, published, results)| {
-        hashing::compare_members(client, published, results)
+    supervisor.spawn("hash-comparison", &links, |(client, published, facts)| {
+        hashing::compare_members(client, published, facts)
     });
-    let secrets = context.secrets.clone();
+    let secrets = api.secrets.clone();
     supervisor.spawn(
         "root-password",
         &links,
-        move |(client, published, results)| {
-            users::watch_password(client, secrets.clone(), published, results)
+        move |(client, published, facts)| {
+            users::watch_password(client, secrets.clone(), published, facts)
         },
     );
     let authorities = Arc::clone(&api.certificates);
-    supervisor.spawn(
-        "certificates",
-        &links,
-        move |(client, published, results)| {
-            certificates::watch_certificates(
-                client,
-                Arc::clone(&authorities),
-                published,
-                results,
-            )
-        },
-    );
-    supervisor.spawn("breaker", &context.members.breaker, Breaker::watch);
+    supervisor.spawn("certificates", &links, move |(client, published, facts)| {
+        certificates::watch_certificates(
+            client,
+            Arc::clone(&authorities),
+            published,
+            facts,
+        )
+    });
+    supervisor.spawn("breaker", &api.members.breaker, Breaker::watch);
     supervisor.spawn("snapshot-comparison", &api.backups, |backups| async move {
         backups.comparison.compare_large_databases().await
     });
     supervisor.spawn("revisions", &api.backups, Backups::watch_revisions);
     supervisor.spawn("history", api, |api| {
-        api.history
-            .record(api.published, api.backups.context.members.tls.clone())
+        api.history.record(api.published, api.members.tls.clone())
     });
     supervisor.spawn("fault-events", api, fault_events::announce);
 }

@@ -4,12 +4,19 @@ use std::fmt;
 use std::sync::Arc;
 
 pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
-use etcd_planner::model::state::{Goal, OperationId, OperationResult};
+use etcd_planner::model::state::{Goal, OperationId};
 use tokio::sync::oneshot;
 
 /// Commands that may wait for the event loop. It takes one within milliseconds, so a full
 /// queue means that the loop hangs, and the operator should know.
 pub(crate) const QUEUE_LENGTH: usize = 32;
+
+/// An entry of the event loop's command queue. Unlike a fact, it is answered.
+#[derive(Debug)]
+pub(crate) enum LoopCommand {
+    Operator(Order),
+    StartOperation(OperationStart),
+}
 
 /// A command, and who gave it.
 #[derive(Debug)]
@@ -35,18 +42,14 @@ pub(crate) enum Mode {
     Preview,
 }
 
-/// Tells the event loop of a change that a controller makes, so that it is stored as an operation.
+/// The start of a change that a controller carries out. The event loop stores it as an operation.
 #[derive(Debug)]
-pub(crate) enum JobReport {
-    Started {
-        by: Actor,
-        request: String,
-        goal: Goal,
-        reply: oneshot::Sender<OperationId>,
-    },
-    Ended(OperationId, Result<(), String>),
-    /// The scheduler that ends it may not know the ID.
-    PartialRestoreEnded(OperationResult),
+pub(crate) struct OperationStart {
+    pub(crate) by: Actor,
+    pub(crate) request: String,
+    pub(crate) goal: Goal,
+    /// It gets the operation's ID once that is stored.
+    pub(crate) reply: oneshot::Sender<OperationId>,
 }
 
 /// Who asks through the API: the name of a token, never the token itself.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use etcd_conditions::Condition;
 use etcd_launch::volume_jobs::JobState;
@@ -23,6 +23,7 @@ use etcd_planner::model::offer::{AgentFacts, AgentId};
 use etcd_planner::model::seen::Restarts;
 use etcd_planner::model::state::{EndKind, OperationId, Slot, TargetId};
 use etcd_planner::view::plans::{PlanView, plans};
+use etcd_planner::view::volumes::{self, Row};
 use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
 
@@ -98,6 +99,10 @@ pub(crate) struct Published {
     pub(crate) being_removed: BTreeSet<SlotName>,
     /// How each pod's member is.
     pub(crate) members: BTreeMap<SlotName, PublishedMember>,
+    /// The table of volumes, as of the last pass whose decision was stored.
+    pub(crate) volumes: Vec<Row>,
+    /// Whether the planner needs the master's list of tasks.
+    pub(crate) needs_task_list: bool,
 }
 
 /// One member's row in `status`.
@@ -119,6 +124,27 @@ pub(crate) struct PublishedMember {
     pub(crate) export: Option<JobState>,
     /// Set if a running scheduler has published this state.
     pub(super) freshness: Option<Freshness>,
+}
+
+/// Looks up what an executor's request refers to, again after each pass and for at most 2 s. The event loop publishes a
+/// pass only after its effects, so an executor that acts on one of them can be faster.
+pub(crate) async fn find_once_published<T>(
+    published: &PublishedReceiver,
+    find: impl Fn() -> Option<T>,
+) -> Option<T> {
+    const PUBLISHED_WITHIN: Duration = Duration::from_secs(2);
+
+    let mut passes = published.clone();
+    passes.mark_unchanged();
+    let search = async {
+        loop {
+            if let Some(found) = find() {
+                return Some(found);
+            }
+            passes.changed().await.ok()?;
+        }
+    };
+    tokio::time::timeout(PUBLISHED_WITHIN, search).await.ok()?
 }
 
 fn agents_in_use(model: &Model) -> Option<BTreeMap<AgentId, AgentFacts>> {
@@ -289,6 +315,8 @@ impl Published {
                 .map(|pod| (*pod, refused_advice(model, *pod)))
                 .collect(),
             staging: restore::staging::capacity(model),
+            volumes: volumes::rows(model),
+            needs_task_list: etcd_planner::needs_task_list(model),
             plans,
             waiting,
             service_waiting,

@@ -18,7 +18,6 @@ use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::MemberAnswer;
-use futures_util::FutureExt;
 use tokio::sync::OnceCell;
 
 use self::requests::{Access, Cost, Rule};
@@ -31,7 +30,7 @@ use super::tls::MemberTls;
 use super::{host_errors, used_bytes};
 use crate::adapters::store::Fence;
 use crate::state::clock;
-use crate::state::observer::Observer;
+use crate::state::facts::{Fact, FactSender};
 use crate::state::published::{Published, PublishedReceiver};
 
 /// A member that does not answer within these is as good as down for the planner; the next round asks again.
@@ -45,7 +44,7 @@ const QUICK: CallLimits = CallLimits {
 /// Opens connections to members. The default knows no service: no cluster ID, and no versions.
 #[derive(Clone, Default)]
 pub(crate) struct Client {
-    service: Option<(PublishedReceiver, Observer)>,
+    service: Option<(PublishedReceiver, FactSender)>,
     fence: Fence,
     pub(crate) breaker: Breaker,
     initiator: Initiator,
@@ -61,12 +60,12 @@ impl fmt::Debug for Client {
 impl Client {
     pub(crate) fn new(
         published: PublishedReceiver,
-        observer: Observer,
+        facts: FactSender,
         fence: Fence,
         breaker: Breaker,
     ) -> Self {
         Client {
-            service: Some((published, observer)),
+            service: Some((published, facts)),
             fence,
             breaker,
             ..Client::default()
@@ -95,24 +94,16 @@ impl Client {
     pub(crate) fn without_store(published: &PublishedReceiver) -> Self {
         Client::new(
             published.clone(),
-            Observer::default(),
+            FactSender::without_loop(),
             Fence::default(),
             Breaker::default(),
         )
     }
 
-    /// The way of observations to the event loop.
-    pub(crate) fn observer(&self) -> Observer {
-        match &self.service {
-            Some((_, observer)) => observer.clone(),
-            None => Observer::default(),
-        }
-    }
-
     /// Tells the planner what was seen of the members, in requests that began `at` that time.
     pub(crate) async fn report(&self, at: MonotonicTime, observation: Observation) {
-        if let Some((_, observer)) = &self.service {
-            observer.send(at, observation).await;
+        if let Some((_, facts)) = &self.service {
+            facts.observe(at, observation).await;
         }
     }
 
@@ -264,12 +255,12 @@ impl Connection {
     fn report_error(&self, error: &EtcdError) {
         host_errors::report(&self.client, error);
         if let Some(answer) = answer_of_other_cluster(error)
-            && let Some((published, observer)) = &self.client.service
+            && let Some((published, facts)) = &self.client.service
             && let Some(pod) = self.pod(&published.borrow())
         {
             let probe = Observation::Probe(pod, Ok(answer));
             // If the event loop is behind, the next probe tells it.
-            let _ = observer.send(clock::monotonic_time(), probe).now_or_never();
+            facts.try_send(Fact::Observation(clock::monotonic_time(), probe));
         }
     }
 }

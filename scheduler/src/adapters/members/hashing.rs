@@ -8,12 +8,11 @@ use std::time::Duration;
 use etcd_admin::maintenance::is_hashed_quickly;
 use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::{MemberId, SlotName};
-use etcd_planner::Event;
 use etcd_planner::model::alarm::{Alarm, AlarmKind};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::HashSeen;
 use etcd_planner::model::offer::TaskId;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -21,6 +20,7 @@ use super::client::{Client, Connection};
 use super::{memory_bytes, used_bytes};
 use crate::adapters::members::probing;
 use crate::state::clock;
+use crate::state::facts::FactSender;
 use crate::state::published::Published;
 
 /// Pause between two comparisons while all members are healthy.
@@ -40,10 +40,10 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) async fn compare_members(
     client: Client,
     published: watch::Receiver<Arc<Published>>,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
 ) {
     let mut schedule = Schedule::default();
-    while !results.is_closed() {
+    while !facts.is_closed() {
         tokio::time::sleep(LOOK_AGAIN).await;
         let now = published.borrow().clone();
         if now.store_failure().is_some() || !schedule.is_due(&now, Instant::now()) {

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use etcd_admin::EtcdError;
 use etcd_launch::{ClusterId, MemberId, SlotName};
-use etcd_planner::Event;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::model::programs::EtcdVersion;
 use etcd_planner::words::{Cause, WaitingReason};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
@@ -20,6 +19,7 @@ use super::client::{self, Client, answer_of_other_cluster};
 use super::next_entry::NextEntry;
 use super::{client_check, describe, overload};
 use crate::state::clock;
+use crate::state::facts::FactSender;
 use crate::state::published::Published;
 
 /// Pause between rounds while something is not well. The planner often waits for such an answer, so
@@ -51,7 +51,7 @@ const STALL: Duration = Duration::from_secs(1);
 pub(crate) async fn probe_members(
     client: Client,
     mut published: watch::Receiver<Arc<Published>>,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
 ) {
     let mut clients: BTreeMap<SlotName, Connection> = BTreeMap::new();
     let mut asked: BTreeSet<SlotName> = BTreeSet::new();
@@ -110,7 +110,7 @@ pub(crate) async fn probe_members(
                         round.report(&client).await;
                         clients.extend(round.connection.map(|connection| (pod, connection)));
                     }
-                    if results.is_closed() {
+                    if facts.is_closed() {
                         return;
                     }
                 }

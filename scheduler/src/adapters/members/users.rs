@@ -2,7 +2,6 @@
 
 use etcd_planner::Event;
 use etcd_planner::model::observation::Observation;
-use tokio::sync::mpsc;
 
 use super::auth_state::AuthReader;
 use super::client::{Client, is_password_change_unsafe};
@@ -10,6 +9,7 @@ use super::snapshots;
 use crate::adapters::credential_file;
 use crate::adapters::secrets::SecretReader;
 use crate::state::clock;
+use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 impl Client {
@@ -29,13 +29,13 @@ pub(crate) async fn watch_password(
     client: Client,
     secrets: SecretReader,
     published: PublishedReceiver,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
 ) {
     let mut known = None::<(String, String)>;
     let mut is_pending = false;
     let mut reader = AuthReader::default();
     let mut changes = credential_file::Changes::subscribe();
-    while !results.is_closed() {
+    while !facts.is_closed() {
         let now = published.borrow().clone();
         let place = now.target.root_password.as_deref();
         let place = place.filter(|_| now.state.is_authentication_enabled());
@@ -55,7 +55,7 @@ pub(crate) async fn watch_password(
         if is_pending && (has_changed || !is_password_change_unsafe(&now)) {
             is_pending = false;
             // Fails only when the event loop is gone.
-            let _ = results.send(Event::RootPasswordRead).await;
+            let _ = facts.send_event(Event::RootPasswordRead).await;
         }
         let at = clock::monotonic_time();
         let password = known.as_ref().filter(|(known, _)| place == Some(known));

@@ -17,7 +17,7 @@ use etcd_planner::{Event, PersistedState, Target, adopt, adopt_remaining};
 use futures_util::future::join_all;
 use mesos_v1::master::response::get_frameworks::Framework;
 use mesos_v1::{OperatorClient, OperatorError, SubscriptionError, v1};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::adapters::members::client::Client;
@@ -28,13 +28,11 @@ use crate::adapters::mesos::translate::unused::Idle;
 use crate::adapters::mesos::unused;
 use crate::adapters::mesos::witness::{NoWitness, Witness};
 use crate::state::clock;
+use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// Members and masters may come back at any time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-
-/// As many events as the session itself keeps.
-pub(crate) const EVENT_QUEUE: usize = 256;
 
 /// Looks for an earlier service.
 pub(crate) struct Looker {
@@ -45,7 +43,7 @@ pub(crate) struct Looker {
     /// What is recorded.
     pub(crate) published: PublishedReceiver,
     /// To the event loop.
-    pub(crate) results: mpsc::Sender<Event>,
+    pub(crate) facts: FactSender,
     /// Whether the lost state store had the authorities of members with TLS.
     pub(crate) had_authorities: bool,
 }
@@ -106,8 +104,8 @@ impl Looker {
             }
             if let LostState::Undecided(why) = state {
                 if let Some(why) = why {
-                    self.results
-                        .send(Event::NotAdopted(why))
+                    self.facts
+                        .send_event(Event::NotAdopted(why))
                         .await
                         .map_err(|_| NoStart::LoopEnded)?;
                 }
@@ -119,8 +117,8 @@ impl Looker {
             }
             if now.waits_for_state_copy() {
                 let why = "looking for the members of an earlier service".to_owned();
-                self.results
-                    .send(Event::Disconnected { why })
+                self.facts
+                    .send_event(Event::Disconnected { why })
                     .await
                     .map_err(|_| NoStart::LoopEnded)?;
             }
@@ -161,7 +159,7 @@ impl Looker {
                     Event::Disconnected { why }
                 }
             };
-            let sent = self.results.send(event).await;
+            let sent = self.facts.send_event(event).await;
             sent.map_err(|_| NoStart::LoopEnded)?;
             let is_stored = self.published.wait_for(|it| it.state.has_begun());
             if let Ok(Err(_)) = tokio::time::timeout(LOOK_AGAIN, is_stored).await {
@@ -218,7 +216,7 @@ impl Looker {
                 connected.framework_info.hostname()
             );
             // Fails only when the event loop is gone.
-            let _ = self.results.send(Event::Disconnected { why }).await;
+            let _ = self.facts.send_event(Event::Disconnected { why }).await;
             return Ok(Look::NotYet(NotAdopted::HasScheduler(id)));
         }
         let all = self.master.get_tasks().await?;

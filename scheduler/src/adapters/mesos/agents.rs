@@ -13,13 +13,13 @@ use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::{Event, WaitingReason};
 use mesos_v1::master::response::GetAgents;
 use mesos_v1::{OperatorClient, OperatorError};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::adapters::mesos::translate::{agents, agents_page, found};
 use crate::state::clock;
-use crate::state::observer::Observer;
+use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// Pause between two questions, for each agent: the answer of a large cluster has
@@ -114,15 +114,14 @@ impl ListAge {
     }
 }
 
-/// Asks until the event loop ends. After an adoption, `observer` also gets the service's reservations, since those on
+/// Asks until the event loop ends. After an adoption, it also gets the service's reservations, since those on
 /// absent agents were not found.
 pub(crate) async fn watch_agents(
     master: OperatorClient,
     service: String,
     age: ListAge,
     mut published: PublishedReceiver,
-    results: mpsc::Sender<Event>,
-    observer: Observer,
+    facts: FactSender,
 ) {
     let mut silent = false;
     let mut schedule = mesos_v1::maintenance::Schedule::default();
@@ -144,18 +143,18 @@ pub(crate) async fn watch_agents(
                 let recovered =
                     agents.iter().filter(|agent| !agents::is_registered(agent));
                 let recovered = recovered.map(|agent| agent.id.clone()).collect();
-                observer
-                    .send(asked, Observation::RecoveredAgents(recovered))
+                facts
+                    .observe(asked, Observation::RecoveredAgents(recovered))
                     .await;
                 let due = Due::after(agents.len());
                 let sent = clock::now();
-                if results.send(Event::Agents(agents)).await.is_err() {
+                if facts.send_event(Event::Agents(agents)).await.is_err() {
                     return;
                 }
                 let now = Arc::clone(&published.borrow());
                 let places = found::own_places(&answer.agents, &now.state, &now.target);
-                observer
-                    .send(asked, Observation::Reservations(places))
+                facts
+                    .observe(asked, Observation::Reservations(places))
                     .await;
                 if *age.0.borrow() != Age::Young {
                     // Changes of options are judged by the picture.

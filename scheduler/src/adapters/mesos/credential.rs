@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use etcd_conditions::Condition;
 use etcd_config::load::json_text;
 use etcd_config::text_file;
 use mesos_v1::Credential;
@@ -18,6 +19,16 @@ pub(crate) struct MesosCredentialFile {
     pub(crate) file: Arc<CredentialFile<Vec<Credential>>>,
 }
 
+/// Tells whether the credential's file can be used, and gives no access to its secrets.
+#[derive(Clone)]
+pub(crate) struct MesosCredentialStatus(Arc<CredentialFile<Vec<Credential>>>);
+
+impl MesosCredentialStatus {
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        self.0.condition()
+    }
+}
+
 impl MesosCredentialFile {
     pub(crate) fn open(path: &Path, principal: String) -> Result<Self, Unusable> {
         let initial = read(path, &principal)?;
@@ -29,6 +40,10 @@ impl MesosCredentialFile {
             credential,
             file: CredentialFile::new(vec![path.to_owned()], initial, reload),
         })
+    }
+
+    pub(crate) fn status(&self) -> MesosCredentialStatus {
+        MesosCredentialStatus(Arc::clone(&self.file))
     }
 
     /// Copies each new content of the file to the credential. It never returns.

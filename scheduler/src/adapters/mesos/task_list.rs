@@ -11,7 +11,6 @@ use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use etcd_planner::{PersistedState, is_unknown_member_task};
 use futures_util::future::join_all;
 use mesos_v1::OperatorClient;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -19,7 +18,7 @@ use crate::adapters::members::client::Client;
 use crate::adapters::members::probing;
 use crate::adapters::mesos::translate::found;
 use crate::state::clock;
-use crate::state::observer::Observer;
+use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
 
 /// The event loop has taken in an answer after this time.
@@ -35,13 +34,16 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(120);
 /// Runs until the event loop ends.
 pub(crate) async fn watch_tasks(
     master: &OperatorClient,
-    mut is_needed: watch::Receiver<bool>,
-    published: PublishedReceiver,
-    observer: Observer,
+    mut published: PublishedReceiver,
+    facts: &FactSender,
     members: &Client,
 ) {
     let mut pause = SHORTEST_PAUSE;
-    while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
+    while published
+        .wait_for(|published| published.needs_task_list)
+        .await
+        .is_ok()
+    {
         let asked_at = clock::monotonic_time();
         let list = match master.get_tasks().await {
             Ok(all) => {
@@ -63,7 +65,7 @@ pub(crate) async fn watch_tasks(
             }
         };
         pause = SHORTEST_PAUSE;
-        observer.send(asked_at, Observation::Tasks(list)).await;
+        facts.observe(asked_at, Observation::Tasks(list)).await;
         sleep(AFTER_ANSWER).await;
     }
 }

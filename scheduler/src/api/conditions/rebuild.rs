@@ -20,7 +20,7 @@ impl RebuildFacts {
     pub(super) fn of(state: &ApiState) -> Self {
         let (workers, in_file) = (&state.backups, &state.started.options.backup);
         let in_use = &workers.repository.config().options;
-        let findings = workers.context.findings.borrow();
+        let findings = state.findings.borrow();
         RebuildFacts {
             has_key: state.certificates.has_provided_key(),
             copy_failure: findings.state_copy_failure.clone(),

@@ -78,7 +78,7 @@ pub(super) async fn build(
             changes,
             target,
             &rollout,
-            &state.backups.context.members,
+            &state.members,
             published,
         )
         .await,
@@ -197,7 +197,7 @@ fn exceeded_quota(
     // A successor is reserved beside the old member.
     let members = wanted.members
         + u16::from(rollout.prerequisites.contains(&Prerequisite::Volumes));
-    let findings = state.backups.context.findings.borrow();
+    let findings = state.findings.borrow();
     let (cause, remedy) =
         role::shortage(&findings.role, &wanted.needs, members, &reserved)?;
     let explanation = etcd_conditions::explanation(&cause, &[remedy]);

@@ -260,7 +260,7 @@ pub(crate) async fn validate(
     let binaries =
         binaries::requested(current, &proposal, &state.artifacts, dry_run).await;
     let access = Access {
-        secrets: &state.backups.context.secrets,
+        secrets: &state.secrets,
         fence: &state.store.fence(),
     };
     let findings = Box::pin(inspection::inspect(

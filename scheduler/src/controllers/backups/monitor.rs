@@ -24,6 +24,7 @@ use super::verification::Verifier;
 use crate::controllers::context::Context;
 use crate::controllers::errors::NoBackup;
 use crate::state::clock;
+use crate::state::published::Published;
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -308,8 +309,8 @@ impl Monitor {
     /// Lists the store before somebody relies on a saved volume, since a file can be deleted or cut short at any time.
     /// Returns false if a volume that counted as saved no longer does.
     pub(crate) async fn confirm_saved_volumes(&self) -> bool {
-        let mut volumes = self.context.volumes.subscribe();
-        let saved = saved_backups(&volumes.borrow());
+        let mut published = self.context.published.clone();
+        let saved = saved_backups(&published.borrow().volumes);
         if saved.is_empty() {
             return true;
         }
@@ -318,12 +319,12 @@ impl Monitor {
         let mut defects = proof::check_backups(&self.repository, saved.iter());
         defects.retain(|_, check| !matches!(check, BackupCheck::Restorable(_)));
         // `run` tells the planner.
-        let is_known = |volumes: &Vec<Row>| {
-            saved_backups(volumes)
+        let is_known = |published: &Arc<Published>| {
+            saved_backups(&published.volumes)
                 .iter()
                 .all(|id| !defects.contains_key(id))
         };
-        let _ = timeout(CONFIRMED_WITHIN, volumes.wait_for(is_known)).await;
+        let _ = timeout(CONFIRMED_WITHIN, published.wait_for(is_known)).await;
         defects.is_empty()
     }
 

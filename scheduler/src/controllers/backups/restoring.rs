@@ -37,6 +37,7 @@ use crate::controllers::errors::{NoBackup, NoKeys};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::aside;
 use crate::options_gate;
+use crate::state::facts::Fact;
 use crate::state::freshness;
 use crate::told::events::NewEvent;
 use crate::told::history::largest_database;
@@ -309,10 +310,9 @@ impl RestoreChecker {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(source.clone());
         // If the event is lost, staging begins after the check.
-        let _ = self
-            .context
+        self.context
             .results
-            .try_send(Event::RestoreCheckBegan(source));
+            .try_send(Fact::Event(Event::RestoreCheckBegan(source)));
     }
 
     pub(crate) fn candidate(&self) -> Option<RestoreSource> {

@@ -183,7 +183,7 @@ impl Verifier {
             let _ = this
                 .context
                 .results
-                .send(Event::VerificationEnded(task_id))
+                .send_event(Event::VerificationEnded(task_id))
                 .await;
             // A backup that was taken meanwhile has had to wait for its own.
             this.start_due();
@@ -311,7 +311,7 @@ impl Verifier {
         begun_within: Duration,
     ) -> Found {
         let asked = Event::VerificationAsked(asked);
-        let _ = self.context.results.send(asked).await;
+        let _ = self.context.results.send_event(asked).await;
         let has_begun = told.wait_for(|told| !matches!(told, Told::Nothing));
         if timeout(begun_within, has_begun).await.is_err() {
             let needs = &self.context.published.borrow().target.needs;

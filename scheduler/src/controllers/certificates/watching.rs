@@ -21,7 +21,6 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
@@ -31,6 +30,7 @@ use super::trying::Tried;
 use super::{Certificates, are_needed, reading};
 use crate::adapters::members::client::{Client, certificate_of};
 use crate::state::clock;
+use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// Certificates change every two months.
@@ -53,7 +53,7 @@ pub(crate) async fn watch_certificates(
     client: Client,
     certificates: Arc<Certificates>,
     published: PublishedReceiver,
-    results: mpsc::Sender<Event>,
+    facts: FactSender,
 ) {
     let mut looked = None::<Instant>;
     // The executors whose members were seen.
@@ -62,7 +62,7 @@ pub(crate) async fn watch_certificates(
     let mut own = None::<(Timestamp, Instant, Authority)>;
     let (mut tried, mut cannot_sign) = (Tried::default(), None);
     let mut is_distrusted = false;
-    while !results.is_closed() {
+    while !facts.is_closed() {
         let now = Arc::clone(&published.borrow());
         let numbers = now.state.authority();
         let pause = match numbers.rotation {
@@ -118,7 +118,7 @@ pub(crate) async fn watch_certificates(
         let why = certificates.cannot_sign(numbers);
         let why = why.or_else(|| tried.why.clone()).filter(|_| is_needed);
         if cannot_sign.as_ref() != Some(&why) {
-            let _ = results.send(Event::CannotSign(why.clone())).await;
+            let _ = facts.send_event(Event::CannotSign(why.clone())).await;
             cannot_sign = Some(why);
         }
         if certificates.signer == Signer::Members {
@@ -131,7 +131,7 @@ pub(crate) async fn watch_certificates(
             looked = Some(Instant::now());
         }
         if is_time || has_new || has_expired {
-            let answered = look(&certificates, &now, &results).await;
+            let answered = look(&certificates, &now, &facts).await;
             certificates.check_server_names(&client, &now).await;
             seen = members(&now)
                 .filter(|it| answered.contains(&it.pod))
@@ -146,7 +146,7 @@ pub(crate) async fn watch_certificates(
 async fn look(
     certificates: &Arc<Certificates>,
     now: &Published,
-    results: &mpsc::Sender<Event>,
+    facts: &FactSender,
 ) -> BTreeSet<SlotName> {
     let asked: JoinSet<_> = members(now)
         .map(|ports| ask(Arc::clone(certificates), ports))
@@ -157,7 +157,9 @@ async fn look(
         if seen.clients.is_some() || seen.peers.is_some() {
             answered.insert(pod);
             // Fails only when the event loop is gone.
-            let _ = results.send(Event::CertificatesSeen { pod, seen }).await;
+            let _ = facts
+                .send_event(Event::CertificatesSeen { pod, seen })
+                .await;
         }
     }
     answered

@@ -25,8 +25,8 @@ use crate::controllers::context::Context;
 use crate::controllers::errors::{NoBackup, NoKeys, caught};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::controllers::keyspace::{KeyReader, aside};
-
-use crate::state::commands::{Actor, JobReport};
+use crate::state::commands::Actor;
+use crate::state::facts::Fact;
 use crate::told::events::NewEvent;
 use etcd_planner::model::state::OperationResult;
 
@@ -162,11 +162,9 @@ impl PrefixRestore {
                 OperationResult::Failed(cause)
             }
         };
-        // If the event loop's queue is full, the next start reports it.
-        let _ = self
-            .context
-            .job_reports
-            .try_send(JobReport::PartialRestoreEnded(result));
+        self.context
+            .results
+            .send_detached(Fact::PartialRestoreEnded(result));
     }
 
     /// It may have been under way, so operators have to know.

@@ -17,11 +17,17 @@ use etcd_config::Options;
 use etcd_planner::model::state::TargetId;
 use history::{Comparison, History};
 use revocation::{Outdated, Revocations};
+use tokio::sync::watch;
 use tracing::warn;
 
-use super::context::Context;
+use super::findings::Findings;
 use crate::adapters::credential_file::{self, CredentialFile};
+use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::{Entry, Store, StoreError, this_scheduler};
+use crate::state::clock;
+use crate::state::facts::FactSender;
+use crate::state::published::PublishedReceiver;
+use crate::told::events::{EventLog, NewEvent};
 
 const KEY: &str = "secret-digests";
 
@@ -47,7 +53,11 @@ impl ActiveSecrets {
 }
 
 pub(crate) struct SecretWatcher {
-    context: Arc<Context>,
+    published: PublishedReceiver,
+    facts: FactSender,
+    revoked: RevokedSecrets,
+    events: Arc<EventLog>,
+    findings: watch::Sender<Findings>,
     store: Arc<Store>,
     entry: Entry<History>,
     options: Options,
@@ -82,7 +92,11 @@ impl WatchedFiles {
 impl SecretWatcher {
     /// Retired secrets are filtered when this returns, so it has to precede the API and the event loop.
     pub(crate) fn open(
-        context: Arc<Context>,
+        published: PublishedReceiver,
+        facts: FactSender,
+        revoked: RevokedSecrets,
+        events: Arc<EventLog>,
+        findings: watch::Sender<Findings>,
         store: &Arc<Store>,
         options: &Options,
     ) -> Result<Self, StoreError> {
@@ -91,10 +105,14 @@ impl SecretWatcher {
             history.key = uuid::Uuid::new_v4().to_string();
         }
         history.scheduler = this_scheduler();
-        let target = context.published.borrow().target_id.clone();
+        let target = published.borrow().target_id.clone();
         let watched = WatchedFiles::new(target, options, history.key.clone());
         let watcher = SecretWatcher {
-            context,
+            published,
+            facts,
+            revoked,
+            events,
+            findings,
             store: Arc::clone(store),
             entry,
             options: options.clone(),
@@ -117,7 +135,7 @@ impl SecretWatcher {
     /// Runs as long as the event loop.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut changes = credential_file::Changes::subscribe();
-        while !self.context.results.is_closed() {
+        while !self.facts.is_closed() {
             self.refresh().await;
             changes.next_or_retry().await;
         }
@@ -133,7 +151,7 @@ impl SecretWatcher {
     /// It blocks.
     pub(crate) fn read_files(&self) -> Result<(), StoreError> {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        let target = self.context.published.borrow().target_id.clone();
+        let target = self.published.borrow().target_id.clone();
         if target != watched.target
             && let Some(stored) = self.store.options(&target)?
         {
@@ -154,12 +172,11 @@ impl SecretWatcher {
             .current
             .retain(|option, _| watched.paths.contains_key(option.as_str()));
         let changes = revocations.update(&host, &snapshot);
-        self.context
-            .secrets
-            .revoked
-            .replace(revocations.retired_secrets());
+        self.revoked.replace(revocations.retired_secrets());
         for (option, how) in changes {
-            self.context.announce(What::SecretChanged { option }, &how);
+            let event =
+                NewEvent::of_service(What::SecretChanged { option }).because(Some(how));
+            self.events.add(vec![event], clock::now());
         }
         let outdated: Vec<Condition> = watched
             .paths
@@ -168,7 +185,7 @@ impl SecretWatcher {
                 Some(condition(option, path, *revocations.outdated.get(*option)?))
             })
             .collect();
-        self.context.findings.send_modify(|findings| {
+        self.findings.send_modify(|findings| {
             // Without a token, nobody can read `status`.
             for new in outdated
                 .iter()

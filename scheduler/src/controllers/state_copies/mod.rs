@@ -19,12 +19,14 @@ use tracing::{info, warn};
 use super::backups::repository::Repository;
 use super::certificates::{self, CertificateError, Certificates};
 use super::errors::NoBackup;
-use super::jobs::{Job, JobKind};
+use super::findings::Findings;
+use super::jobs::{Job, JobKind, Jobs};
 use crate::adapters::credential_file;
 use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
-use crate::state::published::Published;
+use crate::state::facts::FactSender;
+use crate::state::published::{Published, PublishedReceiver};
 
 const KEY: &str = "installation";
 /// Finds a copy that was deleted or damaged.
@@ -75,8 +77,23 @@ struct Installation {
     has_restored_cas: bool,
 }
 
+/// The parts of the scheduler that [`StateCopies`] uses.
+pub(crate) struct Wiring {
+    pub(crate) repository: Arc<Repository>,
+    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) store: Arc<Store>,
+    pub(crate) published: PublishedReceiver,
+    pub(crate) facts: FactSender,
+    pub(crate) findings: watch::Sender<Findings>,
+}
+
 pub(crate) struct StateCopies {
     repository: Arc<Repository>,
+    jobs: Arc<Jobs>,
+    published: PublishedReceiver,
+    facts: FactSender,
+    findings: watch::Sender<Findings>,
     certificates: Arc<Certificates>,
     store: Arc<Store>,
     masters: Vec<String>,
@@ -87,17 +104,16 @@ pub(crate) struct StateCopies {
 }
 
 impl StateCopies {
-    pub(crate) fn open(
-        repository: &Arc<Repository>,
-        certificates: &Arc<Certificates>,
-        store: &Arc<Store>,
-        options: &Options,
-    ) -> Result<Self, StoreError> {
-        let (entry, installation) = Entry::open(store, KEY)?;
+    pub(crate) fn open(wiring: Wiring, options: &Options) -> Result<Self, StoreError> {
+        let (entry, installation) = Entry::open(&wiring.store, KEY)?;
         Ok(StateCopies {
-            repository: Arc::clone(repository),
-            certificates: Arc::clone(certificates),
-            store: Arc::clone(store),
+            repository: wiring.repository,
+            jobs: wiring.jobs,
+            published: wiring.published,
+            facts: wiring.facts,
+            findings: wiring.findings,
+            certificates: wiring.certificates,
+            store: wiring.store,
             masters: options.scheduler.masters.clone(),
             entry,
             installation: tokio::sync::Mutex::new(installation),
@@ -106,7 +122,7 @@ impl StateCopies {
     }
 
     fn published(&self) -> Arc<Published> {
-        Arc::clone(&self.repository.context.published.borrow())
+        Arc::clone(&self.published.borrow())
     }
 
     fn is_configured(&self) -> bool {
@@ -114,9 +130,7 @@ impl StateCopies {
     }
 
     fn report(&self, failure: Option<String>) {
-        self.repository
-            .context
-            .findings
+        self.findings
             .send_modify(|findings| findings.state_copy_failure = failure);
     }
 
@@ -131,10 +145,10 @@ impl StateCopies {
                 state.uninstall().is_some(),
             )
         };
-        let mut updates = self.repository.context.published.clone();
+        let mut updates = self.published.clone();
         let (mut attempted, mut due) = (None, Instant::now());
         let mut changes = credential_file::Changes::subscribe();
-        while !self.repository.context.results.is_closed() {
+        while !self.facts.is_closed() {
             let published = self.published();
             if !published.state.has_begun() {
                 self.look_for_lost_state().await;
@@ -146,8 +160,6 @@ impl StateCopies {
                 ));
                 if inputs != attempted || Instant::now() >= due {
                     let saved = self
-                        .repository
-                        .context
                         .jobs
                         .run(JobKind::StateCopy, &Job::default(), |_| {
                             self.save(&published)

@@ -214,15 +214,13 @@ impl StateCopies {
 
     /// The numbers come first, since CAs that the persisted state does not name are dropped.
     async fn restore_cas(&self, copy: &StateCopy) -> Result<(), StateCopyError> {
-        let (context, numbers) = (&self.repository.context, &copy.state.authority);
+        let numbers = &copy.state.authority;
         let persisted = async {
-            context
-                .results
-                .send(Event::AuthorityRestored(numbers.clone()))
+            self.facts
+                .send_event(Event::AuthorityRestored(numbers.clone()))
                 .await
                 .ok()?;
-            context
-                .published
+            self.published
                 .clone()
                 .wait_for(|published| published.state.authority() == numbers)
                 .await

@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_api::backups::{Backup, BackupState, VerifiedMoment};
 use etcd_backup::catalog::TimelineInfo;
 use etcd_config::Options;
-use etcd_planner::Model;
-use etcd_planner::view::volumes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -79,9 +78,9 @@ impl Backups {
             .map(|target| target.given_options())
             .unwrap_or_default();
         context.fence = store.fence();
-        context.findings.send_modify(|findings| {
-            findings.is_migration_incomplete = saved.is_migration_incomplete
-        });
+        context
+            .is_migration_incomplete
+            .store(saved.is_migration_incomplete, Ordering::SeqCst);
         let backups = Backups {
             persisted: Some(entry),
             ..Backups::with_context(options, &given, context)
@@ -122,15 +121,10 @@ impl Backups {
         Ok(backups)
     }
 
-    /// Publishes the volumes. That has to precede any retention, since it pins their backups.
-    pub(crate) fn publish_volumes(&self, model: &Model) {
-        self.context.volumes.send_replace(volumes::rows(model));
-    }
-
     /// Runs as long as the event loop.
     pub(crate) async fn keep_persisted(self: Arc<Self>) {
         let (sender, mut requests) = mpsc::channel(1);
-        self.context.save_requests.send_replace(sender);
+        self.context.save_requests.send_replace(Some(sender));
         while !self.context.results.is_closed() {
             // Dropping a request answers it.
             let _request = timeout(SAVE_INTERVAL, requests.recv()).await;
@@ -168,9 +162,8 @@ impl Backups {
             not_verified,
             is_migration_incomplete: self
                 .context
-                .findings
-                .borrow()
-                .is_migration_incomplete,
+                .is_migration_incomplete
+                .load(Ordering::SeqCst),
 
             attempt: self.full.export(),
             last_begun_at_ms: self.full.last_begun_at_ms(),

@@ -23,7 +23,6 @@ use etcd_planner::{Event, Timestamp};
 use futures_util::stream::BoxStream;
 use mesos_v1::v1;
 use tempfile::TempDir;
-use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, advance, sleep};
 
@@ -34,6 +33,7 @@ use crate::controllers::jobs::Job;
 use crate::samples;
 use crate::state::clock::Clock;
 use crate::state::commands::Actor;
+use crate::state::facts::{self, FactReceiver};
 use crate::state::published::Published;
 use crate::told::events::EventLog;
 
@@ -43,7 +43,7 @@ struct Service {
     backups: Arc<Backups>,
     options: Options,
     _published: watch::Sender<Arc<Published>>,
-    _events: mpsc::Receiver<Event>,
+    _events: FactReceiver,
     _state: TempDir,
 }
 
@@ -87,7 +87,7 @@ impl Service {
         ) = (2, 0, 0, 0, 0);
 
         let (sender, published) = watch::channel(Arc::new(published));
-        let (results, events) = mpsc::channel(1000);
+        let (results, events) = facts::channel();
         let members = Client::without_store(&published);
         let log = Arc::new(EventLog::starting("test", calendar));
         let mut context =

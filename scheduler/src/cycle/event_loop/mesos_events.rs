@@ -224,7 +224,7 @@ impl EventLoop {
             }
         };
         let certificates = Arc::clone(&self.wiring.certificates);
-        let results = self.wiring.results_sender.clone();
+        let facts = self.wiring.fact_sender.clone();
         let mesos_jobs = self.wiring.mesos_jobs.clone();
         spawn_detached(async move {
             let Some(signed) = certificates.sign(&wanted).await else {
@@ -233,7 +233,7 @@ impl EventLoop {
             let refused = signed.as_ref().err().map(ToString::to_string);
             // Both fail only when the process is ending.
             let answered = Event::CertificatesAnswered { pod, refused };
-            let _ = results.send(answered).await;
+            let _ = facts.send_event(answered).await;
             let Ok(signed) = signed else {
                 return;
             };
@@ -319,7 +319,7 @@ impl EventLoop {
             let pod = slot.map(|(pod, _)| pod);
             // Mesos has no reason of its own for this.
             if status.message().contains(FETCH_FAILED) {
-                let errors = self.wiring.backups.context.fetch_errors.borrow();
+                let errors = self.wiring.fetch_errors.borrow();
                 let known = pod.and_then(|pod| errors.get(&pod));
                 match known.filter(|(target, _)| *target == self.model.target_id) {
                     Some((_, error)) => translated.words.clone_from(error),

@@ -3,18 +3,17 @@
 
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
-
 use etcd_planner::commands::{judging, operations, plan_commands};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanCommand;
 use etcd_planner::model::state::OperationId;
-
 use tracing::info;
 
 use super::EventLoop;
 use crate::state::clock;
 use crate::state::commands::{
-    Accepted, Actor, Command, CommandRefusal, JobReport, Mode, Order, Reply, Taken,
+    Accepted, Actor, Command, CommandRefusal, LoopCommand, Mode, OperationStart, Order,
+    Reply, Taken,
 };
 
 /// An answer that waits until the command is stored.
@@ -31,7 +30,17 @@ pub(super) struct Answer {
 
 impl EventLoop {
     /// Takes in a command. Returns whether the next one has to be judged by a new plan.
-    pub(super) fn take_order(&mut self, order: Order) -> bool {
+    pub(super) fn take_command(&mut self, command: LoopCommand) -> bool {
+        match command {
+            LoopCommand::Operator(order) => self.take_order(order),
+            LoopCommand::StartOperation(start) => {
+                self.start_operation(start);
+                false
+            }
+        }
+    }
+
+    fn take_order(&mut self, order: Order) -> bool {
         let Order {
             by,
             command,
@@ -94,25 +103,16 @@ impl EventLoop {
         Some(self.model.state.operations().all().last()?.id)
     }
 
-    pub(super) fn take_job_report(&mut self, report: JobReport) {
+    fn start_operation(&mut self, start: OperationStart) {
+        let OperationStart {
+            by,
+            request,
+            goal,
+            reply,
+        } = start;
         self.apply(Event::Tick);
-        match report {
-            JobReport::Started {
-                by,
-                request,
-                goal,
-                reply,
-            } => {
-                let id = operations::add(&mut self.model, request, &by.to_string(), goal);
-                self.started_jobs.push((reply, id));
-            }
-            JobReport::PartialRestoreEnded(result) => {
-                operations::finish_partial_restore(&mut self.model, &result)
-            }
-            JobReport::Ended(id, result) => {
-                operations::finish_job(&mut self.model, id, result)
-            }
-        }
+        let id = operations::add(&mut self.model, request, &by.to_string(), goal);
+        self.started_jobs.push((reply, id));
     }
 
     /// Answers the commands that are stored.

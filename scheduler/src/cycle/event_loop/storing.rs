@@ -127,7 +127,7 @@ impl EventLoop {
             self.store.delete()?;
             self.has_left = true;
             // A framework that subscribes again would exist again.
-            self.wiring.session.close();
+            self.wiring.unsubscribe.cancel();
             self.answer();
             info!("the service is removed, and its state is deleted");
         }
@@ -143,13 +143,18 @@ impl EventLoop {
     }
 
     fn show_without_plan(&self, why: WaitingReason) {
-        let shown = Published::of(
+        let mut shown = Published::of(
             &self.model,
             Default::default(),
             Some(why),
             clock::monotonic(),
         )
         .expiring(&self.model, self.awake_at);
+        // Retention and operators act on the volumes, so they must not see a state that may never be stored. The need for
+        // the task list is kept too, since only a pass can act on that list.
+        let last = Arc::clone(&self.wiring.published.borrow());
+        shown.volumes.clone_from(&last.volumes);
+        shown.needs_task_list = last.needs_task_list;
         self.wiring.published.send_replace(Arc::new(shown));
     }
 

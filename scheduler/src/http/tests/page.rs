@@ -239,7 +239,7 @@ async fn an_open_scheduler_is_only_shown() {
 
 /// A loop that takes every command, and notes it.
 fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
-    let mut commands = std::mem::replace(&mut service.commands, mpsc::channel(1).1);
+    let mut commands = std::mem::replace(&mut service.commands, Orders::channel().1);
     let notes = Arc::new(std::sync::Mutex::new(Vec::new()));
     let noted = Arc::clone(&notes);
     tokio::spawn(async move {

@@ -12,7 +12,7 @@ const NOTHING_TO_DO: &str = "Command has already been reported or completed";
 /// and planning.
 fn obeying(mut model: Model) -> Service {
     let service = Service::of(&model);
-    let (commands, mut received) = mpsc::channel::<Order>(1);
+    let (commands, mut received) = Orders::channel();
     let (published, receiver) = watch::channel(Arc::new(samples::published(&model)));
     tokio::spawn(async move {
         while let Some(order) = received.recv().await {

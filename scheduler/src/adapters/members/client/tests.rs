@@ -9,13 +9,13 @@ use etcd_planner::model::state::{UnmanagedMember, Update, UpdateAttempt};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::*;
 use crate::adapters::store::fence::tests::StandInLock;
 use crate::samples;
-use crate::state::observer::ObservationReceiver;
+use crate::state::facts::{self, FactReceiver};
 
 const POD: SlotName = SlotName::of(0);
 
@@ -115,7 +115,7 @@ struct Site {
     url: String,
     target_port: watch::Sender<u16>,
     published: watch::Sender<Arc<Published>>,
-    observations: ObservationReceiver,
+    observations: FactReceiver,
     lock: Arc<StandInLock>,
     client: Client,
 }
@@ -140,11 +140,11 @@ impl Site {
         (placement.address, placement.needs.client_port) =
             (address.ip().to_string(), address.port());
         let published = watch::Sender::new(Arc::new(published));
-        let (observer, observations) = mpsc::channel(16);
+        let (facts, observations) = facts::channel();
         let lock = Arc::<StandInLock>::default();
         let client = Client::new(
             published.subscribe(),
-            Observer::new(observer),
+            facts,
             Fence(Some(lock.clone())),
             Breaker::default(),
         );
@@ -212,9 +212,9 @@ async fn another_cluster_is_neither_believed_nor_changed() {
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
     let found = ClusterId(other.client.status().await.unwrap().cluster_id);
-    let (_, observation) = site.observations.try_recv().unwrap();
+    let observation = site.observations.try_recv().unwrap();
     assert!(
-        matches!(&observation, Observation::Probe(POD, Ok(answer)) if answer.cluster_id == found),
+        matches!(&observation, Fact::Observation(_, Observation::Probe(POD, Ok(answer))) if answer.cluster_id == found),
         "{observation:?}"
     );
     let error = error_of(async || writing.grant_lease(60).await).await;
@@ -316,19 +316,19 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
         *published.state.edit_authentication() = true;
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));
-        let (results, mut events) = mpsc::channel(1);
+        let (facts, mut events) = facts::channel();
         let client = Client::without_store(&published.subscribe());
         let watcher = tokio::spawn(crate::adapters::members::users::watch_password(
             client,
             crate::adapters::secrets::SecretReader::default(),
             published.subscribe(),
-            results,
+            facts,
         ));
         let event =
             tokio::time::timeout(Duration::from_secs(seconds), events.recv()).await;
         watcher.abort();
         assert_eq!(
-            matches!(event, Ok(Some(Event::RootPasswordRead))),
+            matches!(event, Ok(Some(Fact::Event(Event::RootPasswordRead)))),
             is_set,
             "{version}"
         );

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::samples;
+use crate::state::facts::{self, Fact};
 
 /// What the scheduler is registered as while it looks around.
 const WITNESS: &str = "witness";
@@ -151,12 +152,12 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         roles: vec!["etcd-role".into()],
         ..Default::default()
     };
-    let (results, mut said) = mpsc::channel(1);
+    let (facts, mut said) = facts::channel();
     let looker = Looker {
         witness: Witness::of(SessionConfig::new(masters.clone(), service)),
         master: OperatorClient::new(masters, &Access::default()).unwrap(),
         published,
-        results,
+        facts,
         had_authorities: false,
     };
     let (_lost_state, lost) = watch::channel(LostState::NotRestored);
@@ -164,7 +165,7 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
     let first = async {
         tokio::select! {
             biased;
-            Some(Event::NotAdopted(why)) = said.recv() => why.to_string(),
+            Some(Fact::Event(Event::NotAdopted(why))) = said.recv() => why.to_string(),
             Ok(_) = Box::pin(looker.state_to_begin_with(lost, &members)) => "subscribes".to_owned(),
         }
     };

@@ -19,6 +19,7 @@ use crate::controllers::backups::pins::{self, RETAINED_VOLUME_PREFIX};
 use crate::controllers::errors::{NoBackup, caught};
 use crate::controllers::jobs::Job;
 use crate::state::published::Published;
+use crate::state::published::find_once_published;
 
 /// How long the planner's result waits for the deletion of one earlier copy.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,9 +47,7 @@ pub(crate) struct Expected {
 impl FullBackups {
     /// The upload with this path: its secret, a slash, and the revision of the data.
     pub(crate) async fn expected_upload(&self, path: &str) -> Option<Expected> {
-        self.context
-            .find_once_published(|| self.find_upload(path))
-            .await
+        find_once_published(&self.context.published, || self.find_upload(path)).await
     }
 
     fn find_upload(&self, path: &str) -> Option<Expected> {
@@ -190,7 +189,7 @@ impl FullBackups {
         let _ = self
             .context
             .results
-            .send(Event::UploadEnded { secret, result })
+            .send_event(Event::UploadEnded { secret, result })
             .await;
     }
 }

@@ -271,7 +271,7 @@ async fn nothing_is_written_or_deleted_without_the_lock() {
 async fn a_save_is_awaited_also_after_a_restart_of_its_task() {
     let site = Site::new();
     let mut context = Context::clone(&site.scheduler("a").context);
-    let (results, _events) = mpsc::channel(1);
+    let (results, _events) = crate::state::facts::channel();
     context.results = results;
     let backups =
         Arc::new(Backups::open(&samples::options(), context, &site.state).unwrap());

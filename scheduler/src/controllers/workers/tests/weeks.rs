@@ -20,6 +20,7 @@ use futures_util::FutureExt;
 use self::world::{DAY, HOUR, World};
 use super::*;
 use crate::cycle::effects;
+use crate::state::facts::Fact;
 
 /// Six of the ten keys that an accident deletes are below the first prefix, so its restore brings back more than half.
 const PREFIXES: [(&str, usize); 2] = [("/app/shop/", 6), ("/app/billing/", 4)];
@@ -405,22 +406,28 @@ impl World {
                     is_automatic: false,
                 },
             };
-            let (results, mut events) = mpsc::channel(1);
+            let (results, mut events) = facts::channel();
             let metrics = Arc::default();
             Box::pin(effects::ask_etcd(
                 EffectId(1),
                 effect,
                 urls.clone(),
-                Arc::clone(&backups),
+                effects::EtcdAccess {
+                    published: context.published.clone(),
+                    members: context.members.clone(),
+                    readers: context.readers.clone(),
+                    secrets: context.secrets.clone(),
+                    backups: Arc::clone(&backups),
+                },
                 results,
                 metrics,
             ))
             .await;
             match events.recv().await {
-                Some(Event::EffectDone {
+                Some(Fact::Event(Event::EffectDone {
                     outcome: Outcome::Done,
                     ..
-                }) => Ok(()),
+                })) => Ok(()),
                 other => Err(other),
             }
         })

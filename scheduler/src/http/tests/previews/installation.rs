@@ -187,7 +187,7 @@ impl Installation {
             line.contains("--replace")
         );
         let body = self.document(line).to_string();
-        let (world, (sender, mut orders)) = (&mut self.world, mpsc::channel(1));
+        let (world, (sender, mut orders)) = (&mut self.world, Orders::channel());
         self.service.state.commands = sender;
         let published = Published::of(&world.model, BTreeMap::new(), None, world.now);
         let (agents, totals) = world.agents_with_totals();

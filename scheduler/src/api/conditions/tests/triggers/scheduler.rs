@@ -4,6 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::Router;
@@ -30,14 +31,14 @@ use crate::api::{ApiState, conditions};
 use crate::controllers::certificates::Certificates;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::state_file::StateFileWatcher;
-use crate::cycle::effects::{FileSource, JOBS_AT_MOST};
+use crate::cycle::effects::{EtcdAccess, FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring};
 use crate::http::tests::Service;
 use crate::options_gate::target::target;
 use crate::samples;
 use crate::start::supervisor::Supervisor;
-use crate::state::clock;
 use crate::state::published::Published;
+use crate::state::{clock, facts};
 use crate::told::events::Journal;
 
 type Trigger = fn(&mut Scheduler);
@@ -69,9 +70,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.configure(r#"{"etcd": {"tls_enabled": true, "use_auto_tls": true}}"#);
     }),
     (Code::TaskCrashed, |scheduler| {
-        let mut faults = scheduler.state.backups.context.task_faults.subscribe();
-        let supervisor =
-            Supervisor::new(scheduler.state.backups.context.task_faults.clone());
+        let supervisor = Supervisor::default();
+        let mut faults = supervisor.faults().subscribe();
+        scheduler.state.task_faults = faults.clone();
         scheduler.runtime.block_on(async {
             supervisor.spawn("faulty", &(), |()| async { panic!("a bug") });
             faults.changed().await.unwrap();
@@ -81,7 +82,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let state = &scheduler.state;
         state.store.delete().unwrap();
         StateFileWatcher::new(
-            Arc::clone(&state.backups.context),
+            state.published.clone(),
+            state.findings.clone(),
             Arc::clone(&state.store),
             &state.options,
         )
@@ -178,8 +180,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let backups = &scheduler.state.backups;
         backups
             .context
-            .findings
-            .send_modify(|findings| findings.is_migration_incomplete = true);
+            .is_migration_incomplete
+            .store(true, Ordering::SeqCst);
     }),
     (Code::DatabaseFillsUp, |scheduler| {
         let mut scenario = Scenario::healthy();
@@ -308,12 +310,19 @@ impl Scheduler {
         let state = &mut self.state;
         let published = watch::Sender::new(state.published());
         state.published = published.subscribe();
-        let (results_sender, results) = mpsc::channel(1);
+        let (fact_sender, facts) = facts::channel();
         let (mesos_jobs, _jobs) = mpsc::channel(JOBS_AT_MOST);
         let wiring = Wiring {
-            session: mpsc::channel(1).1,
-            results,
-            results_sender,
+            facts,
+            fact_sender,
+            unsubscribe: Default::default(),
+            fetch_errors: watch::channel(Default::default()).1,
+            etcd: EtcdAccess {
+                members: state.members.clone(),
+                readers: state.readers.clone(),
+                secrets: state.secrets.clone(),
+            },
+            executor_tls: None,
             commands: mpsc::channel(1).1,
             mesos_jobs,
             published,

@@ -20,7 +20,7 @@ use crate::adapters::members::memory_bytes;
 use crate::adapters::store::{Entry, Fence};
 use crate::start::supervisor::Supervisor;
 use crate::start::tasks;
-use crate::state::observer::Observer;
+use crate::state::facts::FactSender;
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -80,9 +80,15 @@ struct Promise {
 }
 
 impl Site {
+    fn publish_volumes(&self) {
+        self.published.send_modify(|published| {
+            Arc::make_mut(published).volumes.clone_from(&self.volumes)
+        });
+    }
+
     async fn start_scheduler(&self, store: &Arc<FaultyStore>) -> Scheduler {
         let published = self.published.subscribe();
-        let (results, events) = mpsc::channel(1000);
+        let (results, events) = facts::channel();
         let breaker = Breaker::open(
             &self.state,
             published.clone(),
@@ -92,7 +98,7 @@ impl Site {
         .unwrap();
         let client = Client::new(
             published.clone(),
-            Observer::default(),
+            FactSender::without_loop(),
             Fence::default(),
             breaker.clone(),
         );
@@ -106,7 +112,7 @@ impl Site {
             Arc::default(),
         );
         context.clock = self.clock.clone();
-        context.volumes.send_replace(self.volumes.clone());
+        self.publish_volumes();
         let faults = Arc::clone(store);
         context.store_layer = Arc::new(move |store| faults.around(store));
         let backups =
@@ -208,8 +214,7 @@ impl World {
 
     pub(super) fn change_volumes(&mut self, change: impl FnOnce(&mut Vec<Row>)) {
         change(&mut self.site.volumes);
-        let context = &self.scheduler.backups.context;
-        context.volumes.send_replace(self.site.volumes.clone());
+        self.site.publish_volumes();
     }
 
     /// The next scheduler gets an empty state directory and state store.
