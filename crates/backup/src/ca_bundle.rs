@@ -4,14 +4,14 @@ use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::BackupError;
+use crate::StoreError;
 use crate::settings::{CA_BUNDLE, Settings, is_pem};
 use crate::trusted_certificates::{self, HostCas};
 
 /// The TLS settings for a store. `None` without a bundle.
 pub(crate) fn client_config(
     settings: &Settings,
-) -> Result<Option<ClientConfig>, BackupError> {
+) -> Result<Option<ClientConfig>, StoreError> {
     let mut certificates = Vec::new();
     for (name, value) in settings {
         if name == CA_BUNDLE && !value.is_empty() {
@@ -22,13 +22,13 @@ pub(crate) fn client_config(
         return Ok(None);
     }
     let unusable =
-        |error| BackupError::Setting(format!("{CA_BUNDLE} cannot be used: {error}"));
+        |error| StoreError::Setting(format!("{CA_BUNDLE} cannot be used: {error}"));
     let config = trusted_certificates::client_config(certificates, HostCas::Trusted);
     Ok(Some(config.map_err(unusable)?.with_no_client_auth()))
 }
 
 /// `value` is PEM text, or the path of a file with it. It may be a secret in the wrong line, so errors repeat only an absolute path.
-fn read_certificates(value: &str) -> Result<Vec<CertificateDer<'static>>, BackupError> {
+fn read_certificates(value: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let pem = if is_pem(value) {
         value.as_bytes().to_vec()
     } else {
@@ -38,14 +38,14 @@ fn read_certificates(value: &str) -> Result<Vec<CertificateDer<'static>>, Backup
             } else {
                 "its path is not absolute"
             };
-            BackupError::Setting(format!(
+            StoreError::Setting(format!(
                 "cannot read the file of {CA_BUNDLE} ({path}): {error}"
             ))
         })?
     };
     match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
         Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err(BackupError::Setting(format!(
+        _ => Err(StoreError::Setting(format!(
             "{CA_BUNDLE} has no valid certificate in PEM format"
         ))),
     }

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
-use crate::{BackupError, Manifest};
+use crate::{Manifest, StoreError};
 
-type Pieces<Piece> = BoxStream<'static, Result<Piece, BackupError>>;
+type Pieces<Piece> = BoxStream<'static, Result<Piece, StoreError>>;
 
 /// Compares size and checksum, and passes on the last piece only after that.
 pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Bytes> {
@@ -21,13 +21,13 @@ pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Byt
         start,
         async |(mut archive, mut sum, bytes_left, expected)| {
             let mismatch = || {
-                BackupError::Damaged(
+                StoreError::Damaged(
                     "the archive has another checksum than its manifest".to_owned(),
                 )
             };
             let Some(piece) = archive.try_next().await? else {
                 if bytes_left > 0 {
-                    return Err(BackupError::Damaged("the archive is incomplete, or not the one with its manifest's checksum".to_owned()));
+                    return Err(StoreError::Damaged("the archive is incomplete, or not the one with its manifest's checksum".to_owned()));
                 }
                 let is_intact = hex::encode(sum.finish()) == expected;
                 return if is_intact { Ok(None) } else { Err(mismatch()) };

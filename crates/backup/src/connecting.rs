@@ -22,7 +22,7 @@ use crate::rclone::{self, Rclone};
 use crate::sending::Connector;
 use crate::settings::{self, Settings};
 use crate::store::Folders;
-use crate::{BackupError, ca_bundle};
+use crate::{StoreError, ca_bundle};
 
 /// For the next piece of an answer. The whole answer may take as long as it needs.
 pub(crate) const SILENT_FOR: Duration = Duration::from_secs(30);
@@ -66,16 +66,16 @@ macro_rules! built {
 pub(crate) fn connect(
     url: &str,
     settings: Settings,
-) -> Result<(Arc<dyn ObjectStore>, Folders), BackupError> {
+) -> Result<(Arc<dyn ObjectStore>, Folders), StoreError> {
     if let Some(folder) = url.strip_prefix(rclone::SCHEME) {
         let store = Rclone::new(folder, settings::for_rclone(settings)?)?;
         return Ok((Arc::new(store.clone()), Folders::Rclone(store)));
     }
-    let wrong = |why: object_store::Error| BackupError::Url(why.to_string());
-    let url = Url::parse(url).map_err(|why| BackupError::Url(why.to_string()))?;
+    let wrong = |why: object_store::Error| StoreError::Url(why.to_string());
+    let url = Url::parse(url).map_err(|why| StoreError::Url(why.to_string()))?;
     if url.password().is_some() {
         let why = "the URL of a store must not contain a password";
-        return Err(BackupError::Url(why.to_owned()));
+        return Err(StoreError::Url(why.to_owned()));
     }
     let (kind, folder) =
         ObjectStoreScheme::parse(&url).map_err(|why| wrong(why.into()))?;
@@ -118,7 +118,7 @@ pub(crate) fn connect(
         }
         _ => {
             let why = format!("backups cannot be kept at {}://", url.scheme());
-            return Err(BackupError::Url(why));
+            return Err(StoreError::Url(why));
         }
     };
     let store = PrefixStore::new(store, folder);

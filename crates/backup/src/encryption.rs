@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{AsyncReadExt, StreamExt, TryStreamExt};
 
-use crate::BackupError;
+use crate::StoreError;
 use crate::catalog::KeyId;
 
 /// The setting with the secret key, as `age-keygen` prints it.
@@ -23,13 +23,13 @@ pub(crate) const KEY_BEGINS_WITH: &str = "AGE-SECRET-KEY-";
 const PIECE_BYTES: usize = 64 << 10;
 
 /// The keys of the settings. All of them decrypt, and the last one encrypts.
-pub(crate) fn keys(settings: &[(String, String)]) -> Result<Vec<Key>, BackupError> {
+pub(crate) fn keys(settings: &[(String, String)]) -> Result<Vec<Key>, StoreError> {
     let found = settings.iter().filter(|(name, _)| name == SETTING);
     let keys = found.flat_map(|(_, keys)| keys.split(',')).map(|key| {
         key.trim().to_ascii_uppercase().parse().map_err(|_| {
             let expected =
                 format!("the line {KEY_BEGINS_WITH}1... that age-keygen prints");
-            BackupError::Key(format!("{SETTING} is wrong. It has to be {expected}"))
+            StoreError::Key(format!("{SETTING} is wrong. It has to be {expected}"))
         })
     });
     let mut keys: Vec<Result<Key, _>> = keys.collect();
@@ -95,7 +95,7 @@ pub(crate) struct Encrypting {
 }
 
 impl Encrypting {
-    pub(crate) fn new(key: &Key) -> Result<Self, BackupError> {
+    pub(crate) fn new(key: &Key) -> Result<Self, StoreError> {
         let encryptor = Encryptor::with_recipients(iter::once(&key.to_public() as _));
         let encryptor = encryptor.map_err(io::Error::other)?;
         let output = Ciphertext::default();
@@ -127,9 +127,9 @@ impl Encrypting {
 
 /// Decrypts an archive.
 pub(crate) async fn decrypted(
-    archive: BoxStream<'static, Result<Bytes, BackupError>>,
+    archive: BoxStream<'static, Result<Bytes, StoreError>>,
     keys: &[Key],
-) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, BackupError> {
+) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, StoreError> {
     let archive = archive.map_err(io::Error::other).into_async_read();
     let decryptor = Decryptor::new_async_buffered(archive).await;
     let reader =
@@ -137,7 +137,7 @@ pub(crate) async fn decrypted(
     let reader = reader.map_err(|why| match why {
         DecryptError::NoMatchingKeys => {
             let why = format!("the backup is encrypted for another key than {SETTING}");
-            BackupError::Key(why)
+            StoreError::Key(why)
         }
         DecryptError::Io(why) => read_error(why),
         _ => damaged(),
@@ -151,15 +151,15 @@ pub(crate) async fn decrypted(
     Ok(data.boxed())
 }
 
-fn damaged() -> BackupError {
-    BackupError::Damaged("the encrypted archive is damaged, or its end is missing".into())
+fn damaged() -> StoreError {
+    StoreError::Damaged("the encrypted archive is damaged, or its end is missing".into())
 }
 
 /// What the store said comes through as it was. It is no sign of damage.
-fn read_error(why: io::Error) -> BackupError {
+fn read_error(why: io::Error) -> StoreError {
     match why.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => damaged(),
-        _ => why.downcast().unwrap_or_else(BackupError::Archive),
+        _ => why.downcast().unwrap_or_else(StoreError::Archive),
     }
 }
 

@@ -6,7 +6,7 @@ use std::{io, iter};
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
 
-use crate::BackupError;
+use crate::StoreError;
 use crate::settings::{self, CA_BUNDLE, Settings};
 
 /// Stands for a secret.
@@ -50,14 +50,14 @@ impl Place {
     }
 
     /// What the store said, without secrets.
-    pub(crate) fn explain(&self, why: object_store::Error) -> BackupError {
+    pub(crate) fn explain(&self, why: object_store::Error) -> StoreError {
         let text = self.in_words(&why);
         let hidden = self.secrets.iter();
-        BackupError::Store(hidden.fold(text, |text, it| text.replace(it, HIDDEN)))
+        StoreError::Store(hidden.fold(text, |text, it| text.replace(it, HIDDEN)))
     }
 
     /// The same, of an archive that is being written.
-    pub(crate) fn explain_writing(&self, why: io::Error) -> BackupError {
+    pub(crate) fn explain_writing(&self, why: io::Error) -> StoreError {
         match why.downcast::<object_store::Error>() {
             Ok(why) => self.explain(why),
             Err(why) => why.into(),

@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::BackupError;
+use crate::StoreError;
 use crate::settings::Settings;
 
 /// What the URL of such a store begins with. The rest has `rclone`'s own form: `remote:path`.
@@ -136,7 +136,7 @@ impl Listed {
 
 impl Rclone {
     /// For example `nas:backups`. Without a remote, `rclone` would write to our own disk.
-    pub(crate) fn new(folder: &str, settings: Settings) -> Result<Self, BackupError> {
+    pub(crate) fn new(folder: &str, settings: Settings) -> Result<Self, StoreError> {
         let remote = folder.split_once(':').map(|(remote, _)| remote);
         if remote.is_none_or(|it| it.is_empty() || it.contains([',', '/'])) {
             let (remote, rest) = folder.split_once('/').unwrap_or((folder, ""));
@@ -144,7 +144,7 @@ impl Rclone {
                 true => "nas:FOLDER".to_owned(),
                 false => format!("{remote}:{rest}"),
             };
-            return Err(BackupError::Url(format!(
+            return Err(StoreError::Url(format!(
                 "the URL must name a remote, for example {SCHEME}{proposal}. The settings of the \
                  remote belong to the credentials"
             )));

@@ -9,7 +9,7 @@ use object_store::azure::AzureConfigKey as Azure;
 use object_store::gcp::GoogleConfigKey as Google;
 use url::Url;
 
-use crate::BackupError;
+use crate::StoreError;
 use crate::encryption::{KEY_BEGINS_WITH, SETTING as AGE_SECRET_KEY};
 
 /// Names and values.
@@ -72,8 +72,8 @@ const ALIKE: f64 = 0.75;
 /// So many wrong letters are a typing error.
 const WRONG_LETTERS: usize = 2;
 
-fn wrong(why: impl Into<String>) -> BackupError {
-    BackupError::Setting(why.into())
+fn wrong(why: impl Into<String>) -> StoreError {
+    StoreError::Setting(why.into())
 }
 
 fn meant(name: &str) -> Option<&'static str> {
@@ -110,7 +110,7 @@ fn is_related(name: &str, usual: &str) -> bool {
 
 /// What is said of a name that nothing understands. A line with only a secret in it can look like a
 /// name, so not every name is repeated.
-fn unknown(name: &str) -> BackupError {
+fn unknown(name: &str) -> StoreError {
     if let Some(meant) = meant(name) {
         return wrong(format!(
             "the setting {name} is unknown. Did you mean {meant}?"
@@ -162,7 +162,7 @@ pub fn is_for_store(variable: &str) -> bool {
 }
 
 /// Refuses a key of the encryption that has the name of something else.
-fn check_encryption(settings: &Settings) -> Result<(), BackupError> {
+fn check_encryption(settings: &Settings) -> Result<(), StoreError> {
     let is_key = |value: &str| value.to_ascii_uppercase().starts_with(KEY_BEGINS_WITH);
     let mut others = settings.iter().filter(|(name, _)| name != AGE_SECRET_KEY);
     match others.find(|(_, value)| is_key(value)) {
@@ -174,7 +174,7 @@ fn check_encryption(settings: &Settings) -> Result<(), BackupError> {
 }
 
 /// The variables for `rclone`. Any name can be one of them.
-pub(crate) fn for_rclone(mut settings: Settings) -> Result<Settings, BackupError> {
+pub(crate) fn for_rclone(mut settings: Settings) -> Result<Settings, StoreError> {
     check_encryption(&settings)?;
     // `rclone` would take certificates for the path of a file.
     settings.retain(|(name, value)| {
@@ -195,7 +195,7 @@ pub(crate) fn for_store(
     kind: &Kind,
     url: &Url,
     mut settings: Settings,
-) -> Result<Settings, BackupError> {
+) -> Result<Settings, StoreError> {
     check_encryption(&settings)?;
     let is_virtual_hosted = take_addressing_style(&mut settings)?;
     let is_ours = |name: &str| {
@@ -233,7 +233,7 @@ pub(crate) fn for_store(
 }
 
 /// Removes the addressing style from the settings, and returns whether it is `virtual`.
-fn take_addressing_style(settings: &mut Settings) -> Result<bool, BackupError> {
+fn take_addressing_style(settings: &mut Settings) -> Result<bool, StoreError> {
     // The AWS CLI's files have `addressing_style` below an empty `s3`.
     settings.retain(|(name, value)| name != "AWS_S3" || !value.is_empty());
     let is_style = |(name, _): &mut (String, String)| {
@@ -254,7 +254,7 @@ fn take_addressing_style(settings: &mut Settings) -> Result<bool, BackupError> {
 fn address_bucket_by_host(
     bucket: &str,
     settings: &mut Settings,
-) -> Result<(), BackupError> {
+) -> Result<(), StoreError> {
     if let Some((name, address)) = endpoint(settings).cloned() {
         let no_host_name = || {
             wrong(format!(
@@ -364,7 +364,7 @@ pub(crate) fn endpoint(settings: &Settings) -> Option<&(String, String)> {
     value(settings, S3::S3Endpoint).or_else(|| value(settings, S3::Endpoint))
 }
 
-fn check_s3(bucket: &str, settings: &Settings) -> Result<(), BackupError> {
+fn check_s3(bucket: &str, settings: &Settings) -> Result<(), StoreError> {
     // The library panics at them.
     for key in [S3::AccessKeyId, S3::SecretAccessKey, S3::Token, S3::Region] {
         if let Some((name, value)) = value(settings, key)
@@ -407,7 +407,7 @@ fn check_s3(bucket: &str, settings: &Settings) -> Result<(), BackupError> {
 }
 
 /// The library panics at anything else.
-fn check_url(name: &str, value: &str) -> Result<(), BackupError> {
+fn check_url(name: &str, value: &str) -> Result<(), StoreError> {
     let url = Url::parse(value).ok();
     let is_http = |it: &Url| ["http", "https"].contains(&it.scheme()) && it.has_host();
     match url.filter(is_http) {

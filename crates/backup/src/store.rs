@@ -61,7 +61,7 @@ const DELETED_AT_ONCE: usize = 8;
 
 /// Why a store cannot do something. No text has a secret.
 #[derive(Debug, thiserror::Error)]
-pub enum BackupError {
+pub enum StoreError {
     /// The URL is wrong.
     #[error("{0}")]
     Url(String),
@@ -109,7 +109,7 @@ pub struct Store {
     /// Their URLs, and why.
     not_opened: Vec<(String, String)>,
     /// Asked before each write and deletion.
-    fence: Arc<dyn Fn() -> Result<(), BackupError> + Send + Sync>,
+    fence: Arc<dyn Fn() -> Result<(), StoreError> + Send + Sync>,
 }
 
 impl Store {
@@ -123,7 +123,7 @@ impl Store {
         url: &str,
         settings: impl IntoIterator<Item = (String, String)>,
         service: &str,
-    ) -> Result<Self, BackupError> {
+    ) -> Result<Self, StoreError> {
         let connect = |settings| connecting::connect(url, settings);
         Self::open_with(url, settings, service, connect)
     }
@@ -138,7 +138,7 @@ impl Store {
         files: SandboxFiles,
         settings: impl IntoIterator<Item = (String, String)>,
         service: &str,
-    ) -> Result<Self, BackupError> {
+    ) -> Result<Self, StoreError> {
         Self::open_with(url, settings, service, |_| {
             Ok((Arc::new(files), Folders::None))
         })
@@ -148,8 +148,8 @@ impl Store {
         url: &str,
         settings: impl IntoIterator<Item = (String, String)>,
         service: &str,
-        connect: impl FnOnce(Settings) -> Result<(Arc<dyn ObjectStore>, Folders), BackupError>,
-    ) -> Result<Self, BackupError> {
+        connect: impl FnOnce(Settings) -> Result<(Arc<dyn ObjectStore>, Folders), StoreError>,
+    ) -> Result<Self, StoreError> {
         let settings: Settings = settings.into_iter().collect();
         let keys = encryption::keys(&settings)?;
         let place = Arc::new(Place::new(url, &settings));
@@ -177,7 +177,7 @@ impl Store {
     #[must_use]
     pub fn fenced(
         self,
-        check: impl Fn() -> Result<(), BackupError> + Send + Sync + 'static,
+        check: impl Fn() -> Result<(), StoreError> + Send + Sync + 'static,
     ) -> Self {
         Store {
             fence: Arc::new(check),
@@ -207,7 +207,7 @@ impl Store {
 
     /// The same store, with the backups of an earlier one beside its own, if it can be opened.
     #[must_use]
-    pub fn beside(mut self, url: &str, earlier: Result<Store, BackupError>) -> Self {
+    pub fn beside(mut self, url: &str, earlier: Result<Store, StoreError>) -> Self {
         match earlier {
             Ok(store) => self.earlier.push(store.knowing(&self.known)),
             Err(why) => self.not_opened.push((url.to_owned(), why.to_string())),
@@ -234,7 +234,7 @@ impl Store {
         &self,
         has_backups: bool,
         within: Duration,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         let Some(service) = &self.directory else {
             return Ok(());
         };
@@ -243,8 +243,8 @@ impl Store {
         // A disk of the network may be away.
         match timeout(within, tokio::fs::metadata(wanted)).await {
             Ok(Ok(found)) if found.is_dir() => Ok(()),
-            Ok(_) => Err(BackupError::NoDirectory(wanted.to_owned())),
-            Err(_) => Err(BackupError::Silent(self.place.url.clone(), within)),
+            Ok(_) => Err(StoreError::NoDirectory(wanted.to_owned())),
+            Err(_) => Err(StoreError::Silent(self.place.url.clone(), within)),
         }
     }
 
@@ -308,7 +308,7 @@ impl Store {
         cluster_id: &str,
         begun_at_ms: u64,
         length: u64,
-    ) -> Result<Writing, BackupError> {
+    ) -> Result<Writing, StoreError> {
         let packer = Packer::new(length, begun_at_ms / 1000)?;
         self.begin_in(self.folder(cluster_id, &id(begun_at_ms)), Some(packer))
     }
@@ -318,7 +318,7 @@ impl Store {
     /// # Errors
     ///
     /// If the key for it is wrong.
-    pub fn begin_for(&self, manifest: &Manifest) -> Result<Writing, BackupError> {
+    pub fn begin_for(&self, manifest: &Manifest) -> Result<Writing, StoreError> {
         let packer = Packer::new(manifest.database_bytes, manifest.begun_at_ms / 1000)?;
         self.of(manifest)
             .begin_in(self.folder_of(manifest), Some(packer))
@@ -329,7 +329,7 @@ impl Store {
         &self,
         folder: Path,
         packer: Option<Packer>,
-    ) -> Result<Writing, BackupError> {
+    ) -> Result<Writing, StoreError> {
         (self.fence)()?;
         let directory = self.directory.clone().map(|mut directory| {
             let below_service = folder.parts().skip(self.service.parts().count());
@@ -360,12 +360,12 @@ impl Store {
         &self,
         manifest: &Manifest,
         from: u64,
-    ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, BackupError> {
+    ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, StoreError> {
         if let Some(why) = manifest
             .verification_error()
             .filter(|_| manifest.is_placeholder())
         {
-            return Err(BackupError::Store(format!("backup {}: {why}", manifest.id)));
+            return Err(StoreError::Store(format!("backup {}: {why}", manifest.id)));
         }
         let path = self.archive_of(manifest);
         let (store, place) = (&self.of(manifest).store, &self.of(manifest).place);
@@ -376,8 +376,8 @@ impl Store {
                 .key_id
                 .is_some_and(|id| self.key_ids().contains(&id));
             pieces = match encryption::decrypted(pieces, self.required_keys()?).await {
-                Err(BackupError::Key(_)) if has_key => {
-                    return Err(BackupError::Damaged(
+                Err(StoreError::Key(_)) if has_key => {
+                    return Err(StoreError::Damaged(
                         "the header of the encrypted archive is damaged".to_owned(),
                     ));
                 }
@@ -401,10 +401,10 @@ impl Store {
         self.keys.iter().map(encryption::key_id).collect()
     }
 
-    fn required_keys(&self) -> Result<&[Key], BackupError> {
+    fn required_keys(&self) -> Result<&[Key], StoreError> {
         let missing = "the backup is encrypted, and AGE_SECRET_KEY is not set";
         let keys = Some(&self.keys[..]).filter(|keys| !keys.is_empty());
-        keys.ok_or_else(|| BackupError::Key(missing.to_owned()))
+        keys.ok_or_else(|| StoreError::Key(missing.to_owned()))
     }
 
     /// Writes down what is newly known of a backup.
@@ -412,7 +412,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn update(&self, manifest: &Manifest) -> Result<(), BackupError> {
+    pub async fn update(&self, manifest: &Manifest) -> Result<(), StoreError> {
         if manifest.is_placeholder() {
             return Ok(());
         }
@@ -430,7 +430,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn try_writing(&self) -> Result<(), BackupError> {
+    pub async fn try_writing(&self) -> Result<(), StoreError> {
         (self.fence)()?;
         let path = self.service.clone().join("write-test");
         self.answer(SILENT_FOR, self.store.put(&path, "test".into()))
@@ -445,7 +445,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn delete(&self, manifest: &Manifest) -> Result<(), BackupError> {
+    pub async fn delete(&self, manifest: &Manifest) -> Result<(), StoreError> {
         self.delete_with_pins(manifest, &[]).await
     }
 
@@ -459,7 +459,7 @@ impl Store {
         &self,
         manifest: &Manifest,
         pins: &[PinFile],
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         let store = self.of(manifest);
         let manifest_file = self.folder_of(manifest).join(MANIFEST);
         store.remove(self.archive_of(manifest)).await?;
@@ -472,7 +472,7 @@ impl Store {
         Ok(())
     }
 
-    async fn remove(&self, path: Path) -> Result<(), BackupError> {
+    async fn remove(&self, path: Path) -> Result<(), StoreError> {
         (self.fence)()?;
         let deleting = async {
             match self.store.delete(&path).await {
@@ -494,7 +494,7 @@ async fn read_whole(found: GetResult) -> object_store::Result<Bytes> {
 fn pieces(
     found: GetResult,
     place: Arc<Place>,
-) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, BackupError> {
+) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, StoreError> {
     Ok(match found.payload {
         GetResultPayload::File(mut file, _) => {
             file.seek(SeekFrom::Start(found.range.start))?;
@@ -515,10 +515,10 @@ fn pieces(
 }
 
 /// Why there is no archive, or no more of it.
-fn not_read(place: &Place, why: object_store::Error) -> BackupError {
+fn not_read(place: &Place, why: object_store::Error) -> StoreError {
     match why {
         object_store::Error::NotFound { .. } => {
-            BackupError::Damaged("the store has no archive of it".to_owned())
+            StoreError::Damaged("the store has no archive of it".to_owned())
         }
         why => place.explain(why),
     }

@@ -21,7 +21,7 @@ use self::writeback::Writeback;
 use crate::archive::Packer;
 use crate::encryption::Encrypting;
 use crate::manifest::Manifest;
-use crate::store::{BackupError, archive_name};
+use crate::store::{StoreError, archive_name};
 
 mod buffers;
 mod commit;
@@ -112,7 +112,7 @@ impl Writing {
     /// # Errors
     ///
     /// If the store refuses this piece or an earlier one, or does not answer.
-    pub async fn put(&mut self, mut piece: &[u8]) -> Result<(), BackupError> {
+    pub async fn put(&mut self, mut piece: &[u8]) -> Result<(), StoreError> {
         self.ensure_intact()?;
         self.is_intact = false;
         while let Some((head, rest)) =
@@ -136,7 +136,7 @@ impl Writing {
     }
 
     /// Moves each chunk on by one stage. The buffer that comes out takes the next chunk.
-    async fn advance(&mut self) -> Result<(), BackupError> {
+    async fn advance(&mut self) -> Result<(), StoreError> {
         let packed = self.packer.push(std::mem::take(&mut self.pending)).await?;
         let mut sealed = self.sealer.push(packed).await?;
         self.store(&sealed).await?;
@@ -147,14 +147,14 @@ impl Writing {
         Ok(())
     }
 
-    async fn store(&mut self, mut sealed: &[u8]) -> Result<(), BackupError> {
+    async fn store(&mut self, mut sealed: &[u8]) -> Result<(), StoreError> {
         while let Some(piece) = self.buffers.fill(&mut sealed) {
             self.upload(piece).await?;
         }
         Ok(())
     }
 
-    async fn upload(&mut self, piece: Bytes) -> Result<(), BackupError> {
+    async fn upload(&mut self, piece: Bytes) -> Result<(), StoreError> {
         self.stored_bytes += piece.len() as u64;
         let put = self.archive.put(piece).await;
         put.map_err(|why| self.destination.place.explain(why))?;
@@ -172,7 +172,7 @@ impl Writing {
     ///
     /// If the snapshot had another length, or the store refuses it, does not answer or does not
     /// show it.
-    pub async fn finish(mut self, manifest: Manifest) -> Result<Manifest, BackupError> {
+    pub async fn finish(mut self, manifest: Manifest) -> Result<Manifest, StoreError> {
         let manifest = match self.drain(manifest).await {
             Ok(manifest) => manifest,
             Err(error) => {
@@ -186,7 +186,7 @@ impl Writing {
     }
 
     /// Empties the stages in their order, and adds to the manifest what they have found.
-    async fn drain(&mut self, manifest: Manifest) -> Result<Manifest, BackupError> {
+    async fn drain(&mut self, manifest: Manifest) -> Result<Manifest, StoreError> {
         self.ensure_intact()?;
         self.advance().await?;
         let (packer, mut packed) = self.packer.finish().await?;

@@ -18,7 +18,7 @@ use etcd_api::requests::backups::{
 };
 use etcd_api::requests::plan_starts::Restore;
 use etcd_api::requests::restores::CheckRestore;
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_backup::checked_stream::hold_back_end;
 use etcd_backup::unpacking::Unpacker;
 use etcd_planner::changes::restore::disk_space::Flags;
@@ -33,7 +33,7 @@ use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking, download, plan_starts};
 use crate::controllers::backups::restoring::{Checked, Choices};
 use crate::controllers::jobs::Job;
-use crate::controllers::workers::NoBackup;
+use crate::controllers::workers::BackupError;
 use crate::state::commands::{Actor, Command};
 
 pub(crate) fn routes() -> Routes {
@@ -371,7 +371,7 @@ pub(crate) async fn archive(
     Ok((StatusCode::PARTIAL_CONTENT, headers, range, body).into_response())
 }
 
-async fn length_of(mut snapshot: Snapshot) -> Result<u64, NoBackup> {
+async fn length_of(mut snapshot: Snapshot) -> Result<u64, BackupError> {
     let mut length = 0;
     while let Some(piece) = snapshot.try_next().await? {
         length += piece.len() as u64;
@@ -383,7 +383,7 @@ async fn length_of(mut snapshot: Snapshot) -> Result<u64, NoBackup> {
 
 /// The snapshot out of an archive.
 pub(crate) fn unpacked(
-    archive: BoxStream<'static, Result<Bytes, BackupError>>,
+    archive: BoxStream<'static, Result<Bytes, StoreError>>,
 ) -> Snapshot {
     let begin = (archive, Some(Unpacker::default()));
     let pieces = stream::try_unfold(begin, async |(mut archive, unpacker)| {
@@ -398,7 +398,7 @@ pub(crate) fn unpacked(
     hold_back_end(pieces.boxed())
 }
 
-pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, BackupError>>;
+pub(crate) type Snapshot = BoxStream<'static, Result<Vec<u8>, StoreError>>;
 
 /// The snapshot, compressed with zstd.
 fn compressed(snapshot: Snapshot) -> Snapshot {

@@ -28,7 +28,7 @@ use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
 use super::{ApiState, Authorized, answer};
 use crate::controllers::jobs::Job;
-use crate::controllers::workers::{NoBackup, NoKeys, aside};
+use crate::controllers::workers::{BackupError, KeyspaceError, spawn_thread};
 use crate::state::commands::Actor;
 use crate::state::task::spawn_detached;
 
@@ -73,8 +73,8 @@ impl Lines {
     async fn send_all(
         self,
         look: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), NoKeys> {
-        aside(move || {
+    ) -> Result<(), KeyspaceError> {
+        spawn_thread(move || {
             let send = |text| self.sender.blocking_send(text).map_err(io::Error::other);
             let mut text = Vec::new();
             look(&mut |line| {
@@ -103,7 +103,7 @@ impl Lines {
 /// An answer that begins at once, and has the lines of some work.
 fn in_lines<Work>(work: impl FnOnce(Lines) -> Work) -> Response
 where
-    Work: Future<Output = Result<(), NoKeys>> + Send + 'static,
+    Work: Future<Output = Result<(), KeyspaceError>> + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::channel(1);
     let job = Job::default();
@@ -131,10 +131,10 @@ where
 }
 
 /// The id of a complete backup, also for `latest`.
-async fn complete(state: &ApiState, id: &str) -> Result<String, NoBackup> {
+async fn complete(state: &ApiState, id: &str) -> Result<String, BackupError> {
     let backup = state.backups.monitor.show(id).await?;
     let found = backup.content.map(|_| backup.id);
-    found.ok_or_else(|| NoBackup::Unknown(id.to_owned()))
+    found.ok_or_else(|| BackupError::Unknown(id.to_owned()))
 }
 
 async fn list_keys(
@@ -327,7 +327,7 @@ async fn restore(
         let response = answer::json(StatusCode::ACCEPTED, &begun);
         Ok(super::jobs::track_partial_restore(&state, by, request, response).await)
     });
-    begun.await.map_err(|_| NoBackup::Crashed)?
+    begun.await.map_err(|_| BackupError::Crashed)?
 }
 
 async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {

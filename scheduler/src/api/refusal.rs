@@ -3,7 +3,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_planner::changes::agents::AgentRefusal;
 use etcd_planner::commands::plan_commands::PlanRefusal;
 
@@ -12,7 +12,7 @@ use etcd_api::agents::MAY_PASS;
 use super::answer;
 use crate::adapters::mesos::logs::NoLog;
 use crate::controllers::certificates::CertificateError;
-use crate::controllers::workers::{NoBackup, NoKeys};
+use crate::controllers::workers::{BackupError, KeyspaceError};
 use crate::state::commands::CommandRefusal;
 
 /// Bytes of a refusal. It can have a reason for each option.
@@ -168,9 +168,9 @@ pub(crate) enum Refusal {
     Log(#[from] NoLog),
 
     #[error("{subject}{0}.", subject = name_backup_store(.0))]
-    Backup(#[from] NoBackup),
+    Backup(#[from] BackupError),
     #[error("{0}.")]
-    Keys(#[from] NoKeys),
+    Keys(#[from] KeyspaceError),
     #[error("The range starts after the end of the archive, which has {0} bytes.")]
     RangeBeyondEnd(u64),
 
@@ -268,25 +268,25 @@ impl Refusal {
             Self::Log(NoLog::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
             Self::Log(NoLog::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
             Self::Log(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_agent"),
-            Self::Backup(NoBackup::Unknown(_) | NoBackup::NotCovered(_)) => {
+            Self::Backup(BackupError::Unknown(_) | BackupError::NotCovered(_)) => {
                 (StatusCode::NOT_FOUND, "not_found")
             }
             Self::Backup(
-                NoBackup::Busy(_)
-                | NoBackup::BeingVerified(_)
-                | NoBackup::Damaged { .. }
-                | NoBackup::DamagedSegment { .. }
-                | NoBackup::GivesAccess(_)
-                | NoBackup::UsersUnknown(..)
-                | NoBackup::ReleasedKeys(_)
-                | NoBackup::LeasesUnknown(_)
-                | NoBackup::NotImported(_)
-                | NoBackup::NoSpaceForSafetyBackup { .. }
-                | NoBackup::Restored(_),
+                BackupError::Busy(_)
+                | BackupError::BeingVerified(_)
+                | BackupError::Damaged { .. }
+                | BackupError::DamagedSegment { .. }
+                | BackupError::GivesAccess(_)
+                | BackupError::UsersUnknown(..)
+                | BackupError::ReleasedKeys(_)
+                | BackupError::LeasesUnknown(_)
+                | BackupError::NotImported(_)
+                | BackupError::NoSpaceForSafetyBackup { .. }
+                | BackupError::InUse(_),
             ) => (StatusCode::CONFLICT, "not_now"),
             Self::Backup(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_store"),
-            Self::Keys(NoKeys::NoRestore) => (StatusCode::NOT_FOUND, "not_found"),
-            Self::Keys(NoKeys::NotStored(_)) => {
+            Self::Keys(KeyspaceError::NoRestore) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Keys(KeyspaceError::NotStored(_)) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "store")
             }
             Self::Keys(_) => (StatusCode::CONFLICT, "not_now"),
@@ -296,12 +296,12 @@ impl Refusal {
 }
 
 /// These errors name only a path or URL.
-fn name_backup_store(error: &NoBackup) -> &'static str {
+fn name_backup_store(error: &BackupError) -> &'static str {
     match error {
-        NoBackup::Store(BackupError::Store(_) | BackupError::Silent(..)) => {
+        BackupError::Store(StoreError::Store(_) | StoreError::Silent(..)) => {
             "The backup store has failed: "
         }
-        NoBackup::Disk { .. } => "The scheduler cannot use a directory for backups: ",
+        BackupError::Disk { .. } => "The scheduler cannot use a directory for backups: ",
         _ => "",
     }
 }
@@ -326,12 +326,12 @@ mod tests {
 
     #[test]
     fn a_failure_of_the_backup_store_names_it() {
-        let error = BackupError::Store("/backups: Not a directory".to_owned());
+        let error = StoreError::Store("/backups: Not a directory".to_owned());
         assert_eq!(
             Refusal::Backup(error.into()).to_string(),
             "The backup store has failed: /backups: Not a directory."
         );
-        let error = NoBackup::Disk {
+        let error = BackupError::Disk {
             directory: "/backups".into(),
             source: std::io::ErrorKind::NotADirectory.into(),
         };

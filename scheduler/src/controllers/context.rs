@@ -22,7 +22,7 @@ use crate::adapters::members::reading::Readers;
 use crate::adapters::mesos::sandbox_files::{self, SandboxOpener};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::Fence;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::{Job, Jobs};
 use crate::state::clock::Clock;
 use crate::state::facts::FactSender;
@@ -159,11 +159,11 @@ impl Context {
         self: &Arc<Self>,
         directory: &Path,
         bytes: u64,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let (context, directory) = (Arc::clone(self), directory.to_owned());
         let checked =
             tokio::task::spawn_blocking(move || context.check_space(&directory, bytes));
-        checked.await.unwrap_or(Err(NoBackup::Crashed))
+        checked.await.unwrap_or(Err(BackupError::Crashed))
     }
 
     /// Checks the free space, and within the state directory `scheduler.disk`, beyond which Mesos would
@@ -172,14 +172,14 @@ impl Context {
         &self,
         directory: &Path,
         bytes: u64,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let state = &self.scratch.directory;
         if let Some(limit) = self.disk_limit
             && directory.starts_with(state)
         {
             let needed = directory_bytes(state) + bytes + STAYS_FREE_BYTES;
             if needed > limit {
-                return Err(NoBackup::DiskLimit {
+                return Err(BackupError::DiskLimit {
                     needed: megabytes(needed),
                     limit: limit >> 20,
                 });
@@ -202,8 +202,8 @@ fn directory_bytes(directory: &Path) -> u64 {
 
 /// Whether a disk has room for a copy of a database. Asked before anything is read: a disk that
 /// fills up takes the state store with it.
-fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), NoBackup> {
-    let disk = |source| NoBackup::Disk {
+fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), BackupError> {
+    let disk = |source| BackupError::Disk {
         directory: directory.to_owned(),
         source,
     };
@@ -218,12 +218,12 @@ fn judge_room(directory: &Path, database_bytes: u64) -> Result<(), NoBackup> {
     enough_room(directory, free_bytes, database_bytes)
 }
 
-fn enough_room(directory: &Path, free: u64, database: u64) -> Result<(), NoBackup> {
+fn enough_room(directory: &Path, free: u64, database: u64) -> Result<(), BackupError> {
     let needed = database.saturating_add(STAYS_FREE_BYTES);
     if free >= needed {
         return Ok(());
     }
-    Err(NoBackup::NoRoom {
+    Err(BackupError::NoSpace {
         directory: directory.to_owned(),
         free: free >> 20,
         needed: megabytes(needed),
@@ -251,7 +251,7 @@ mod tests {
         assert!(
             matches!(
                 error,
-                NoBackup::DiskLimit {
+                BackupError::DiskLimit {
                     needed: 131,
                     limit: 130
                 }

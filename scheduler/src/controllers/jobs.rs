@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::errors::NoBackup;
+use super::errors::BackupError;
 use crate::adapters::members::breaker::Initiator;
 
 /// A job is abandoned after so many deadlines without progress.
@@ -192,8 +192,8 @@ impl Job {
     /// Ends a part of the job as soon as the job is cancelled or abandoned, so that the rest can clean up.
     pub(crate) async fn interruptible<T>(
         &self,
-        part: impl Future<Output = Result<T, NoBackup>>,
-    ) -> Result<T, NoBackup> {
+        part: impl Future<Output = Result<T, BackupError>>,
+    ) -> Result<T, BackupError> {
         tokio::select! {
             biased;
             error = self.interruption() => Err(error),
@@ -202,9 +202,9 @@ impl Job {
     }
 
     /// For the end of a part that must not be interrupted.
-    pub(crate) fn check_cancelled(&self) -> Result<(), NoBackup> {
+    pub(crate) fn check_cancelled(&self) -> Result<(), BackupError> {
         if self.0.cancellation.is_cancelled() {
-            return Err(NoBackup::Canceled);
+            return Err(BackupError::Canceled);
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl Job {
     }
 
     /// Returns when the job is cancelled or abandoned.
-    async fn interruption(&self) -> NoBackup {
+    async fn interruption(&self) -> BackupError {
         let Some(kind) = &self.0.kind else {
             return std::future::pending().await;
         };
@@ -229,10 +229,10 @@ impl Job {
                 .await
                 .is_ok()
             {
-                return NoBackup::Canceled;
+                return BackupError::Canceled;
             }
         }
-        NoBackup::BrokenOff(format!(
+        BackupError::Interrupted(format!(
             "{kind} made no progress for {} min",
             limit.as_secs() / 60
         ))
@@ -261,7 +261,7 @@ impl RegisteredJob {
     pub(crate) fn run<W, F>(
         self,
         work: W,
-    ) -> impl Future<Output = Result<F::Output, NoBackup>> + use<W, F>
+    ) -> impl Future<Output = Result<F::Output, BackupError>> + use<W, F>
     where
         W: FnOnce(Job) -> F,
         F: Future,
@@ -303,7 +303,7 @@ impl Jobs {
         kind: JobKind,
         parent: &Job,
         work: W,
-    ) -> impl Future<Output = Result<F::Output, NoBackup>> + use<W, F>
+    ) -> impl Future<Output = Result<F::Output, BackupError>> + use<W, F>
     where
         W: FnOnce(Job) -> F,
         F: Future,

@@ -16,12 +16,12 @@ use etcd_planner::model::state::{SnapshotTaken, TargetId};
 use tokio::sync::watch;
 
 pub(crate) use super::backups::full::importing::Upload;
-pub(crate) use super::backups::repository::Moved;
+pub(crate) use super::backups::repository::MovedStore;
 pub(crate) use super::backups::settings::read as read_store_settings;
 pub(crate) use super::backups::stores::validate_store;
 pub(crate) use super::context::Context;
-pub(crate) use super::errors::{NoBackup, NoKeys};
-pub(crate) use super::keyspace::aside;
+pub(crate) use super::errors::{BackupError, KeyspaceError};
+pub(crate) use super::keyspace::spawn_thread;
 use crate::adapters::store::{Entry, Store, option_keys};
 use crate::controllers::backups::full::{BackupRequest, FullBackups, RunningBackup};
 use crate::controllers::backups::monitor::Monitor;
@@ -139,7 +139,10 @@ impl Backups {
     }
 
     /// Refuses another store while a backup is being written to the current one.
-    pub(crate) async fn check_options(&self, options: &Options) -> Result<(), NoBackup> {
+    pub(crate) async fn check_options(
+        &self,
+        options: &Options,
+    ) -> Result<(), BackupError> {
         let moves = options.backup.store != self.repository.config().options.store;
         if moves {
             self.full.preempt().await;
@@ -148,7 +151,7 @@ impl Backups {
             .full
             .attempt()
             .filter(|it| moves && it.state == BackupState::Running);
-        running.map_or(Ok(()), |it| Err(NoBackup::Busy(it.id)))
+        running.map_or(Ok(()), |it| Err(BackupError::Busy(it.id)))
     }
 
     pub(crate) async fn reconfigure(&self, options: &Options, given: &GivenOptions) {
@@ -195,7 +198,7 @@ impl Backups {
         self: &Arc<Self>,
         by: &str,
         label: Option<String>,
-    ) -> Result<RunningBackup, NoBackup> {
+    ) -> Result<RunningBackup, BackupError> {
         self.full.preempt().await;
         self.context.members.breaker.reset();
         self.context.jobs.cancel_overdue();
@@ -211,7 +214,7 @@ impl Backups {
     pub(crate) async fn before_update(
         &self,
         target: TargetId,
-    ) -> Result<SnapshotTaken, NoBackup> {
+    ) -> Result<SnapshotTaken, BackupError> {
         let request = BackupRequest {
             verify: false,
             ..BackupRequest::regular("an update of etcd")
@@ -254,7 +257,10 @@ impl Backups {
     }
 
     /// Deletes a backup, or cancels it if it is still running.
-    pub(crate) async fn delete(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
+    pub(crate) async fn delete(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, BackupError> {
         match self.full.abort(id).await? {
             Some(attempt) => Ok(attempt),
             None => self.retention.delete(id).await,

@@ -28,7 +28,7 @@ use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
 use crate::controllers::certificates::Certificates;
-use crate::controllers::workers::{Backups, NoBackup};
+use crate::controllers::workers::{BackupError, Backups};
 use crate::cycle::failpoint::{self, Stage};
 use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
@@ -498,7 +498,7 @@ pub(crate) async fn ask_backups(
                 // The plan's error names the backup.
                 (
                     Effect::PrepareRestore { backup, .. },
-                    NoBackup::Damaged { id, why },
+                    BackupError::Damaged { id, why },
                 ) if id == *backup => {
                     format!("the backup has failed its check: {why}")
                 }

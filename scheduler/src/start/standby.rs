@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_api::status::StandbyStatus;
-use etcd_backup::{BackupError, Known};
+use etcd_backup::Known;
 use etcd_config::{Change, Options};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -296,8 +296,11 @@ impl Reporter {
             if let Err(error) =
                 workers::validate_store(options, secrets, &self.manifests).await
             {
-                report.is_store_failing =
-                    matches!(error, BackupError::Store(_) | BackupError::Silent(..));
+                report.is_store_failing = matches!(
+                    error,
+                    etcd_backup::StoreError::Store(_)
+                        | etcd_backup::StoreError::Silent(..)
+                );
                 problems.push(format!("it cannot read the backups: {error}"));
             }
             problems.extend(

@@ -11,7 +11,7 @@ use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use tokio::io::AsyncWriteExt;
 
-use super::{BackupError, SILENT_FOR, Segment, Store, pieces};
+use super::{SILENT_FOR, Segment, Store, StoreError, pieces};
 use crate::Manifest;
 use crate::catalog::KeyId;
 
@@ -25,13 +25,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`BackupError::Damaged`] if the archive differs from its manifest, and whatever either store says.
+    /// [`StoreError::Damaged`] if the archive differs from its manifest, and whatever either store says.
     pub async fn copy_backup(
         &self,
         source: &Store,
         backup: &Manifest,
         progress: impl Fn(),
-    ) -> Result<Manifest, BackupError> {
+    ) -> Result<Manifest, StoreError> {
         if self.lacks_key(backup.is_encrypted, backup.key_id) {
             self.copy_file(source, self.archive_of(backup), progress)
                 .await?;
@@ -58,13 +58,13 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`BackupError::Damaged`] if its checksum is wrong, and whatever either store says.
+    /// [`StoreError::Damaged`] if its checksum is wrong, and whatever either store says.
     pub async fn copy_segment(
         &self,
         source: &Store,
         cluster_id: &str,
         segment: Segment,
-    ) -> Result<Segment, BackupError> {
+    ) -> Result<Segment, StoreError> {
         if self.lacks_key(segment.is_encrypted, segment.key_id) {
             self.copy_file(source, self.segment_path(cluster_id, &segment), || {})
                 .await?;
@@ -72,7 +72,7 @@ impl Store {
         }
         let mut read = source.read_segments(cluster_id, vec![segment]).boxed();
         let Some((_, content)) = read.next().await else {
-            return Err(BackupError::Damaged("it cannot be read".to_owned()));
+            return Err(StoreError::Damaged("it cannot be read".to_owned()));
         };
         let packed = self.pack_segment(segment, &[&content?]).await?;
         self.put_segment(cluster_id, &packed).await?;
@@ -84,7 +84,7 @@ impl Store {
         source: &Store,
         path: Path,
         progress: impl Fn(),
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         (self.fence)()?;
         let found = source.answer(SILENT_FOR, source.store.get(&path)).await?;
         let mut content = pieces(found, Arc::clone(&source.place))?;

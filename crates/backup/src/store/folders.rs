@@ -8,7 +8,7 @@ use object_store::path::Path;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use super::{BackupError, ID_FORMAT, SILENT_FOR, Store};
+use super::{ID_FORMAT, SILENT_FOR, Store, StoreError};
 use crate::rclone::Rclone;
 
 /// A younger folder may be that of a running upload, which some servers show only at its end.
@@ -81,7 +81,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store does not list its folders.
-    pub async fn remove_empty_folders(&self, now_ms: u64) -> Result<bool, BackupError> {
+    pub async fn remove_empty_folders(&self, now_ms: u64) -> Result<bool, StoreError> {
         let manifests = self.remembered(&[]);
         let in_use: HashSet<Path> = manifests
             .iter()

@@ -4,7 +4,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, SILENT_FOR, Store, read_whole};
+use super::{SILENT_FOR, Store, StoreError, read_whole};
 use crate::Manifest;
 
 const FORMAT: u32 = 1;
@@ -35,7 +35,7 @@ impl Store {
         &self,
         last: &Manifest,
         to: &str,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         (self.fence)()?;
         let note = Forwarding {
             format: FORMAT,

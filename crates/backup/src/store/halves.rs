@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 use object_store::ObjectMeta;
 use object_store::path::Path;
 
-use super::{ARCHIVE, BackupError, DELETED_AT_ONCE, MANIFEST, Store, placeholders};
+use super::{ARCHIVE, DELETED_AT_ONCE, MANIFEST, Store, StoreError, placeholders};
 
 /// An archive that has no manifest after this time never will have one.
 const HALF_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -54,7 +54,7 @@ impl Store {
         halves: &[Half],
         now_ms: u64,
         seen: &mut BTreeMap<String, u64>,
-    ) -> Vec<Result<(), BackupError>> {
+    ) -> Vec<Result<(), StoreError>> {
         let old = now_ms.saturating_sub(HALF_FOR.as_millis() as u64);
         // One that still grows is another one each time.
         let halves = halves.iter();

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::archive_name;
 use super::halves::Half;
-use super::{BackupError, MANIFEST, PinFile, Store, placeholders, read_whole};
+use super::{MANIFEST, PinFile, Store, StoreError, placeholders, read_whole};
 use crate::manifest::Verified;
 use crate::place::is_archived;
 use crate::{Doubt, Manifest};
@@ -218,7 +218,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store does not answer.
-    pub async fn list(&self) -> Result<Vec<Manifest>, BackupError> {
+    pub async fn list(&self) -> Result<Vec<Manifest>, StoreError> {
         let mut manifests = self.look().await?.manifests;
         manifests.retain(|manifest| !manifest.is_placeholder());
         Ok(manifests)
@@ -229,7 +229,7 @@ impl Store {
     /// # Errors
     ///
     /// If the present store does not answer.
-    pub async fn look(&self) -> Result<Listed, BackupError> {
+    pub async fn look(&self) -> Result<Listed, StoreError> {
         let files = self.read_new(SILENT_FOR).await?;
         let mut pins = vec![(None, pins_in(&files))];
         let mut unread = self.not_opened.clone();
@@ -263,7 +263,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn probe(&self) -> Result<(), BackupError> {
+    pub async fn probe(&self) -> Result<(), StoreError> {
         self.answer(SILENT_FOR, self.store.list(Some(&self.service)).try_next())
             .await
             .map(drop)
@@ -296,7 +296,7 @@ impl Store {
         manifests
     }
 
-    async fn read_earlier(&self) -> Result<Vec<ObjectMeta>, BackupError> {
+    async fn read_earlier(&self) -> Result<Vec<ObjectMeta>, StoreError> {
         self.look_for_directory(true, EARLIER_SILENT_FOR).await?;
         self.read_new(EARLIER_SILENT_FOR).await
     }
@@ -305,7 +305,7 @@ impl Store {
     pub(super) async fn read_new(
         &self,
         silent_for: Duration,
-    ) -> Result<Vec<ObjectMeta>, BackupError> {
+    ) -> Result<Vec<ObjectMeta>, StoreError> {
         let files = self.files(silent_for).await?;
         let is_manifest = |it: &&ObjectMeta| it.location.filename() == Some(MANIFEST);
         let manifests: Vec<&ObjectMeta> = files.iter().filter(is_manifest).collect();
@@ -337,7 +337,7 @@ impl Store {
         &self,
         found: ObjectMeta,
         silent_for: Duration,
-    ) -> Result<Option<Path>, BackupError> {
+    ) -> Result<Option<Path>, StoreError> {
         let manifest = match self.read_manifest(&found.location, silent_for).await {
             Err(error) if is_archived(&error.to_string()) => {
                 self.known.note(&self.place.url, &found.location, None);
@@ -351,7 +351,7 @@ impl Store {
     }
 
     /// All files of the service. The limit is for one answer: a long list has many.
-    async fn files(&self, silent_for: Duration) -> Result<Vec<ObjectMeta>, BackupError> {
+    async fn files(&self, silent_for: Duration) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut found: BoxStream<'_, _> = self.store.list(Some(&self.service));
         let mut files = Vec::new();
         while let Some(file) = self.answer(silent_for, found.try_next()).await? {
@@ -366,10 +366,10 @@ impl Store {
         &self,
         within: Duration,
         asked: impl Future<Output = object_store::Result<T>>,
-    ) -> Result<T, BackupError> {
+    ) -> Result<T, StoreError> {
         match timeout(within, asked).await {
             Ok(answer) => answer.map_err(|why| self.place.explain(why)),
-            Err(_) => Err(BackupError::Silent(self.place.url.clone(), within)),
+            Err(_) => Err(StoreError::Silent(self.place.url.clone(), within)),
         }
     }
 
@@ -378,7 +378,7 @@ impl Store {
         &self,
         path: &Path,
         silent_for: Duration,
-    ) -> Result<Option<Option<Manifest>>, BackupError> {
+    ) -> Result<Option<Option<Manifest>>, StoreError> {
         let reading = async {
             match self.store.get(path).await {
                 Ok(found) => read_whole(found).await.map(Some),
@@ -412,7 +412,7 @@ impl Store {
     pub async fn read_again(
         &self,
         known: &Manifest,
-    ) -> Result<Option<Manifest>, BackupError> {
+    ) -> Result<Option<Manifest>, StoreError> {
         if known.is_placeholder() {
             return Ok(None);
         }

@@ -8,7 +8,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use serde_json::Value;
 
-use super::{BackupError, SILENT_FOR, Store};
+use super::{SILENT_FOR, Store, StoreError};
 use crate::Manifest;
 use crate::catalog::{TimelineId, utc};
 
@@ -89,7 +89,7 @@ impl Store {
         &self,
         backup: &Manifest,
         file: &PinFile,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         let (store, path) = (self.of(backup), self.pin_path(backup, file));
         (store.fence)()?;
         let content = file.pin.describe(utc) + "\n";
@@ -106,7 +106,7 @@ impl Store {
         &self,
         backup: &Manifest,
         file: &PinFile,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         self.of(backup).remove(self.pin_path(backup, file)).await
     }
 }

@@ -13,7 +13,7 @@ use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 
-use super::{BackupError, ENCRYPTED, SILENT_FOR, Store, pieces};
+use super::{ENCRYPTED, SILENT_FOR, Store, StoreError, pieces};
 use crate::encryption::{self, Encrypting};
 
 impl Store {
@@ -32,7 +32,7 @@ impl Store {
         &self,
         saved_at_ms: u64,
         content: &[u8],
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         // Its checksum reveals a file that is damaged or cut off.
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(content)?;
@@ -54,7 +54,7 @@ impl Store {
     /// # Errors
     ///
     /// If the file is missing or damaged, or the store does not answer.
-    pub async fn read_users(&self, saved_at_ms: u64) -> Result<Vec<u8>, BackupError> {
+    pub async fn read_users(&self, saved_at_ms: u64) -> Result<Vec<u8>, StoreError> {
         let path = self.users_path(saved_at_ms);
         let found = self.answer(SILENT_FOR, self.store.get(&path)).await?;
         let mut pieces = pieces(found, Arc::clone(&self.place))?;
@@ -72,7 +72,7 @@ impl Store {
     /// # Errors
     ///
     /// If a store refuses it or does not answer.
-    pub async fn copy_users(&self, source: &Store) -> Result<(), BackupError> {
+    pub async fn copy_users(&self, source: &Store) -> Result<(), StoreError> {
         let files = source
             .store
             .list(Some(&source.state_folder()))
@@ -98,7 +98,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn delete_users(&self, saved_at_ms: u64) -> Result<(), BackupError> {
+    pub async fn delete_users(&self, saved_at_ms: u64) -> Result<(), StoreError> {
         self.remove(self.users_path(saved_at_ms)).await
     }
 }

@@ -16,7 +16,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutPayload};
 
-use super::{BackupError, ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, not_read, pieces};
+use super::{ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, StoreError, not_read, pieces};
 use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting};
 
@@ -121,7 +121,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store does not answer.
-    pub async fn segments(&self) -> Result<BTreeMap<String, Vec<Segment>>, BackupError> {
+    pub async fn segments(&self) -> Result<BTreeMap<String, Vec<Segment>>, StoreError> {
         let mut files = self.store.list(Some(&self.segment_folder()));
         let mut all = BTreeMap::<String, Vec<Segment>>::new();
         while let Some(file) = self.answer(SILENT_FOR, files.try_next()).await? {
@@ -143,7 +143,7 @@ impl Store {
         &self,
         segment: Segment,
         content: &[&[u8]],
-    ) -> Result<PackedSegment, BackupError> {
+    ) -> Result<PackedSegment, StoreError> {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         let mut age = self.keys.last().map(Encrypting::new).transpose()?;
         let mut file = Segment::buffer();
@@ -152,7 +152,7 @@ impl Store {
                 Some(age) => age.encrypt(&packed)?,
                 None => packed,
             });
-            Ok::<_, BackupError>(())
+            Ok::<_, StoreError>(())
         };
         for piece in content.iter().flat_map(|it| it.chunks(PIECE_BYTES)) {
             gzip.write_all(piece)?;
@@ -184,7 +184,7 @@ impl Store {
         &self,
         cluster_id: &str,
         packed: &PackedSegment,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         (self.fence)()?;
         let path = self.segment_path(cluster_id, &packed.segment);
         let put = self.store.put(&path, packed.file.clone());
@@ -192,12 +192,12 @@ impl Store {
     }
 
     /// The content of segments, in this order. One that is missing or damaged has
-    /// [`BackupError::Damaged`].
+    /// [`StoreError::Damaged`].
     pub fn read_segments<'a>(
         &'a self,
         cluster_id: &'a str,
         segments: Vec<Segment>,
-    ) -> impl Stream<Item = (Segment, Result<Vec<u8>, BackupError>)> + 'a {
+    ) -> impl Stream<Item = (Segment, Result<Vec<u8>, StoreError>)> + 'a {
         let largest = segments.iter().map(|it| it.bytes).max().unwrap_or_default();
         let at_once = (READ_AHEAD_BYTES / largest.max(1)).clamp(1, READ_AT_ONCE);
         let fetching = stream::iter(segments)
@@ -208,7 +208,7 @@ impl Store {
                 let unpack = |packed: Vec<u8>| {
                     let mut content = Vec::new();
                     let unpacked = GzDecoder::new(&packed[..]).read_to_end(&mut content);
-                    unpacked.map_err(|why| BackupError::Damaged(why.to_string()))?;
+                    unpacked.map_err(|why| StoreError::Damaged(why.to_string()))?;
                     Ok(content)
                 };
                 (segment, packed.and_then(unpack))
@@ -219,7 +219,7 @@ impl Store {
         &self,
         cluster_id: &str,
         segment: Segment,
-    ) -> Result<Vec<u8>, BackupError> {
+    ) -> Result<Vec<u8>, StoreError> {
         let read = async {
             let found = self
                 .store
@@ -232,7 +232,7 @@ impl Store {
             }
             pieces.map_ok(Vec::from).try_concat().await
         };
-        let silent = |_| BackupError::Silent(self.place.url.clone(), TRANSFERRED_WITHIN);
+        let silent = |_| StoreError::Silent(self.place.url.clone(), TRANSFERRED_WITHIN);
         tokio::time::timeout(TRANSFERRED_WITHIN, read)
             .await
             .map_err(silent)?
@@ -247,7 +247,7 @@ impl Store {
         &self,
         cluster_id: &str,
         segment: &Segment,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         self.remove(self.segment_path(cluster_id, segment)).await
     }
 }

@@ -9,7 +9,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, SILENT_FOR, Store, read_whole};
+use super::{SILENT_FOR, Store, StoreError, read_whole};
 
 /// A larger file is not ours.
 const LIMIT_BYTES: u64 = 4 << 20;
@@ -40,7 +40,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn state_copies(&self) -> Result<Vec<StateCopyId>, BackupError> {
+    pub async fn state_copies(&self) -> Result<Vec<StateCopyId>, StoreError> {
         let mut files = self.store.list(Some(&self.state_folder()));
         let mut ids = Vec::new();
         while let Some(file) = self.answer(SILENT_FOR, files.try_next()).await? {
@@ -71,10 +71,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn read_state_copy(
-        &self,
-        id: &StateCopyId,
-    ) -> Result<Vec<u8>, BackupError> {
+    pub async fn read_state_copy(&self, id: &StateCopyId) -> Result<Vec<u8>, StoreError> {
         let read =
             async { read_whole(self.store.get(&self.state_path(id)).await?).await };
         self.answer(SILENT_FOR, read).await.map(Vec::from)
@@ -89,7 +86,7 @@ impl Store {
         &self,
         id: &StateCopyId,
         content: Vec<u8>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         (self.fence)()?;
         self.answer(
             SILENT_FOR,
@@ -104,7 +101,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store refuses it or does not answer.
-    pub async fn delete_state_copy(&self, id: &StateCopyId) -> Result<(), BackupError> {
+    pub async fn delete_state_copy(&self, id: &StateCopyId) -> Result<(), StoreError> {
         self.remove(self.state_path(id)).await
     }
 }

@@ -506,7 +506,7 @@ async fn no_reader_gets_all_of_another_archive() {
         store.delete(&other).await.unwrap();
         for from in [0, 10] {
             let first = store.read(&own, from).await.unwrap().try_next().await;
-            assert!(matches!(first, Err(BackupError::Damaged(_))), "{first:?}");
+            assert!(matches!(first, Err(StoreError::Damaged(_))), "{first:?}");
         }
     }
 }
@@ -525,7 +525,7 @@ async fn a_damaged_header_is_no_wrong_key() {
     let with_other_key = Store::open(&url, [encryption::generate_key()], "etcd").unwrap();
     assert!(matches!(
         with_other_key.read(&written, 0).await,
-        Err(BackupError::Key(_))
+        Err(StoreError::Key(_))
     ));
 
     let mut stored = std::fs::read(store.location(&written)).unwrap();
@@ -534,7 +534,7 @@ async fn a_damaged_header_is_no_wrong_key() {
     std::fs::write(store.location(&written), stored).unwrap();
     assert!(matches!(
         store.read(&written, 0).await,
-        Err(BackupError::Damaged(_))
+        Err(StoreError::Damaged(_))
     ));
 }
 

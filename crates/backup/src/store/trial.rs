@@ -4,7 +4,7 @@ use futures_util::TryStreamExt;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
-use super::{ARCHIVE, BackupError, ENCRYPTED, SILENT_FOR, Store, read_whole};
+use super::{ARCHIVE, ENCRYPTED, SILENT_FOR, Store, StoreError, read_whole};
 
 const CONTENT: &str = "test";
 
@@ -15,7 +15,7 @@ impl Store {
     /// # Errors
     ///
     /// If one of the three fails. A store may refuse to delete the object, as it may for backups.
-    pub async fn try_out(&self) -> Result<(), BackupError> {
+    pub async fn try_out(&self) -> Result<(), StoreError> {
         // A store that refuses deletions may also refuse to overwrite the object of an earlier trial.
         let folder = self
             .service
@@ -38,7 +38,7 @@ impl Store {
     /// # Errors
     ///
     /// If the store cannot be listed.
-    pub async fn has_encrypted_backup(&self) -> Result<bool, BackupError> {
+    pub async fn has_encrypted_backup(&self) -> Result<bool, StoreError> {
         let encrypted = format!("{ARCHIVE}{ENCRYPTED}");
         let mut objects = self.store.list(Some(&self.service));
         while let Some(object) = self.answer(SILENT_FOR, objects.try_next()).await? {
@@ -49,9 +49,9 @@ impl Store {
         Ok(false)
     }
 
-    async fn read_back(&self, folder: &Path, object: &Path) -> Result<(), BackupError> {
+    async fn read_back(&self, folder: &Path, object: &Path) -> Result<(), StoreError> {
         let problem = |what: &str| {
-            BackupError::Store(format!(
+            StoreError::Store(format!(
                 "the store has accepted {}, but {what}",
                 self.place.url_of(object)
             ))

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::store::{
-    BackupError, Folders, MANIFEST, SILENT_FOR, archive_name, put_manifest,
+    Folders, MANIFEST, SILENT_FOR, StoreError, archive_name, put_manifest,
 };
 
 /// How often a new backup is looked for. Some stores need a moment to show it.
@@ -29,7 +29,7 @@ pub(crate) struct Destination {
     pub(crate) folder: Path,
     pub(crate) folders: Folders,
     /// Fails once another scheduler may have taken over the store.
-    pub(crate) fence: Arc<dyn Fn() -> Result<(), BackupError> + Send + Sync>,
+    pub(crate) fence: Arc<dyn Fn() -> Result<(), StoreError> + Send + Sync>,
 }
 
 impl Destination {
@@ -43,7 +43,7 @@ impl Destination {
         mut upload: BufWriter,
         manifest: Manifest,
         stored_bytes: u64,
-    ) -> Result<Manifest, BackupError> {
+    ) -> Result<Manifest, StoreError> {
         let (report, outcome) = oneshot::channel();
         let (acknowledge, acknowledged) = oneshot::channel();
         tokio::spawn(async move {
@@ -73,7 +73,7 @@ impl Destination {
         manifest: &Manifest,
         archive: &str,
         stored_bytes: u64,
-    ) -> Result<(), BackupError> {
+    ) -> Result<(), StoreError> {
         let put = put_manifest(&*self.store, &self.folder, manifest).await;
         put.map_err(|why| self.place.explain(why))?;
         // It is looked for where a restore would look.
@@ -90,7 +90,7 @@ impl Destination {
             }
             sleep(LOOK_EVERY).await;
         }
-        Err(BackupError::NotFoundAgain(self.place.url_of(&self.folder)))
+        Err(StoreError::NotFoundAgain(self.place.url_of(&self.folder)))
     }
 
     /// A manifest that cannot be deleted keeps its archive, so that no listing shows a backup without data. Behind the

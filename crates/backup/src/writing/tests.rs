@@ -48,11 +48,7 @@ fn random(bytes: usize) -> Vec<u8> {
     data
 }
 
-async fn write(
-    store: &Store,
-    data: &[u8],
-    piece: usize,
-) -> Result<Manifest, BackupError> {
+async fn write(store: &Store, data: &[u8], piece: usize) -> Result<Manifest, StoreError> {
     let mut writing = store.begin("c1", NOW, data.len() as u64)?;
     for piece in data.chunks(piece) {
         writing.put(piece).await?;
@@ -368,7 +364,7 @@ async fn a_scheduler_that_is_fenced_meanwhile_withdraws_nothing() {
     let (faulty, injector) = inject(&store, Fault::Fails, 1);
     let fenced = faulty.fenced(move || {
         if *injector.has_struck.borrow() {
-            return Err(BackupError::Store("fenced".to_owned()));
+            return Err(StoreError::Store("fenced".to_owned()));
         }
         Ok(())
     });

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_launch::sealed_snapshot::{SealError, Sealing, SnapshotRequest, StreamKey};
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
@@ -43,7 +43,7 @@ impl Broadcaster {
         &self,
         request: &SnapshotRequest,
         expected: usize,
-        archive: BoxStream<'static, Result<Bytes, BackupError>>,
+        archive: BoxStream<'static, Result<Bytes, StoreError>>,
     ) -> Result<(String, impl Stream<Item = io::Result<Bytes>> + use<>), SealError> {
         let (subscriber, mut pieces) = mpsc::channel(BUFFERED_PIECES);
         let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -126,7 +126,7 @@ async fn forward(
 
 /// Encrypts data. `begin` and `sealing` belong together.
 fn seal<Piece: AsRef<[u8]>>(
-    data: BoxStream<'static, Result<Piece, BackupError>>,
+    data: BoxStream<'static, Result<Piece, StoreError>>,
     begin: Vec<u8>,
     sealing: Sealing,
 ) -> impl Stream<Item = io::Result<Bytes>> + use<Piece> {

@@ -22,7 +22,7 @@ use super::snapshots::Snapshots;
 use super::snapshots::resolution::Resolved;
 use super::verification::Verifier;
 use crate::controllers::context::Context;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::state::clock;
 use crate::state::published::Published;
 
@@ -83,11 +83,11 @@ impl Monitor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) async fn overview(&self) -> Result<BackupOverview, NoBackup> {
+    pub(crate) async fn overview(&self) -> Result<BackupOverview, BackupError> {
         // The listing may miss a backup that ends meanwhile.
         let attempt_before = self.full.attempt();
         let store = self.repository.store().await?;
-        self.repository.listed().await?;
+        self.repository.list_for_client().await?;
         self.refresh_segments().await;
         let catalog = self.repository.catalog();
         self.full.settle_interrupted(&catalog);
@@ -151,7 +151,7 @@ impl Monitor {
         let _ = timeout(LISTED_WITHIN, listing).await;
     }
 
-    pub(crate) async fn show(&self, id: &str) -> Result<Backup, NoBackup> {
+    pub(crate) async fn show(&self, id: &str) -> Result<Backup, BackupError> {
         if let Some(attempt) = self.full.attempt().filter(|attempt| attempt.id == id) {
             return Ok(attempt);
         }
@@ -315,7 +315,7 @@ impl Monitor {
             return true;
         }
         // If the store is slow, the answer is from the last listing. A deletion needs a proof regardless.
-        let _ = timeout(CONFIRMED_WITHIN, self.repository.listed()).await;
+        let _ = timeout(CONFIRMED_WITHIN, self.repository.list_for_client()).await;
         let mut defects = proof::check_backups(&self.repository, saved.iter());
         defects.retain(|_, check| !matches!(check, BackupCheck::Restorable(_)));
         // `run` tells the planner.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::recorder::{Recorder, RecorderStatus};
 use super::repository::Repository;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
 use crate::state::published::Published;
@@ -124,7 +124,7 @@ impl NewestFinder {
             if answered.as_ref().is_some_and(is_current) {
                 continue;
             }
-            let reading = |job| caught(self.read(&request, job));
+            let reading = |job| catch_panic(self.read(&request, job));
             let jobs = &self.context.jobs;
             let result = jobs
                 .run(JobKind::NewestBackup, &Job::default(), reading)
@@ -132,7 +132,7 @@ impl NewestFinder {
             match result.flatten() {
                 Ok(()) => {}
                 // The catalog now knows of the damage, so the next attempt gets another point.
-                Err(NoBackup::Damaged { .. } | NoBackup::DamagedSegment { .. }) => {
+                Err(BackupError::Damaged { .. } | BackupError::DamagedSegment { .. }) => {
                     continue;
                 }
                 Err(error) => {
@@ -166,8 +166,8 @@ impl NewestFinder {
 
     /// Reports the listing, and then the positions that are requested. Every file of such a recovery point is read, so
     /// that the advice names only what can be built.
-    async fn read(&self, request: &Request, job: Job) -> Result<(), NoBackup> {
-        job.wait_for(self.repository.look()).await?;
+    async fn read(&self, request: &Request, job: Job) -> Result<(), BackupError> {
+        job.wait_for(self.repository.list()).await?;
         self.repository.list_segments(REFRESH_INTERVAL).await?;
         let catalog = self.repository.catalog();
         let (mut backups, points): (Vec<_>, Vec<_>) =
@@ -213,8 +213,8 @@ impl NewestFinder {
                         )),
                     ),
                     Err(
-                        error @ (NoBackup::Damaged { .. }
-                        | NoBackup::DamagedSegment { .. }),
+                        error @ (BackupError::Damaged { .. }
+                        | BackupError::DamagedSegment { .. }),
                     ) => return Err(error),
                     Err(error) => (None, Some(error.to_string())),
                 };
@@ -236,7 +236,7 @@ impl NewestFinder {
         &self,
         point: RecoveryPoint,
         job: &Job,
-    ) -> Result<Option<LogPosition>, NoBackup> {
+    ) -> Result<Option<LogPosition>, BackupError> {
         let store = self.repository.store().await?;
         let (mut term, mut index) = (0, 0);
         let mut batches = pin!(self.repository.batches(

@@ -83,7 +83,7 @@ pub(super) async fn list_on_demand(repository: &Repository) -> ! {
         }
 
         repository.context.fence.wait().await;
-        if let Err(error) = repository.look().await {
+        if let Err(error) = repository.list().await {
             warn!(%error, "cannot list the backups, so no data that relies on one is deleted");
         }
         failures = match repository.successful_listing() {
@@ -194,7 +194,7 @@ mod tests {
         let store = state.path().join(super::super::config::OWN_DIRECTORY);
         std::fs::remove_dir_all(&store).unwrap();
         std::fs::write(&store, "").unwrap();
-        repository.look().await.unwrap_err();
+        repository.list().await.unwrap_err();
         assert!(repository.catalog().get(&id).is_some());
         let Some(Observation::VolumeBackups(checks)) = next() else {
             panic!("the failed listing is not reported");

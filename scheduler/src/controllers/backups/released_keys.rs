@@ -16,9 +16,9 @@ use super::restored_users::{is_seen_serving, serves_after_election};
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots::watchable;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::errors::{BackupError, KeyspaceError};
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::aside;
+use crate::controllers::keyspace::spawn_thread;
 
 /// The comparison ends once it has found more released keys than a refusal names.
 const NAMED_KEYS: usize = 10;
@@ -55,7 +55,7 @@ pub(super) async fn validate(
     context: &Context,
     backup: Result<Database, String>,
     job: &Job,
-) -> Result<(), NoBackup> {
+) -> Result<(), BackupError> {
     let has_no_leases = backup.as_ref().is_ok_and(|backup| backup.leases.is_empty());
     if has_no_leases || !job.wait_for(serves_after_election(context)).await {
         return Ok(());
@@ -63,24 +63,24 @@ pub(super) async fn validate(
     let (member, leases) = job
         .wait_for(live_leases(context))
         .await
-        .map_err(NoBackup::LeasesUnknown)?;
+        .map_err(BackupError::LeasesUnknown)?;
     if leases.is_empty() {
         return Ok(());
     }
-    let backup = backup.map_err(NoBackup::LeasesUnknown)?;
+    let backup = backup.map_err(BackupError::LeasesUnknown)?;
 
     let (sender, batches) = mpsc::channel(1);
-    let listing = aside(move || Ok(send_batches(&backup, &leases, &sender)?));
+    let listing = spawn_thread(move || Ok(send_batches(&backup, &leases, &sender)?));
     let released = job
         .wait_for(find_released(&member, batches))
         .await
-        .map_err(|error| NoBackup::LeasesUnknown(error.to_string()))?;
+        .map_err(|error| BackupError::LeasesUnknown(error.to_string()))?;
     if !released.is_empty() {
-        return Err(NoBackup::ReleasedKeys(Some(describe(&released))));
+        return Err(BackupError::ReleasedKeys(Some(describe(&released))));
     }
     job.wait_for(listing)
         .await
-        .map_err(|error: NoKeys| NoBackup::LeasesUnknown(error.to_string()))
+        .map_err(|error: KeyspaceError| BackupError::LeasesUnknown(error.to_string()))
 }
 
 /// A member that has applied every acknowledged change, and its leases.

@@ -24,10 +24,10 @@ use etcd_backup::catalog::{
     Catalog, KeyId, Listing, Location, Origin, Service, TimelineId, TimelineInfo,
 };
 use etcd_backup::store::{Half, SILENT_FOR};
-use etcd_backup::{BackupError, Known, Manifest, Store, catalog};
+use etcd_backup::{Known, Manifest, Store, StoreError, catalog};
 use etcd_config::{BackupOptions, GivenOptions};
 use etcd_planner::model::state::{RestoreSource, RestoreStage};
-pub(crate) use forwarding::{LEAVE_WITHIN, Moved};
+pub(crate) use forwarding::{LEAVE_WITHIN, MovedStore};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -38,10 +38,10 @@ use super::missing::ExpectedBackups;
 use super::pins::HeldPins;
 use super::sandboxes::{SandboxStore, Sandboxes};
 use super::settings;
-use super::stores::{Found, Stores};
+use super::stores::{StoreContent, Stores};
 use crate::adapters::credential_file::Changes;
 use crate::controllers::context::Context;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::state::published::Published;
 
 /// In the state directory: all manifests, so that a scheduler after this one need not read them again.
@@ -94,7 +94,7 @@ struct State {
     forwarded: BTreeSet<String>,
     /// The safety backups that this scheduler has begun to delete, so that their absence is no loss.
     deleted_safety_backups: BTreeSet<String>,
-    moved: Option<Moved>,
+    moved: Option<MovedStore>,
 }
 
 /// What a scheduler on another host cannot find out from the stores.
@@ -117,7 +117,11 @@ impl Repository {
         let mut stores = Stores::read(directory);
         if options.store.is_some() && directory.join(OWN_DIRECTORY).is_dir() {
             // Backups from before the first store was set.
-            stores.note(&own_url(directory), Found::Backups, context.clock.now().0);
+            stores.note(
+                &own_url(directory),
+                StoreContent::Backups,
+                context.clock.now().0,
+            );
         }
         let config = Config::new(options, given, directory);
         Repository {
@@ -184,8 +188,11 @@ impl Repository {
                 .iter()
                 .any(|entry| entry.location == Location::Current)
             {
-                self.stores()
-                    .note(&old.url, Found::Backups, self.context.clock.now().0);
+                self.stores().note(
+                    &old.url,
+                    StoreContent::Backups,
+                    self.context.clock.now().0,
+                );
             }
             state.inventory.apply(
                 Input::StoreChanged(new.url.clone()),
@@ -226,11 +233,11 @@ impl Repository {
     pub(crate) async fn query<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Catalog) -> T + Send + 'static,
-    ) -> Result<T, NoBackup> {
+    ) -> Result<T, BackupError> {
         let catalog = self.catalog();
         tokio::task::spawn_blocking(move || ask(&catalog))
             .await
-            .map_err(|_| NoBackup::Crashed)
+            .map_err(|_| BackupError::Crashed)
     }
 
     /// Appends a new cluster to the history. The planner knows its origin only while it is being restored.
@@ -268,14 +275,14 @@ impl Repository {
     }
 
     /// Opened for each use, so that changed credentials need no restart.
-    pub(crate) async fn store(&self) -> Result<Store, NoBackup> {
+    pub(crate) async fn store(&self) -> Result<Store, BackupError> {
         self.store_with(self.settings().await?).await
     }
 
     async fn store_with(
         &self,
         settings: Vec<(String, String)>,
-    ) -> Result<Store, NoBackup> {
+    ) -> Result<Store, BackupError> {
         let open = |url: &str| self.open_fenced(url, settings.clone());
         let mut store = open(&self.config().url)?.knowing(&self.manifests);
         self.state().keys = store.key_ids();
@@ -291,7 +298,7 @@ impl Repository {
                 .recursive(true)
                 .mode(0o700)
                 .create(directory);
-            made.map_err(|source| NoBackup::Disk {
+            made.map_err(|source| BackupError::Disk {
                 directory: directory.to_owned(),
                 source,
             })?;
@@ -313,7 +320,7 @@ impl Repository {
         &self,
         url: &str,
         settings: Vec<(String, String)>,
-    ) -> Result<Store, BackupError> {
+    ) -> Result<Store, StoreError> {
         let fence = self.context.fence.clone();
         let store = Store::open(url, settings, &self.context.service)?;
         #[cfg(test)]
@@ -321,12 +328,12 @@ impl Repository {
         Ok(store.fenced(move || {
             fence
                 .check()
-                .map_err(|error| BackupError::Store(error.to_string()))
+                .map_err(|error| StoreError::Store(error.to_string()))
         }))
     }
 
     /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
-    async fn settings(&self) -> Result<Vec<(String, String)>, NoBackup> {
+    async fn settings(&self) -> Result<Vec<(String, String)>, BackupError> {
         let (config, from) = (self.config(), self.source_of_settings());
         let opened =
             match settings::read(&self.context.secrets, config.credentials.as_deref())
@@ -342,14 +349,14 @@ impl Repository {
                                         .any(|(name, _)| name == "AGE_SECRET_KEY")
                                 });
                             if had_key && encryption::lacks_key(&store, &settings) {
-                                return Err(BackupError::Setting(
+                                return Err(StoreError::Setting(
                                     encryption::missing_key(),
                                 ));
                             }
                             Ok(settings)
                         })
                 }
-                Err(why) => Err(BackupError::Setting(why)),
+                Err(why) => Err(StoreError::Setting(why)),
             };
         let (read, failure) = match opened {
             Ok(settings) => (Ok(settings), None),
@@ -357,8 +364,8 @@ impl Repository {
         };
         match (config.settings.update(read), failure) {
             (Ok(settings), _) => Ok(Vec::clone(&settings)),
-            (Err(_), Some(BackupError::Setting(why))) | (Err(why), None) => {
-                Err(NoBackup::Settings { from, why })
+            (Err(_), Some(StoreError::Setting(why))) | (Err(why), None) => {
+                Err(BackupError::Settings { from, why })
             }
             (Err(_), Some(error)) => Err(error.into()),
         }
@@ -395,13 +402,13 @@ impl Repository {
         self: &Arc<Self>,
         store: &Store,
         id: &str,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         if let Some(known) = self.catalog().get(id)
             && let Some(found) = store.read_again(&known.manifest).await?
         {
             return Ok(self.state().inventory.with_unwritten_edits(found));
         }
-        self.listed().await?;
+        self.list_for_client().await?;
         if id == LATEST {
             let latest = self.query(Catalog::latest).await??;
             let obstacle = catalog::Latest::obstacle(&latest.skipped);
@@ -411,7 +418,7 @@ impl Repository {
                 .clone());
         }
         let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
-        found.ok_or_else(|| self.explain_unknown(NoBackup::Unknown(id.to_owned())))
+        found.ok_or_else(|| self.explain_unknown(BackupError::Unknown(id.to_owned())))
     }
 
     /// Records a backup that has just been written.
@@ -426,7 +433,7 @@ impl Repository {
         self.state().expected.add(&id);
         self.stores().note(
             &self.config().url,
-            Found::Backups,
+            StoreContent::Backups,
             self.context.clock.now().0,
         );
     }

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::snapshots::Snapshots;
 use crate::adapters::members::snapshots::watchable;
 use crate::controllers::context::Context;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 use crate::state::published::Published;
 use crate::state::{clock, freshness};
@@ -90,10 +90,10 @@ impl RestoredUsers {
     }
 
     /// The users and roles of the cluster, with every change that was acknowledged before.
-    pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, NoBackup> {
+    pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, BackupError> {
         match self.snapshots.keys.keys_now(&no_keys(), job).await {
             Ok((database, _)) => Ok(database.auth),
-            Err(why) => Err(NoBackup::UsersUnknown("the cluster", why.to_string())),
+            Err(why) => Err(BackupError::UsersUnknown("the cluster", why.to_string())),
         }
     }
 
@@ -104,7 +104,7 @@ impl RestoredUsers {
         has_authentication: bool,
         choice: Option<UserChoice>,
         job: &Job,
-    ) -> Result<Vec<String>, NoBackup> {
+    ) -> Result<Vec<String>, BackupError> {
         let is_compared = choice.is_none()
             && !self.is_recovery(manifest)
             && self.serves_with_authentication().await;
@@ -132,7 +132,7 @@ impl RestoredUsers {
         &self,
         users: Option<AuthData>,
         choice: Option<UserChoice>,
-    ) -> Result<Vec<String>, NoBackup> {
+    ) -> Result<Vec<String>, BackupError> {
         let backup = users.ok_or_else(|| "its database cannot be parsed".to_owned());
         if choice.is_none() && self.serves_with_authentication().await {
             self.validate(&backup, false, &Job::default()).await?;
@@ -156,8 +156,8 @@ impl RestoredUsers {
         backup: &Result<AuthData, String>,
         is_own: bool,
         job: &Job,
-    ) -> Result<(), NoBackup> {
-        let unknown = |why| NoBackup::UsersUnknown("the backup", why);
+    ) -> Result<(), BackupError> {
+        let unknown = |why| BackupError::UsersUnknown("the backup", why);
         let backup = backup.as_ref().map_err(|why| unknown(why.clone()))?;
         let published = Arc::clone(&self.context.published.borrow());
         if backup.has_only_root() {
@@ -185,7 +185,7 @@ impl RestoredUsers {
         if extra.is_empty() {
             return Ok(());
         }
-        Err(NoBackup::GivesAccess(name_some(&extra, extra.len())))
+        Err(BackupError::GivesAccess(name_some(&extra, extra.len())))
     }
 
     fn wants_authentication(&self) -> bool {
@@ -241,7 +241,7 @@ impl RestoredUsers {
         &self,
         id: &str,
         job: &Job,
-    ) -> Result<String, NoBackup> {
+    ) -> Result<String, BackupError> {
         let current = self.read_current(job).await?;
         let saved_at_ms = job.wait_for(self.snapshots.save_users(&current)).await?;
         Ok(backup_id::with_saved_users(id, saved_at_ms))
@@ -257,7 +257,7 @@ impl RestoredUsers {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<Option<Manifest>, NoBackup> {
+    ) -> Result<Option<Manifest>, BackupError> {
         let published = Arc::clone(&self.context.published.borrow());
         let mut flags = published.target.tuning.extra_flags.iter();
         let issues_jwts = flags.any(|flag| flag.starts_with("--auth-token=jwt"));
@@ -268,7 +268,7 @@ impl RestoredUsers {
         {
             Ok(database) => database.auth,
             Err(why) => {
-                return Err(NoBackup::UsersUnknown("the backup", why.to_string()));
+                return Err(BackupError::UsersUnknown("the backup", why.to_string()));
             }
         };
         users.raise_revision(self.context.clock.now().0);

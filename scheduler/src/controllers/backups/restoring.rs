@@ -33,9 +33,9 @@ use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::adapters::members::probing::running_members;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::errors::{BackupError, KeyspaceError};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::aside;
+use crate::controllers::keyspace::spawn_thread;
 use crate::options_gate;
 use crate::state::facts::Fact;
 use crate::state::freshness;
@@ -92,14 +92,14 @@ impl RestoreChecker {
         request: &str,
         must_save: bool,
         without_saving: bool,
-    ) -> Result<RestoreSource, NoBackup> {
+    ) -> Result<RestoreSource, BackupError> {
         let check = |job| self.check_source(request, must_save, without_saving, job);
         let checked = self
             .context
             .jobs
             .run(JobKind::RestoreCheck, &Job::default(), check)
             .await?;
-        let Err(refusal @ NoBackup::ReleasedKeys(_)) = &checked else {
+        let Err(refusal @ BackupError::ReleasedKeys(_)) = &checked else {
             return checked;
         };
         // The result goes into the state, the log and the events, which `read:` tokens can see.
@@ -115,7 +115,7 @@ impl RestoreChecker {
             .lock()
             .unwrap_or_else(PoisonError::into_inner) =
             number.map(|number| (number, format!("Nothing was restored: {refusal}")));
-        Err(NoBackup::ReleasedKeys(None))
+        Err(BackupError::ReleasedKeys(None))
     }
 
     /// Why the restore with this number was refused, if that names keys. Only `write:` tokens may see it.
@@ -134,7 +134,7 @@ impl RestoreChecker {
         must_save: bool,
         without_saving: bool,
         job: Job,
-    ) -> Result<RestoreSource, NoBackup> {
+    ) -> Result<RestoreSource, BackupError> {
         let (id, users) = backup_id::split_user_choice(request);
         let (id, has_chosen_leases) = backup_id::split_with_leased(id);
         let choices = Choices {
@@ -149,7 +149,7 @@ impl RestoreChecker {
             .await
             .and_then(|it| it.error)
         {
-            return Err(NoBackup::NotImported(why));
+            return Err(BackupError::NotImported(why));
         }
         let id = &match users {
             Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
@@ -228,7 +228,7 @@ impl RestoreChecker {
             .clone();
         published.state.restore()?.unchecked.as_ref()?;
 
-        job.wait_for(self.repository.look()).await.ok()?;
+        job.wait_for(self.repository.list()).await.ok()?;
         let resolved = self.snapshots.resolve_listed(id).await.ok()?;
         let has_users = resolved.point.base.auth.is_none_or(|auth| auth.is_enabled);
         let manifest = self.snapshots.find_listed(id, job).await.ok()?;
@@ -330,13 +330,13 @@ impl RestoreChecker {
         &self,
         source: Option<&str>,
         must_save: bool,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         if !must_save {
             if !self.is_serving() {
                 return Ok(());
             }
             return match self.check_space_to_save(source).await {
-                Err(refusal @ NoBackup::NoSpaceForSafetyBackup { .. }) => Err(refusal),
+                Err(refusal @ BackupError::NoSpaceForSafetyBackup { .. }) => Err(refusal),
                 _ => Ok(()),
             };
         }
@@ -344,10 +344,13 @@ impl RestoreChecker {
         store
             .try_writing()
             .await
-            .map_err(|error| NoBackup::NotSaved(vec![error.to_string()]))
+            .map_err(|error| BackupError::NotSaved(vec![error.to_string()]))
     }
 
-    async fn check_space_to_save(&self, source: Option<&str>) -> Result<Store, NoBackup> {
+    async fn check_space_to_save(
+        &self,
+        source: Option<&str>,
+    ) -> Result<Store, BackupError> {
         let store = self.repository.store_for_data().await?;
         let largest = largest_database(&self.context.published.borrow());
         let retention = &self.full.retention;
@@ -363,7 +366,7 @@ impl RestoreChecker {
         &self,
         upload: Upload,
         choices: Choices,
-    ) -> Result<RestoreCheck, NoKeys> {
+    ) -> Result<RestoreCheck, KeyspaceError> {
         let choice = choices.users;
         let Scanned {
             mut contents,
@@ -375,13 +378,13 @@ impl RestoreChecker {
             let why = format!(
                 "{damage}. To let etcd check it, use `backup import` and `backup verify`"
             );
-            return Err(NoBackup::NotImported(why).into());
+            return Err(BackupError::NotImported(why).into());
         }
         let etcd_version = contents.cluster_version.clone().unwrap_or_default();
         let keeps_users = choice == Some(UserChoice::Current);
         contents.has_users &= !keeps_users;
         self.validate(&etcd_version, Some(&contents))
-            .map_err(NoBackup::NotImported)?;
+            .map_err(BackupError::NotImported)?;
         let users = if keeps_users {
             self.check_can_keep_users(bytes).await?;
             Vec::new()
@@ -389,7 +392,7 @@ impl RestoreChecker {
             let users = database.as_ref().map(|database| database.auth.clone());
             self.users.check_upload(users, choice).await?
         };
-        let (contents, database) = aside(move || {
+        let (contents, database) = spawn_thread(move || {
             let counts = database.as_ref().map(etcd_keys::looks::counts);
             Ok((counts.transpose()?, database))
         })
@@ -419,7 +422,7 @@ impl RestoreChecker {
         &self,
         id: &str,
         choices: Choices,
-    ) -> Result<Checked, NoBackup> {
+    ) -> Result<Checked, BackupError> {
         let checked = self
             .check_announcing(id, choices, &|_| {}, &Job::default())
             .await?;
@@ -431,11 +434,14 @@ impl RestoreChecker {
     }
 
     /// Checks what `--users=current` needs for a database of this size.
-    async fn check_can_keep_users(&self, database_bytes: u64) -> Result<(), NoBackup> {
+    async fn check_can_keep_users(&self, database_bytes: u64) -> Result<(), BackupError> {
         self.users.read_current(&Job::default()).await?;
         let store = self.repository.store().await?;
-        store.try_writing().await.map_err(NoBackup::UsersNotSaved)?;
-        self.snapshots.judge_room_for(database_bytes)
+        store
+            .try_writing()
+            .await
+            .map_err(BackupError::UsersNotSaved)?;
+        self.snapshots.check_cache_space(database_bytes)
     }
 
     /// `announce` gets each backup that the ID may mean, before it is read.
@@ -445,8 +451,8 @@ impl RestoreChecker {
         choices: Choices,
         announce: &(dyn Fn(&Manifest) + Sync),
         job: &Job,
-    ) -> Result<Checked, NoBackup> {
-        job.wait_for(self.repository.look()).await?;
+    ) -> Result<Checked, BackupError> {
+        job.wait_for(self.repository.list()).await?;
         let choice = choices.users;
         let drops_leases = matches!(backup_id::parse(id), Some((_, _, Leases::Drop)));
         let reads_keys = !choices.has_chosen_leases
@@ -458,7 +464,7 @@ impl RestoreChecker {
             keys,
             skipped,
         } = match self.read_intact(id, reads_keys, announce, job).await {
-            Err(NoBackup::Damaged {
+            Err(BackupError::Damaged {
                 id: damaged,
                 mut why,
             }) if !id.starts_with(LATEST) => {
@@ -468,7 +474,7 @@ impl RestoreChecker {
                         good.manifest.id
                     );
                 }
-                return Err(NoBackup::Damaged { id: damaged, why });
+                return Err(BackupError::Damaged { id: damaged, why });
             }
             intact => intact?,
         };
@@ -482,7 +488,7 @@ impl RestoreChecker {
                 "{moved}. To restore older data, type `restore {}`",
                 manifest.id
             );
-            return Err(NoBackup::Damaged {
+            return Err(BackupError::Damaged {
                 id: id.to_owned(),
                 why,
             });
@@ -492,7 +498,7 @@ impl RestoreChecker {
                 "{defect}. To restore older data, type `restore {}`",
                 manifest.id
             );
-            return Err(NoBackup::Damaged {
+            return Err(BackupError::Damaged {
                 id: newer.to_string(),
                 why,
             });
@@ -504,7 +510,7 @@ impl RestoreChecker {
             let id = manifest.id;
             let why =
                 format!("{damage}. If `backup verify {id}` succeeds, restore it again");
-            return Err(NoBackup::Damaged { id, why });
+            return Err(BackupError::Damaged { id, why });
         }
         let mut contents = scan.ok();
         let keeps_users = choice == Some(UserChoice::Current);
@@ -513,7 +519,7 @@ impl RestoreChecker {
             contents.has_users = false;
         }
         self.validate(&manifest.etcd_version, contents.as_ref())
-            .map_err(|why| NoBackup::Damaged {
+            .map_err(|why| BackupError::Damaged {
                 id: manifest.id.clone(),
                 why,
             })?;
@@ -552,7 +558,7 @@ impl RestoreChecker {
         reads_keys: bool,
         announce: &(dyn Fn(&Manifest) + Sync),
         job: &Job,
-    ) -> Result<Intact, NoBackup> {
+    ) -> Result<Intact, BackupError> {
         let mut attempts = 0..self.repository.catalog().listing().backups.len();
         loop {
             let read = async {
@@ -574,7 +580,7 @@ impl RestoreChecker {
                 })
             };
             match Box::pin(read).await {
-                Err(NoBackup::Damaged { .. })
+                Err(BackupError::Damaged { .. })
                     if id.starts_with(LATEST) && attempts.next().is_some() => {}
                 read => return read,
             }
@@ -599,7 +605,7 @@ impl RestoreChecker {
             .catalog()
             .validate_version(etcd_version)
             .map_err(|defect| defect.to_string())?;
-        contents.map_or(Ok(()), |contents| judge(contents, &target))
+        contents.map_or(Ok(()), |contents| validate_contents(contents, &target))
     }
 }
 
@@ -618,7 +624,7 @@ struct Intact {
     manifest: Manifest,
     scan: PageScan,
     /// `None` unless they were asked for.
-    keys: Option<Result<Database, NoKeys>>,
+    keys: Option<Result<Database, KeyspaceError>>,
     skipped: Vec<(RecoveryPoint, Defect)>,
 }
 
@@ -630,7 +636,7 @@ fn validate_programs(programs: &Programs) -> Result<(), &'static str> {
 }
 
 /// Whether the service can go on with the data.
-fn judge(contents: &Contents, target: &Target) -> Result<(), String> {
+fn validate_contents(contents: &Contents, target: &Target) -> Result<(), String> {
     let quota = target.tuning.quota_backend_bytes;
     if contents.live_bytes >= quota {
         let (live, quota) = (megabytes(contents.live_bytes), megabytes(quota));

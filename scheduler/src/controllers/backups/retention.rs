@@ -17,7 +17,7 @@ use super::decision::{BackupPermit, Decision, DeleteRequest, InUse, Requests};
 use super::keyed_lock::KeyedLock;
 use super::repository::Repository;
 use super::verification::Verifier;
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 
 const DELETED_AT_ONCE: usize = 8;
@@ -110,7 +110,7 @@ impl Retention {
 
     /// Deletes what has expired, as far as a backup with this trigger may displace it.
     pub(crate) async fn delete_old(&self, trigger: Trigger, parent: &Job) {
-        let deletion = |job| caught(self.try_delete_old(trigger, job));
+        let deletion = |job| catch_panic(self.try_delete_old(trigger, job));
         match self
             .repository
             .context
@@ -137,14 +137,14 @@ impl Retention {
         &self,
         trigger: Trigger,
         job: Job,
-    ) -> Result<Vec<NoBackup>, NoBackup> {
+    ) -> Result<Vec<BackupError>, BackupError> {
         let job = &job;
         let url = self.repository.config().url.clone();
         let has_left_store = || self.repository.config().url != url;
         let _turn = job.wait_for(self.runs.lock(&url)).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
-        job.wait_for(self.repository.look()).await?;
+        job.wait_for(self.repository.list()).await?;
         self.repository.know_segments().await?;
         let catalog = self.repository.catalog();
         let decision = self.decide_expired(trigger);
@@ -220,7 +220,7 @@ impl Retention {
         }
     }
 
-    pub(crate) async fn delete(&self, id: &str) -> Result<Backup, NoBackup> {
+    pub(crate) async fn delete(&self, id: &str) -> Result<Backup, BackupError> {
         let store = self.repository.store().await?;
         let manifest = self.repository.find_full(&store, id).await?;
         let deletion_cost = self
@@ -231,7 +231,7 @@ impl Retention {
         let mut decision =
             self.decide(DeleteRequest::ByOperator(Box::new(manifest.clone())));
         let Some(permit) = decision.backups_to_delete.pop() else {
-            return Err(NoBackup::Restored(manifest.id));
+            return Err(BackupError::InUse(manifest.id));
         };
         self.delete_backup(&store, permit, "`backup delete` was run")
             .await?;
@@ -245,7 +245,7 @@ impl Retention {
     pub(crate) async fn discard_failed(
         &self,
         manifest: Manifest,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let store = self.repository.store().await?;
         let decision = self.decide(DeleteRequest::Failed(Box::new(manifest)));
         for permit in decision.backups_to_delete {
@@ -255,7 +255,7 @@ impl Retention {
     }
 
     /// Deletes an upload whose data has been stored again, unless it is pinned, in use, or in an earlier store.
-    pub(crate) async fn discard_duplicate(&self, id: &str) -> Result<(), NoBackup> {
+    pub(crate) async fn discard_duplicate(&self, id: &str) -> Result<(), BackupError> {
         let store = self.repository.store().await?;
         let catalog = self.repository.catalog();
         let Some(entry) = catalog
@@ -277,7 +277,7 @@ impl Retention {
         store: &Store,
         permit: BackupPermit,
         reason: &str,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let id = permit.manifest().id.clone();
         info!(id, reason, "deleting a backup");
         if self.repository.delete_backup(store, permit).await? {

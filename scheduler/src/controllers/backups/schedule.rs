@@ -19,7 +19,7 @@ use super::snapshots::Snapshots;
 use super::verification::Verifier;
 use crate::adapters::members::snapshots::{Donors, can_be_taken};
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 use crate::told::events::has_work;
 
@@ -183,19 +183,19 @@ impl BackupSchedule {
         self.state().is_scheduled_running = true;
         let schedule = Arc::clone(self);
         self.context.jobs.spawn(async move {
-            let result = caught(schedule.take_scheduled()).await;
+            let result = catch_panic(schedule.take_scheduled()).await;
             let mut state = schedule.state();
             state.is_scheduled_running = false;
             match result {
                 Ok(()) => state.scheduled_failures = AttemptCounter::default(),
                 // An operator's request was quicker. The next decision knows of that.
-                Err(NoBackup::Busy(_)) => {}
+                Err(BackupError::Busy(_)) => {}
                 Err(_) => state.scheduled_failures.add(),
             }
         });
     }
 
-    async fn take_scheduled(&self) -> Result<(), NoBackup> {
+    async fn take_scheduled(&self) -> Result<(), BackupError> {
         if self
             .repository
             .needs_backup_after_sandbox(&self.repository.catalog())
@@ -252,7 +252,7 @@ impl BackupSchedule {
         }
     }
 
-    async fn refresh(&self) -> Result<(), NoBackup> {
+    async fn refresh(&self) -> Result<(), BackupError> {
         let (repository, jobs) = (&self.repository, &self.context.jobs);
         let interval = if repository.config().url.starts_with("file:") {
             LOOK_AT_DISK_EVERY
@@ -263,13 +263,13 @@ impl BackupSchedule {
         let opens = async {
             let opened = jobs
                 .run(JobKind::Listing, &Job::default(), |_| {
-                    caught(repository.store())
+                    catch_panic(repository.store())
                 })
                 .await;
             opened.flatten().is_ok()
         };
         if age.is_none_or(|age| age >= interval) || !opens.await {
-            repository.look().await?;
+            repository.list().await?;
             repository.forward_earlier_stores().await;
         }
         // The previous scheduler may not have got to its verification.

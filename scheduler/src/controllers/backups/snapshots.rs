@@ -17,7 +17,7 @@ use aws_lc_rs::digest::SHA256;
 use bytes::Bytes;
 use etcd_api::backup_id;
 use etcd_backup::catalog::{Defect, RecoveryPoint};
-use etcd_backup::{BackupError, Manifest, Store};
+use etcd_backup::{Manifest, Store, StoreError};
 use etcd_keys::changes::ChangeLog;
 use etcd_keys::rewriting::Rewritten;
 use etcd_keys::{Database, Wanted, rewriting};
@@ -30,9 +30,9 @@ use self::resolution::Resolved;
 use super::recorder::Recorder;
 use super::repository::Repository;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::errors::{BackupError, KeyspaceError};
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::{Coming, KeyReader};
+use crate::controllers::keyspace::{DatabaseStream, KeyReader};
 
 /// A diff reads two.
 const CACHED: usize = 2;
@@ -93,7 +93,7 @@ impl Snapshots {
         self: &Arc<Self>,
         id: &str,
         job: &Job,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         job.wait_for(self.repository.fetch_first(id)).await;
         self.list_for(id).await?;
         self.find_listed(id, job).await
@@ -104,13 +104,13 @@ impl Snapshots {
         self: &Arc<Self>,
         id: &str,
         job: &Job,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         let mut attempts = 1..ATTEMPTS;
         loop {
             let resolved = self.resolve_listed(id).await?;
             let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
             match Box::pin(self.derive(resolved, job.clone())).await {
-                Err(NoBackup::DamagedSegment { .. } | NoBackup::Damaged { .. })
+                Err(BackupError::DamagedSegment { .. } | BackupError::Damaged { .. })
                     if has_alternatives && attempts.next().is_some() => {}
                 found => return found,
             }
@@ -130,7 +130,7 @@ impl Snapshots {
         self: &Arc<Self>,
         inputs: Resolved,
         job: Job,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         let (this, unbuilt) = (Arc::clone(self), inputs.manifest.clone());
         if unbuilt.id == inputs.point.base.id || !unbuilt.archive_sha256.is_empty() {
             return Ok(unbuilt);
@@ -142,7 +142,7 @@ impl Snapshots {
                 None => this.build(&inputs, unbuilt, &job),
             }
         });
-        built.await.unwrap_or(Err(NoBackup::Crashed))
+        built.await.unwrap_or(Err(BackupError::Crashed))
     }
 
     /// Empties the cache when it is unused, also of what an earlier scheduler has left.
@@ -169,9 +169,9 @@ impl Snapshots {
         inputs: &Resolved,
         mut unbuilt: Manifest,
         job: &Job,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
-        self.judge_room_for(base.database_bytes)?;
+        self.check_cache_space(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
         let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
         let changes =
@@ -192,7 +192,7 @@ impl Snapshots {
             users.as_ref(),
             &self.context.scratch,
         )
-        .map_err(BackupError::from)?;
+        .map_err(StoreError::from)?;
         let manifest = runtime.block_on(pack(&store, unbuilt, file, job))?;
         let evicted = {
             let mut built = self.derived.built();
@@ -207,7 +207,10 @@ impl Snapshots {
     }
 
     /// Each step reads one copy and writes the next.
-    pub(super) fn judge_room_for(&self, database_bytes: u64) -> Result<(), NoBackup> {
+    pub(super) fn check_cache_space(
+        &self,
+        database_bytes: u64,
+    ) -> Result<(), BackupError> {
         let needed = 2 * database_bytes;
         self.context
             .check_space(&self.repository.cache_directory(), needed)
@@ -219,9 +222,9 @@ impl Snapshots {
         base: &Manifest,
         moment: &RecoveryPoint,
         job: &Job,
-    ) -> Result<ChangeLog, NoBackup> {
+    ) -> Result<ChangeLog, BackupError> {
         let log = ChangeLog::new(moment.revision, &self.context.scratch);
-        let mut log = log.map_err(BackupError::from)?;
+        let mut log = log.map_err(StoreError::from)?;
         let mut batches = pin!(self.repository.batches(
             store,
             &base.cluster_id,
@@ -229,8 +232,8 @@ impl Snapshots {
         ));
         while let Some((_, batch)) = batches.next().await {
             job.progress();
-            log.add(batch?).map_err(BackupError::from)?;
-            self.judge_room_for(base.database_bytes + log.bytes())?;
+            log.add(batch?).map_err(StoreError::from)?;
+            self.check_cache_space(base.database_bytes + log.bytes())?;
         }
         Ok(log)
     }
@@ -245,7 +248,7 @@ impl Snapshots {
         id: &str,
         from: u64,
         job: &Job,
-    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
+    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
     {
         let manifest = self.find(id, job).await?;
         let pieces = self.repository.read(&manifest, from).await?;
@@ -262,18 +265,18 @@ impl Snapshots {
         id: &str,
         wanted: &Wanted,
         job: &Job,
-    ) -> Result<Database, NoKeys> {
+    ) -> Result<Database, KeyspaceError> {
         let _turn = self.keys.turn(job).await;
         job.set_step(match backup_id::is_moment(id) {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });
         let (manifest, pieces) = self.read(id, 0, job).await?;
-        let coming = Coming {
+        let coming = DatabaseStream {
             name: format!("backup {}", manifest.id),
             bytes: manifest.archive_bytes,
             is_archive: true,
-            pieces: pieces.map_err(|why| NoBackup::from(why).into()).boxed(),
+            pieces: pieces.map_err(|why| BackupError::from(why).into()).boxed(),
         };
         self.keys.read_keys(coming, wanted, job).await
     }
@@ -285,7 +288,7 @@ async fn pack(
     mut manifest: Manifest,
     mut file: File,
     job: &Job,
-) -> Result<Manifest, BackupError> {
+) -> Result<Manifest, StoreError> {
     file.rewind()?;
     manifest.database_bytes = file.metadata()?.len() + SHA256.output_len() as u64;
     let (mut writing, mut sum, mut piece) = (

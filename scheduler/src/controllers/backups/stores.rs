@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use etcd_backup::store::SILENT_FOR;
-use etcd_backup::{BackupError, Known, Store};
+use etcd_backup::{Known, Store, StoreError};
 use etcd_config::Options;
 use etcd_launch::write_private;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub(crate) struct Stores {
 
 /// What a look into a store has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum StoreContent {
     Backups,
     Nothing,
     /// It cannot be read.
@@ -68,17 +68,17 @@ impl Stores {
     }
 
     /// Notes what a look has found.
-    pub(crate) fn note(&mut self, url: &str, found: Found, now_ms: u64) {
+    pub(crate) fn note(&mut self, url: &str, found: StoreContent, now_ms: u64) {
         let seen = self.known.get(url).copied();
         let is_older = |than: u64| seen.is_none_or(|at| at.saturating_add(than) < now_ms);
         match found {
-            Found::Backups if is_older(DAY_MS) => {
+            StoreContent::Backups if is_older(DAY_MS) => {
                 self.known.insert(url.to_owned(), now_ms);
             }
-            Found::Nothing if seen.is_some() => {
+            StoreContent::Nothing if seen.is_some() => {
                 self.known.remove(url);
             }
-            Found::Unknown if seen.is_some() && is_older(FORGOTTEN_AFTER_MS) => {
+            StoreContent::Unknown if seen.is_some() && is_older(FORGOTTEN_AFTER_MS) => {
                 self.known.remove(url);
             }
             _ => return,
@@ -99,13 +99,13 @@ impl Stores {
 async fn open_store(
     options: &Options,
     secrets: &SecretReader,
-) -> Result<Option<Store>, BackupError> {
+) -> Result<Option<Store>, StoreError> {
     let Some(url) = &options.backup.store else {
         return Ok(None);
     };
     let settings = settings::read(secrets, options.backup.credentials.as_deref())
         .await
-        .map_err(BackupError::Setting)?;
+        .map_err(StoreError::Setting)?;
     let store = Store::open(url, settings, options.service.name.as_str())?;
     store.look_for_directory(false, SILENT_FOR).await?;
     Ok(Some(store))
@@ -116,7 +116,7 @@ pub(crate) async fn validate_store(
     options: &Options,
     secrets: &SecretReader,
     known: &Arc<Known>,
-) -> Result<(), BackupError> {
+) -> Result<(), StoreError> {
     let Some((store, url)) = open_store(options, secrets)
         .await?
         .zip(options.backup.store.as_ref())
@@ -133,7 +133,7 @@ pub(crate) async fn validate_store(
     };
     let opened = tokio::time::timeout(SILENT_FOR, store.read(newest, 0)).await;
     opened
-        .map_err(|_| BackupError::Silent(url.clone(), SILENT_FOR))?
+        .map_err(|_| StoreError::Silent(url.clone(), SILENT_FOR))?
         .map(drop)
 }
 
@@ -150,12 +150,12 @@ mod tests {
         std::fs::write(state.path().join(FILE), FIRST).unwrap();
         let mut stores = Stores::read(state.path());
         assert_eq!(stores.earlier("s3://new"), ["file:///old"]);
-        stores.note("file:///old", Found::Unknown, 5 + FORGOTTEN_AFTER_MS);
+        stores.note("file:///old", StoreContent::Unknown, 5 + FORGOTTEN_AFTER_MS);
         assert!(stores.has("file:///old"));
-        stores.note("file:///old", Found::Unknown, 6 + FORGOTTEN_AFTER_MS);
-        stores.note("s3://new", Found::Nothing, 8);
-        stores.note("az://newest", Found::Backups, 9);
-        stores.note("gs://empty", Found::Nothing, 9);
+        stores.note("file:///old", StoreContent::Unknown, 6 + FORGOTTEN_AFTER_MS);
+        stores.note("s3://new", StoreContent::Nothing, 8);
+        stores.note("az://newest", StoreContent::Backups, 9);
+        stores.note("gs://empty", StoreContent::Nothing, 9);
         assert_eq!(Stores::read(state.path()).earlier(""), ["az://newest"]);
     }
 }

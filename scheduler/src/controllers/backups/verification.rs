@@ -31,9 +31,9 @@ use super::repository::Repository;
 use super::snapshots::Snapshots;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::errors::{BackupError, KeyspaceError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::{KeyReader, aside};
+use crate::controllers::keyspace::{KeyReader, spawn_thread};
 
 /// How long an agent with enough resources is looked for.
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
@@ -116,7 +116,7 @@ impl Verifier {
     pub(crate) async fn begin_verification(
         self: &Arc<Self>,
         id: &str,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<Backup, BackupError> {
         let store = self.repository.store().await?;
         let manifest = self.repository.find_full(&store, id).await?;
         self.start(&manifest, Need::Required)?;
@@ -127,7 +127,10 @@ impl Verifier {
     }
 
     /// Verifies this backup in the background.
-    pub(crate) fn verify(self: &Arc<Self>, manifest: &Manifest) -> Result<(), NoBackup> {
+    pub(crate) fn verify(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+    ) -> Result<(), BackupError> {
         let is_retry = self
             .state()
             .retry
@@ -139,7 +142,11 @@ impl Verifier {
         self.start(manifest, Need::Required)
     }
 
-    fn start(self: &Arc<Self>, manifest: &Manifest, need: Need) -> Result<(), NoBackup> {
+    fn start(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        need: Need,
+    ) -> Result<(), BackupError> {
         let (asked, told) = self.enter_verification(manifest)?;
         self.state().new_backup.take_if(|id| *id == manifest.id);
         let retry = self.state().retry.take_if(|(id, _)| *id == manifest.id);
@@ -151,7 +158,7 @@ impl Verifier {
             let (task_id, id) = (asked.task_id.clone(), manifest.id.clone());
             let (this, manifest) = (&this, &manifest);
             let followed = |job: Job| {
-                caught(async move {
+                catch_panic(async move {
                     let outcome =
                         this.follow(manifest.clone(), asked, told, need, &job).await;
                     // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
@@ -232,10 +239,10 @@ impl Verifier {
     fn enter_verification(
         &self,
         manifest: &Manifest,
-    ) -> Result<(Verification, watch::Receiver<Told>), NoBackup> {
+    ) -> Result<(Verification, watch::Receiver<Told>), BackupError> {
         let mut state = self.state();
         if let Some(other) = &state.verification {
-            return Err(NoBackup::BeingVerified(other.asked.backup.clone()));
+            return Err(BackupError::BeingVerified(other.asked.backup.clone()));
         }
         // Whoever knows the path can read all data.
         let secret = Uuid::new_v4().simple();
@@ -423,12 +430,12 @@ impl Verifier {
         self: &Arc<Self>,
         cluster_id: &str,
         job: Job,
-    ) -> Result<(i64, Option<String>), NoKeys> {
+    ) -> Result<(i64, Option<String>), KeyspaceError> {
         let wanted = Wanted::default();
         let (live, _) = self.keys.keys_now(&wanted, &job).await?;
         let revision = live.revision.max(1);
         let (expected, leases) =
-            aside(move || Ok((live.digest(live.revision)?, live.leases))).await?;
+            spawn_thread(move || Ok((live.digest(live.revision)?, live.leases))).await?;
         self.recorder
             .flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN)
             .await;
@@ -440,7 +447,7 @@ impl Verifier {
         let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
         let built = self.snapshots.keys_of(&id, &wanted, &job).await?;
         let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &built).await;
-        let found = aside(move || Ok(built.digest(built.revision)?)).await?;
+        let found = spawn_thread(move || Ok(built.digest(built.revision)?)).await?;
         let differing = if found != expected {
             "its keys".to_owned()
         } else if wrong_ttls > 0 {

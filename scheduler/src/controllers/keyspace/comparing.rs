@@ -12,7 +12,7 @@ use etcd_planner::model::observed::HashSeen;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{KeyReader, aside};
+use super::{KeyReader, spawn_thread};
 use crate::adapters::members::hashing::fit_in_memory;
 use crate::controllers::context::Context;
 use crate::controllers::jobs::{Job, JobKind};
@@ -104,7 +104,7 @@ impl MemberComparison {
             }
             // Each snapshot follows a linearizable read, so one with a lower revision has diverged.
             let revision = round.revision.min(database.revision);
-            let digest = aside(move || Ok(database.digest(revision)?)).await;
+            let digest = spawn_thread(move || Ok(database.digest(revision)?)).await;
             let digest = digest.map_err(|why| why.to_string())?;
             let digest = digest.ok_or_else(|| {
                 format!("{pod} has compacted revision {revision} meanwhile")

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Donors, Source};
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::errors::{BackupError, KeyspaceError};
 use crate::controllers::jobs::Job;
 
 /// The network and the reader work side by side.
@@ -26,14 +26,14 @@ const PIECES_AHEAD: usize = 8;
 
 /// Begins work with files, on a thread of its own. The allocator hands the heap of a thread that has ended
 /// to the next one, whereas each thread of a pool would keep some megabytes.
-pub(crate) fn aside<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, NoKeys> + Send + 'static,
-) -> impl Future<Output = Result<T, NoKeys>> {
+pub(crate) fn spawn_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, KeyspaceError> + Send + 'static,
+) -> impl Future<Output = Result<T, KeyspaceError>> {
     let (sender, ended) = oneshot::channel();
     let begun = std::thread::Builder::new().spawn(move || drop(sender.send(work())));
     async {
         begun?;
-        ended.await.unwrap_or(Err(NoBackup::Crashed.into()))
+        ended.await.unwrap_or(Err(BackupError::Crashed.into()))
     }
 }
 
@@ -55,12 +55,12 @@ impl Read for Received {
 }
 
 /// A database on its way.
-pub(crate) struct Coming<'a> {
+pub(crate) struct DatabaseStream<'a> {
     /// As operators call it.
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) is_archive: bool,
-    pub(crate) pieces: BoxStream<'a, Result<Bytes, NoKeys>>,
+    pub(crate) pieces: BoxStream<'a, Result<Bytes, KeyspaceError>>,
 }
 
 /// Reads one database at a time, so that memory stays small.
@@ -83,7 +83,7 @@ impl KeyReader {
         &self,
         wanted: &Wanted,
         job: &Job,
-    ) -> Result<(Database, Source), NoKeys> {
+    ) -> Result<(Database, Source), KeyspaceError> {
         self.keys_from(None, wanted, job).await
     }
 
@@ -93,7 +93,7 @@ impl KeyReader {
         pod: Option<SlotName>,
         wanted: &Wanted,
         job: &Job,
-    ) -> Result<(Database, Source), NoKeys> {
+    ) -> Result<(Database, Source), KeyspaceError> {
         let _turn = self.turn(job).await;
         job.set_step("waiting for a follower to start a snapshot");
         let published = snapshots::source_candidates(&self.context.published).await;
@@ -105,11 +105,11 @@ impl KeyReader {
             job.initiator(),
         )
         .await;
-        let (source, begun, _reading) = begun.map_err(NoKeys::NoSnapshot)?;
+        let (source, begun, _reading) = begun.map_err(KeyspaceError::NoSnapshot)?;
         let rest = stream::try_unfold(begun.stream, async |mut stream| {
             Ok(stream.next().await?.map(|piece| (piece.into(), stream)))
         });
-        let coming = Coming {
+        let coming = DatabaseStream {
             name: format!("the snapshot of {}", source.pod),
             bytes: begun.length,
             is_archive: false,
@@ -127,10 +127,10 @@ impl KeyReader {
 
     pub(crate) async fn read_keys(
         &self,
-        mut coming: Coming<'_>,
+        mut coming: DatabaseStream<'_>,
         wanted: &Wanted,
         job: &Job,
-    ) -> Result<Database, NoKeys> {
+    ) -> Result<Database, KeyspaceError> {
         // Both kinds of stream compare their checksums at their end.
         let (sender, reading) = spawn_parser(
             coming.name.clone(),
@@ -164,11 +164,11 @@ pub(crate) fn spawn_parser(
     scratch: Scratch,
 ) -> (
     mpsc::Sender<Bytes>,
-    impl Future<Output = Result<Database, NoKeys>>,
+    impl Future<Output = Result<Database, KeyspaceError>>,
 ) {
     let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
     wanted.is_checked = true;
-    let parsed = aside(move || {
+    let parsed = spawn_thread(move || {
         let mut data = Received {
             pieces,
             piece: Bytes::new(),
@@ -178,7 +178,7 @@ pub(crate) fn spawn_parser(
         } else {
             Database::read(&mut data, &wanted, &scratch)
         };
-        read.map_err(|error| NoKeys::Unreadable(name, error))
+        read.map_err(|error| KeyspaceError::Unreadable(name, error))
     });
     (sender, parsed)
 }

@@ -10,9 +10,9 @@ use etcd_launch::SlotName;
 use etcd_planner::health::alarms::{COMPACT_FROM_PERCENT, megabytes, quota};
 use tokio::time::timeout;
 
-use super::{KeyReader, aside};
+use super::{KeyReader, spawn_thread};
 use crate::controllers::context::Context;
-use crate::controllers::errors::NoKeys;
+use crate::controllers::errors::KeyspaceError;
 use crate::controllers::jobs::Job;
 use crate::state::clock;
 use crate::state::published::Published;
@@ -28,7 +28,7 @@ const PAGE_WAITS: Duration = Duration::from_secs(3);
 
 /// A measurement that has ended.
 #[derive(Clone, Debug)]
-pub(crate) struct Measured {
+pub(crate) struct UsageMeasurement {
     /// When, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     /// What fills the database, or why that is not known.
@@ -36,10 +36,10 @@ pub(crate) struct Measured {
     at: Instant,
 }
 
-impl Measured {
+impl UsageMeasurement {
     fn now(usage: Result<Usage, String>) -> Self {
         let (at_ms, at) = (clock::now().0, Instant::now());
-        Measured { at_ms, usage, at }
+        UsageMeasurement { at_ms, usage, at }
     }
 
     fn is_fresh(&self) -> bool {
@@ -49,9 +49,9 @@ impl Measured {
 
 /// What was measured.
 #[derive(Default)]
-pub(crate) struct Usages {
+pub(crate) struct UsageCache {
     /// For the page, by prefix.
-    recent: BTreeMap<String, Measured>,
+    recent: BTreeMap<String, UsageMeasurement>,
     /// The one measurement that pages wait for.
     running: Option<Job>,
 }
@@ -110,7 +110,7 @@ impl Fill {
 pub(crate) struct UsageMeter {
     context: Arc<Context>,
     keys: Arc<KeyReader>,
-    state: Mutex<Usages>,
+    state: Mutex<UsageCache>,
 }
 
 impl UsageMeter {
@@ -122,7 +122,7 @@ impl UsageMeter {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, Usages> {
+    fn state(&self) -> MutexGuard<'_, UsageCache> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -136,15 +136,16 @@ impl UsageMeter {
         prefix: &str,
         depth: u8,
         job: &Job,
-    ) -> Result<Usage, NoKeys> {
+    ) -> Result<Usage, KeyspaceError> {
         let wanted = Wanted::of(prefix, None, false);
         let (database, _) = self.keys.keys_now(&wanted, job).await?;
-        aside(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?)).await
+        spawn_thread(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?))
+            .await
     }
 
-    async fn measure(&self, prefix: &str, job: &Job) -> Measured {
+    async fn measure(&self, prefix: &str, job: &Job) -> UsageMeasurement {
         let usage = Box::pin(self.usage(prefix, etcd_keys::usage::DEPTH, job)).await;
-        Measured::now(usage.map_err(|why| why.to_string()))
+        UsageMeasurement::now(usage.map_err(|why| why.to_string()))
     }
 
     /// A measurement of the last minute. Begins one if there is none.
@@ -155,7 +156,7 @@ impl UsageMeter {
     pub(crate) async fn recent_usage(
         self: &Arc<Self>,
         prefix: &str,
-    ) -> Result<Measured, String> {
+    ) -> Result<UsageMeasurement, String> {
         let begun = {
             let usages = &mut self.state();
             usages.recent.retain(|_, it| it.is_fresh());

@@ -16,8 +16,8 @@ use tracing::warn;
 use super::{PrefixRestore, runs};
 use crate::adapters::members::has_no_space_alarm;
 use crate::adapters::store::Store;
-use crate::controllers::errors::NoKeys;
-use crate::controllers::keyspace::{aside, spawn_parser};
+use crate::controllers::errors::KeyspaceError;
+use crate::controllers::keyspace::{spawn_parser, spawn_thread};
 
 /// The store and the backup's keys of a restore in progress.
 pub(super) type Inputs = (Arc<Store>, Arc<Database>);
@@ -26,9 +26,9 @@ pub(super) type Inputs = (Arc<Store>, Arc<Database>);
 pub(super) fn recorded(
     store: &Store,
     begun_at_ms: u64,
-) -> Result<Option<Deletions>, NoKeys> {
+) -> Result<Option<Deletions>, KeyspaceError> {
     let deletions = store.partial_restore_deletions(begun_at_ms);
-    deletions.map_err(|why| NoKeys::NotStored(why.to_string()))
+    deletions.map_err(|why| KeyspaceError::NotStored(why.to_string()))
 }
 
 impl PrefixRestore {
@@ -58,9 +58,9 @@ impl PrefixRestore {
         &self,
         restore: PartialRestore,
         cluster: Database,
-    ) -> Result<(), NoKeys> {
+    ) -> Result<(), KeyspaceError> {
         let (order, begun_at_ms) = (restore.order, restore.begun_at_ms);
-        self.judge_cluster(&order)?;
+        self.validate_cluster(&order)?;
         let (mut inputs, mut newest) =
             (self.inputs.subscribe(), self.restore.subscribe());
         let has_ended = |it: &Option<PartialRestore>| {
@@ -76,7 +76,7 @@ impl PrefixRestore {
         let Some((store, backup)) = inputs else {
             return Ok(());
         };
-        aside(move || {
+        spawn_thread(move || {
             let earlier = recorded(&store, begun_at_ms)?;
             let restore = Restore {
                 order: &order,
@@ -88,7 +88,7 @@ impl PrefixRestore {
                 return Ok(());
             };
             let stored = store.put_partial_restore_deletions(begun_at_ms, deletions);
-            stored.map_err(|why| NoKeys::NotStored(why.to_string()))
+            stored.map_err(|why| KeyspaceError::NotStored(why.to_string()))
         })
         .await
     }

@@ -22,9 +22,9 @@ use crate::controllers::backups::repository::Repository;
 
 use crate::controllers::backups::snapshots::Snapshots;
 use crate::controllers::context::Context;
-use crate::controllers::errors::{NoBackup, NoKeys, caught};
+use crate::controllers::errors::{BackupError, KeyspaceError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::{KeyReader, aside};
+use crate::controllers::keyspace::{KeyReader, spawn_thread};
 use crate::state::commands::Actor;
 use crate::state::facts::Fact;
 use crate::told::events::NewEvent;
@@ -45,11 +45,11 @@ fn runs(restore: &PartialRestore) -> bool {
     restore.state == PartialState::Running
 }
 
-async fn put(store: &Arc<Store>, restore: &PartialRestore) -> Result<(), NoKeys> {
+async fn put(store: &Arc<Store>, restore: &PartialRestore) -> Result<(), KeyspaceError> {
     let (store, restore) = (Arc::clone(store), restore.clone());
-    aside(move || {
+    spawn_thread(move || {
         let stored = store.put_partial_restore(restore);
-        stored.map_err(|why| NoKeys::NotStored(why.to_string()))
+        stored.map_err(|why| KeyspaceError::NotStored(why.to_string()))
     })
     .await
 }
@@ -110,9 +110,9 @@ impl PrefixRestore {
     /// # Errors
     ///
     /// If there was none.
-    pub(crate) fn partial_restore(&self) -> Result<PartialRestore, NoKeys> {
+    pub(crate) fn partial_restore(&self) -> Result<PartialRestore, KeyspaceError> {
         let restore = self.restore.borrow().clone();
-        let mut restore = restore.ok_or(NoKeys::NoRestore)?;
+        let mut restore = restore.ok_or(KeyspaceError::NoRestore)?;
         if runs(&restore) {
             restore.why = Some(self.request.borrow().step()).filter(|it| !it.is_empty());
         }
@@ -139,7 +139,7 @@ impl PrefixRestore {
     /// Takes up what the scheduler before has left.
     pub(crate) async fn resume_partial_restore(self: &Arc<Self>, store: &Arc<Store>) {
         let read = Arc::clone(store);
-        match aside(move || Ok(read.partial_restore())).await {
+        match spawn_thread(move || Ok(read.partial_restore())).await {
             Ok(Ok(Some(restore))) if runs(&restore) => self.run_partial(store, restore),
             Ok(Ok(restore)) => drop(self.restore.send_replace(restore)),
             Ok(Err(why)) => self.note_unread(&why.to_string()),
@@ -188,12 +188,12 @@ impl PrefixRestore {
         store: Arc<Store>,
         order: PrefixOrder,
         by: Actor,
-    ) -> Result<PartialRestore, NoKeys> {
+    ) -> Result<PartialRestore, KeyspaceError> {
         let _alone = self.asked.lock().await;
         match self.partial_restore().ok().filter(runs) {
             Some(running) if running.order == order => return Ok(running),
-            Some(_) => return Err(NoKeys::Busy),
-            None => self.judge_cluster(&order)?,
+            Some(_) => return Err(KeyspaceError::Busy),
+            None => self.validate_cluster(&order)?,
         }
         let restore = PartialRestore {
             order,
@@ -216,7 +216,7 @@ impl PrefixRestore {
         &self,
         store: &Arc<Store>,
         by: Actor,
-    ) -> Result<PartialRestore, NoKeys> {
+    ) -> Result<PartialRestore, KeyspaceError> {
         let _alone = self.asked.lock().await;
         let mut restore = self.partial_restore()?;
         match restore.state {
@@ -256,7 +256,7 @@ impl PrefixRestore {
         self.restore.send_replace(Some(restore));
         let (this, store) = (Arc::clone(self), Arc::clone(store));
         self.context.jobs.spawn(async move { let mut is_stopped = this.is_stopped.subscribe();
-            let work = caught(
+            let work = catch_panic(
                 this.context
                     .jobs
                     .run(JobKind::PrefixRestore, &request, |job| this.try_until_written(&store, job)),
@@ -305,7 +305,7 @@ impl PrefixRestore {
         self: &Arc<Self>,
         store: &Arc<Store>,
         job: Job,
-    ) -> Result<(), NoKeys> {
+    ) -> Result<(), KeyspaceError> {
         let (order, job) = (self.get().order, &job);
         let (mut backup, mut most) = (None, 0);
         let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
@@ -313,7 +313,7 @@ impl PrefixRestore {
         let (mut failing_since, mut failures) = (None, 0);
         loop {
             let tried = async {
-                self.judge_cluster(&order)?;
+                self.validate_cluster(&order)?;
                 // Read first: a damaged backup must not cost another one.
                 let backup = match &backup {
                     Some(read) => read,
@@ -325,11 +325,11 @@ impl PrefixRestore {
                 hold = hold_saved();
                 let written =
                     self.context.fence.run(self.write_back(&order, inputs, job));
-                written.await.map_err(NoBackup::from)?
+                written.await.map_err(BackupError::from)?
             };
             let why = match tried.await {
-                Err(why) if why.may_pass() => why,
-                Err(why @ NoKeys::NoRoom(..)) => {
+                Err(why) if why.is_transient() => why,
+                Err(why @ KeyspaceError::OverQuota(..)) => {
                     if !self.sees_alarm(true, ALARM_SEEN_WITHIN).await {
                         return Err(why);
                     }
@@ -367,7 +367,7 @@ impl PrefixRestore {
         self: &Arc<Self>,
         store: &Arc<Store>,
         job: &Job,
-    ) -> Result<(), NoKeys> {
+    ) -> Result<(), KeyspaceError> {
         let mut restore = self.get();
         if restore.saved_as.is_some() {
             return Ok(());
@@ -375,7 +375,9 @@ impl PrefixRestore {
         let published = snapshots::source_candidates(&self.context.published).await;
         // Without a quorum, the backup would be that of a member that may be behind.
         if !can_be_taken(&published, Donors::Healthy) {
-            return Err(NoKeys::NoSnapshot(snapshots::why_no_source(&published)));
+            return Err(KeyspaceError::NoSnapshot(snapshots::why_no_source(
+                &published,
+            )));
         }
         self.request
             .borrow()
@@ -384,9 +386,9 @@ impl PrefixRestore {
         let request = BackupRequest::safety(&restored, job);
         // A backup comes to its end also if the restore is stopped.
         let saved = async { self.full.submit_when_idle(request).await?.result().await };
-        let saved = saved.await.map_err(NoKeys::NotSaved)?.manifest;
+        let saved = saved.await.map_err(KeyspaceError::NotSaved)?.manifest;
         if saved.revision < restore.order.revision {
-            return Err(NoKeys::Ahead(restore.order.revision, saved.revision));
+            return Err(KeyspaceError::Ahead(restore.order.revision, saved.revision));
         }
         restore.saved_as = Some(saved.id);
         put(store, &restore).await?;
@@ -447,7 +449,7 @@ mod tests {
         };
         let begun = begin("1").await.unwrap();
         assert_eq!(begin("1").await.unwrap().begun_at_ms, begun.begun_at_ms);
-        assert!(matches!(begin("2").await, Err(NoKeys::Busy)));
+        assert!(matches!(begin("2").await, Err(KeyspaceError::Busy)));
 
         next.prefix_restore.resume_partial_restore(&store).await;
         assert!(

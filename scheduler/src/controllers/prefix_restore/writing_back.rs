@@ -14,35 +14,38 @@ use tokio::sync::{mpsc, oneshot};
 use super::PrefixRestore;
 use super::compaction::{Inputs, recorded};
 use crate::adapters::members::breaker::Initiator;
-use crate::controllers::errors::NoKeys;
+use crate::controllers::errors::KeyspaceError;
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::aside;
+use crate::controllers::keyspace::spawn_thread;
 use crate::controllers::keyspace::usage::Fill;
 
 /// At the quota, etcd would refuse the writes of all clients. So a restore ends at this share of it.
 const FILLS_UP_TO_PERCENT: u64 = 95;
 
-fn judge_room(needed: u64, quota: u64) -> Result<(), NoKeys> {
+fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
     match needed <= quota / 100 * FILLS_UP_TO_PERCENT {
         true => Ok(()),
-        false => Err(NoKeys::NoRoom(megabytes(needed), megabytes(quota))),
+        false => Err(KeyspaceError::OverQuota(
+            megabytes(needed),
+            megabytes(quota),
+        )),
     }
 }
 
 /// What would become of the keys, if the cluster can take them.
-fn judged(restore: &Restore<'_>, quota: u64) -> Result<Tally, NoKeys> {
+fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, KeyspaceError> {
     let (wanted, present) = (restore.order.revision, restore.cluster.revision);
     if wanted > present {
-        return Err(NoKeys::Ahead(wanted, present));
+        return Err(KeyspaceError::Ahead(wanted, present));
     }
     let (keys, bytes) = restore.preview()?;
     // etcd accepts deletions on a full database.
     if keys.added + keys.overwritten > 0 {
-        judge_room(restore.cluster.live_bytes() + bytes, quota)?;
+        validate_quota(restore.cluster.live_bytes() + bytes, quota)?;
         // etcd adds each request to the size of the file, whatever is free in it.
         let file = restore.cluster.file_bytes + bytes.min(BYTES_AT_ONCE);
         if file >= quota {
-            return Err(NoKeys::NoRoom(megabytes(file), megabytes(quota)));
+            return Err(KeyspaceError::OverQuota(megabytes(file), megabytes(quota)));
         }
     }
     Ok(keys)
@@ -50,14 +53,19 @@ fn judged(restore: &Restore<'_>, quota: u64) -> Result<Tally, NoKeys> {
 
 impl PrefixRestore {
     /// Whether the cluster is still the one that the preview has seen.
-    pub(crate) fn judge_cluster(&self, order: &PrefixOrder) -> Result<(), NoKeys> {
+    pub(crate) fn validate_cluster(
+        &self,
+        order: &PrefixOrder,
+    ) -> Result<(), KeyspaceError> {
         let is_same = self.context.cluster_id() == order.cluster_id;
         let state = &self.context.published.borrow().state;
 
         let ends = state.uninstall().is_some()
             || state.staging().is_some()
             || state.restore().is_some_and(|it| it.awaits_check());
-        (is_same && !ends).then_some(()).ok_or(NoKeys::OtherCluster)
+        (is_same && !ends)
+            .then_some(())
+            .ok_or(KeyspaceError::OtherCluster)
     }
 
     fn quota(&self) -> u64 {
@@ -75,17 +83,17 @@ impl PrefixRestore {
         self: &Arc<Self>,
         mut order: PrefixOrder,
         job: &Job,
-    ) -> Result<PrefixPreview, NoKeys> {
+    ) -> Result<PrefixPreview, KeyspaceError> {
         let job = &job.on_behalf_of(Initiator::DryRun);
         let wanted = order.wanted(false);
         let backup = self.snapshots.keys_of(&order.backup, &wanted, job).await?;
         let (cluster, _) = self.keys.keys_now(&wanted, job).await?;
-        self.judge_cluster(&order)?;
+        self.validate_cluster(&order)?;
         if order.revision == 0 {
             order.revision = cluster.revision;
         }
         let quota = self.quota();
-        aside(move || {
+        spawn_thread(move || {
             let restore = Restore {
                 order: &order,
                 backup: &backup,
@@ -93,9 +101,9 @@ impl PrefixRestore {
                 deletions: None,
             };
             if let Some(prefix) = restore.unmatched_prefix()? {
-                return Err(NoKeys::NoMatch(prefix.clone()));
+                return Err(KeyspaceError::NoMatch(prefix.clone()));
             }
-            let keys = judged(&restore, quota)?;
+            let keys = validate_restore(&restore, quota)?;
             Ok(PrefixPreview { order, keys })
         })
         .await
@@ -106,7 +114,7 @@ impl PrefixRestore {
         self: &Arc<Self>,
         order: &PrefixOrder,
         job: &Job,
-    ) -> Result<Arc<Database>, NoKeys> {
+    ) -> Result<Arc<Database>, KeyspaceError> {
         let wanted = order.wanted(true);
         let read = self.snapshots.keys_of(&order.backup, &wanted, job);
         Ok(Arc::new(read.await?))
@@ -118,7 +126,7 @@ impl PrefixRestore {
         order: &PrefixOrder,
         (store, backup): Inputs,
         job: &Job,
-    ) -> Result<(), NoKeys> {
+    ) -> Result<(), KeyspaceError> {
         let wanted = order.wanted(false);
         let (cluster, source) = self.keys.keys_now(&wanted, job).await?;
         let url = &source.url;
@@ -130,7 +138,7 @@ impl PrefixRestore {
         let (sender, mut batches) = mpsc::channel(1);
         let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
         let begun_at_ms = self.get().begun_at_ms;
-        let pass = aside(move || {
+        let pass = spawn_thread(move || {
             // The record is read after the snapshot, so that it is not older than the snapshot's compaction.
             let deletions = if cluster.compacted > own_order.revision {
                 recorded(&store, begun_at_ms)?
@@ -143,7 +151,7 @@ impl PrefixRestore {
                 cluster: &cluster,
                 deletions: deletions.as_ref(),
             };
-            let all = judged(&restore, quota)?.writes();
+            let all = validate_restore(&restore, quota)?.writes();
             // A pass that was dropped must not speak for the next one.
             let note = |keys: &Tally| {
                 this.note(|it| {
@@ -162,17 +170,17 @@ impl PrefixRestore {
             note(&keys);
             match keys.missing() {
                 0 => Ok(()),
-                missing => Err(NoKeys::Missing(missing)),
+                missing => Err(KeyspaceError::Missing(missing)),
             }
         });
         while let Some((writes, reply)) = batches.recv().await {
             job.progress();
             job.set_step(format!("writing to {}", source.pod));
-            self.judge_cluster(order)?;
+            self.validate_cluster(order)?;
             // Clients write, too.
             if writes.iter().any(|write| write.value.is_some()) {
                 Fill::all(&self.context.published.borrow())
-                    .try_for_each(|it| judge_room(it.in_use, it.quota))?;
+                    .try_for_each(|it| validate_quota(it.in_use, it.quota))?;
             }
             // The pass waits for it.
             let _ = reply.send(member.write_unchanged(&writes).await?);

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 pub(crate) use copy::StateCopy;
 use copy::{Encrypted, SavedState};
-use etcd_backup::BackupError;
 use etcd_backup::store::StateCopyId;
 use etcd_config::Options;
 pub(crate) use recovery::newest_readable;
@@ -18,7 +17,7 @@ use tracing::{info, warn};
 
 use super::backups::repository::Repository;
 use super::certificates::{self, CertificateError, Certificates};
-use super::errors::NoBackup;
+use super::errors::BackupError;
 use super::findings::Findings;
 use super::jobs::{Job, JobKind, Jobs};
 use crate::adapters::credential_file;
@@ -36,9 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateCopyError {
     #[error(transparent)]
-    Repository(#[from] NoBackup),
+    Repository(#[from] BackupError),
     #[error(transparent)]
-    BackupStore(#[from] BackupError),
+    BackupStore(#[from] etcd_backup::StoreError),
     #[error(transparent)]
     StateStore(#[from] StoreError),
     #[error(transparent)]
@@ -285,7 +284,7 @@ impl StateCopies {
 async fn read(
     store: &etcd_backup::Store,
     id: &StateCopyId,
-) -> Result<Encrypted, BackupError> {
+) -> Result<Encrypted, etcd_backup::StoreError> {
     Ok(serde_json::from_slice(&store.read_state_copy(id).await?).unwrap_or_default())
 }
 

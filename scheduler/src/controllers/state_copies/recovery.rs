@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backup::store::StateCopyId;
-use etcd_backup::{BackupError, Store};
+use etcd_backup::{Store, StoreError};
 use etcd_planner::model::adoption::NotAdopted;
 use etcd_planner::{Event, WaitingReason};
 use tokio::sync::watch;
@@ -37,7 +37,7 @@ pub(crate) async fn newest_readable(
     store: &Store,
     keys: &[Key],
     wanted: Option<&str>,
-) -> Result<(Vec<StateCopy>, Vec<StateCopyId>), BackupError> {
+) -> Result<(Vec<StateCopy>, Vec<StateCopyId>), StoreError> {
     let ids = store.state_copies().await?;
     let mut found = Vec::new();
     for installation in ids.chunk_by(|one, next| one.installation == next.installation) {
@@ -121,7 +121,7 @@ impl StateCopies {
             }
         };
         // The listing's error is in `status`.
-        let _ = self.repository.listed().await;
+        let _ = self.repository.list_for_client().await;
         let mut warnings =
             Vec::from_iter(self.repository.moved().map(|moved| format!("{moved}.")));
         if let Some(newest) = ids

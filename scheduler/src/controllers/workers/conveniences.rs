@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_api::backups::BackupList;
-use etcd_backup::{BackupError, Manifest};
+use etcd_backup::{Manifest, StoreError};
 use futures_util::stream::BoxStream;
 
-use super::{Backups, NoBackup};
+use super::{BackupError, Backups};
 use crate::controllers::jobs::Job;
 
 impl Backups {
     /// All backups, as the store has them now.
-    pub(crate) async fn list(self: &Arc<Self>) -> Result<BackupList, NoBackup> {
+    pub(crate) async fn list(self: &Arc<Self>) -> Result<BackupList, BackupError> {
         Ok(self.monitor.overview().await?.list)
     }
 
@@ -21,7 +21,7 @@ impl Backups {
         self: &Arc<Self>,
         id: &str,
         from: u64,
-    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, BackupError>>), NoBackup>
+    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
     {
         self.snapshots.read(id, from, &Job::default()).await
     }

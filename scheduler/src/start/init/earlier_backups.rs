@@ -7,7 +7,7 @@ use super::InitError;
 use super::files::Files;
 use crate::controllers::certificates;
 use crate::controllers::state_copies;
-use crate::controllers::workers::Moved;
+use crate::controllers::workers::MovedStore;
 
 pub(super) enum EarlierBackups {
     /// Also if the store does not answer, which another check reports.
@@ -15,7 +15,7 @@ pub(super) enum EarlierBackups {
     StateCopy,
     /// With the advice.
     Unreadable(&'static str),
-    Moved(Moved),
+    Moved(MovedStore),
 }
 
 /// Fails if a new backup key would be written: an operator who keeps it overwrites the only key of those backups.
@@ -35,7 +35,7 @@ pub(super) async fn find(
         return Ok(EarlierBackups::NothingToRestore);
     };
     let mut encrypted = store.look().await.unwrap_or_default().manifests;
-    let moved = Moved::read(&store, &encrypted).await;
+    let moved = MovedStore::read(&store, &encrypted).await;
     encrypted.retain(|backup| backup.is_encrypted);
     if files.has_new_backup_key && !encrypted.is_empty() {
         return Err(InitError::Usage(format!(

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::{BackupRequest, FullBackups};
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind, RegisteredJob};
 use crate::told::events::NewEvent;
 
@@ -71,7 +71,7 @@ impl FullBackups {
         &self,
         by: &str,
         parent: &Job,
-    ) -> Result<Reservation, NoBackup> {
+    ) -> Result<Reservation, BackupError> {
         self.reserve_for(&BackupRequest {
             parent: parent.clone(),
             ..BackupRequest::regular(by)
@@ -81,9 +81,9 @@ impl FullBackups {
     pub(super) fn reserve_for(
         &self,
         request: &BackupRequest,
-    ) -> Result<Reservation, NoBackup> {
+    ) -> Result<Reservation, BackupError> {
         let (catalog, now_ms) = (self.repository.catalog(), self.context.clock.now().0);
-        let mut reserved = Err(NoBackup::Crashed);
+        let mut reserved = Err(BackupError::Crashed);
         // Nobody can read the ID before this closure has returned.
         self.attempt.send_modify(|attempt| {
             reserved =
@@ -122,11 +122,11 @@ impl FullBackups {
     /// Calls `start` again whenever the backup that it was refused for has ended.
     pub(crate) async fn when_idle<T>(
         &self,
-        start: impl Fn() -> Result<T, NoBackup>,
-    ) -> Result<T, NoBackup> {
+        start: impl Fn() -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
         loop {
             match start() {
-                Err(NoBackup::Busy(id)) => {
+                Err(BackupError::Busy(id)) => {
                     info!(id, "waiting for the end of a backup");
                     self.preempt().await;
                     self.copy_ended(&id).await;
@@ -138,11 +138,11 @@ impl FullBackups {
 
     /// Runs `write` as the job of a reservation, and records how it has ended. A backup that does not succeed leaves no
     /// manifest, or a later listing would show it as complete.
-    pub(crate) async fn supervise<F: Future<Output = Result<Manifest, NoBackup>>>(
+    pub(crate) async fn supervise<F: Future<Output = Result<Manifest, BackupError>>>(
         &self,
         reservation: Reservation,
         write: impl FnOnce(Backup, Job) -> F,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         let Reservation { backup, job } = reservation;
         let id = backup.id.clone();
         let unfinished = self.repository.begin_backup(&id);
@@ -154,7 +154,7 @@ impl FullBackups {
                 Ok(manifest)
             })
         });
-        let result = caught(async { written.await?? }).await;
+        let result = catch_panic(async { written.await?? }).await;
         let mut committed = None;
         self.attempt.send_if_modified(|attempt| {
             committed = attempt.committed.take();
@@ -191,7 +191,7 @@ impl FullBackups {
         store: &Store,
         writing: Writing,
         manifest: Manifest,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         // A write that fails or is dropped may have reached the store all the same.
         self.attempt.send_if_modified(|attempt| {
             attempt.committed = Some(Manifest {
@@ -215,7 +215,7 @@ impl FullBackups {
     }
 
     /// Ends the attempt, and returns its event.
-    fn record_failure(&self, id: String, why: &NoBackup) -> Option<NewEvent> {
+    fn record_failure(&self, id: String, why: &BackupError) -> Option<NewEvent> {
         if self.attempt.borrow().preemption == Preemption::Requested {
             info!(id, "the scheduled backup gives way to a request");
             self.forget(&id);
@@ -235,7 +235,7 @@ impl FullBackups {
         Some(self.failure_event(id, why))
     }
 
-    fn failure_event(&self, id: String, why: &NoBackup) -> NewEvent {
+    fn failure_event(&self, id: String, why: &BackupError) -> NewEvent {
         warn!(id, %why, "the backup failed");
         self.context.metrics.note_failed_backup();
         NewEvent::of_service(What::BackupFailed { id }).because(Some(why.to_string()))
@@ -270,7 +270,7 @@ impl FullBackups {
     }
 
     /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
-    pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, NoBackup> {
+    pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, BackupError> {
         if self.attempt().is_none_or(|attempt| attempt.id != id) {
             return Ok(None);
         }
@@ -278,7 +278,7 @@ impl FullBackups {
         self.context.jobs.cancel(&JobKind::Backup(id.to_owned()));
         let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
             .await
-            .map_err(|_| NoBackup::Busy(id.to_owned()))?;
+            .map_err(|_| BackupError::Busy(id.to_owned()))?;
         if was_running && failed.is_some() {
             self.attempt
                 .send_modify(|attempt| attempt.cancelled = Some(id.to_owned()));
@@ -288,14 +288,14 @@ impl FullBackups {
     }
 
     /// Adds the reason if a backup is unknown because it was cancelled or interrupted.
-    pub(crate) fn explain_cancelled(&self, error: NoBackup) -> NoBackup {
-        let NoBackup::Unknown(id) = &error else {
+    pub(crate) fn explain_cancelled(&self, error: BackupError) -> BackupError {
+        let BackupError::Unknown(id) = &error else {
             return error;
         };
         let attempt = self.attempt.borrow();
         let is_it = |backup: &&Backup| backup.id == *id;
         let cause = if attempt.cancelled.as_ref() == Some(id) {
-            Some(NoBackup::Canceled.to_string())
+            Some(BackupError::Canceled.to_string())
         } else if attempt.interrupted.iter().any(|backup| is_it(&backup)) {
             Some(INTERRUPTED.to_owned())
         } else {
@@ -307,9 +307,9 @@ impl FullBackups {
                 .and_then(|backup| backup.error.clone())
         };
         match cause {
-            Some(cause) => {
-                NoBackup::NotCovered(format!("there is no complete backup {id}: {cause}"))
-            }
+            Some(cause) => BackupError::NotCovered(format!(
+                "there is no complete backup {id}: {cause}"
+            )),
             None => error,
         }
     }
@@ -364,7 +364,7 @@ impl FullBackups {
                 .get(&backup.id)
                 .is_none_or(|entry| entry.manifest.is_placeholder())
         {
-            let error = NoBackup::BrokenOff(INTERRUPTED.to_owned());
+            let error = BackupError::Interrupted(INTERRUPTED.to_owned());
             self.context.events.add(
                 vec![self.failure_event(backup.id.clone(), &error)],
                 self.context.clock.now(),
@@ -379,7 +379,7 @@ impl FullBackups {
 }
 
 /// Only the advice depends on this, since no standard says how an object store reports it.
-fn is_lack_of_space(error: &NoBackup) -> bool {
+fn is_lack_of_space(error: &BackupError) -> bool {
     // The codes of MinIO and Ceph, HTTP's status 507, and the errors of a file system.
     const SIGNS: [&str; 6] = [
         "storagefull",
@@ -390,8 +390,8 @@ fn is_lack_of_space(error: &NoBackup) -> bool {
         "quota exceeded",
     ];
     match error {
-        NoBackup::NoRoom { .. } | NoBackup::DiskLimit { .. } => true,
-        NoBackup::Store(error) => {
+        BackupError::NoSpace { .. } | BackupError::DiskLimit { .. } => true,
+        BackupError::Store(error) => {
             let text = error.to_string().to_lowercase();
             SIGNS.iter().any(|sign| text.contains(sign))
         }
@@ -405,11 +405,11 @@ impl Attempt {
         request: &BackupRequest,
         catalog: &Catalog,
         now_ms: u64,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<Backup, BackupError> {
         if let Some(last) = &self.backup
             && last.state == BackupState::Running
         {
-            return Err(NoBackup::Busy(last.id.clone()));
+            return Err(BackupError::Busy(last.id.clone()));
         }
         // IDs have whole seconds. The clock may have been ahead for the last one.
         let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {

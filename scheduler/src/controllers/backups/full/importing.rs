@@ -21,7 +21,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use super::{FullBackups, upload_format};
 use crate::controllers::backups::decision::SpaceClaim;
 use crate::controllers::backups::repository::page_damage;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 use crate::controllers::keyspace::spawn_parser;
 
@@ -61,8 +61,8 @@ pub(crate) struct Scanned {
     pub(crate) bytes: u64,
 }
 
-fn broken(why: impl ToString) -> NoBackup {
-    NoBackup::NotImported(why.to_string())
+fn broken(why: impl ToString) -> BackupError {
+    BackupError::NotImported(why.to_string())
 }
 
 /// How long an upload waits for another backup. The API closes a connection that is silent for 60 s.
@@ -70,7 +70,7 @@ const BUSY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 impl Source {
     /// Reads on until the length of the snapshot is known.
-    async fn open(mut upload: Upload, is_plain_copy: bool) -> Result<Self, NoBackup> {
+    async fn open(mut upload: Upload, is_plain_copy: bool) -> Result<Self, BackupError> {
         upload.data = upload_format::decompress_zstd(upload.data)
             .await
             .map_err(broken)?;
@@ -114,7 +114,7 @@ impl Source {
         })
     }
 
-    async fn next(&mut self) -> Result<Option<Vec<u8>>, NoBackup> {
+    async fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let Some(mut piece) = self.next_unpacked().await? else {
             return match self.plain.take() {
                 Some((0, sum)) => Ok(Some(sum.finish().as_ref().to_vec())),
@@ -131,7 +131,7 @@ impl Source {
         Ok(Some(piece))
     }
 
-    async fn next_unpacked(&mut self) -> Result<Option<Vec<u8>>, NoBackup> {
+    async fn next_unpacked(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));
         }
@@ -148,7 +148,7 @@ impl Source {
 }
 
 /// Whether all data has come. The checksum proves it, but for a plain copy.
-fn judge(
+fn validate_complete(
     sum: SnapshotSum,
     contents: Result<Contents, String>,
     expected: u64,
@@ -177,7 +177,7 @@ fn imported() -> Manifest {
 }
 
 /// What is at a URL. The URL may have a password, so it is not repeated.
-async fn open_url(url: &str) -> Result<Upload, NoBackup> {
+async fn open_url(url: &str) -> Result<Upload, BackupError> {
     let client = etcd_resolver::http_client().read_timeout(SILENT_FOR);
     let failed = |error: reqwest::Error| match error.status() {
         Some(status) if status.is_client_error() => broken(format!(
@@ -216,7 +216,7 @@ impl FullBackups {
         upload: Upload,
         by: &str,
         is_plain_copy: bool,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<Backup, BackupError> {
         let by = format!("import by {by}");
         let reserve = || self.reserve(&by, &Job::default());
         let reserved = tokio::time::timeout(BUSY_TIMEOUT, self.when_idle(reserve)).await;
@@ -231,7 +231,7 @@ impl FullBackups {
             };
             let imported = this.supervise(reservation, copy).await;
             if let Err(why) = &imported
-                && !matches!(why, NoBackup::Canceled)
+                && !matches!(why, BackupError::Canceled)
             {
                 // Whoever sent it is told.
                 this.forget(&id);
@@ -252,7 +252,7 @@ impl FullBackups {
         self: &Arc<Self>,
         url: &str,
         by: &str,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<Backup, BackupError> {
         let reservation = self.reserve(&format!("import by {by}"), &Job::default())?;
         let begun = reservation.backup.clone();
         let (this, url) = (Arc::clone(self), url.to_owned());
@@ -267,7 +267,7 @@ impl FullBackups {
     }
 
     /// Makes the checks of an import, and stores nothing.
-    pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, NoBackup> {
+    pub(crate) async fn inspect(&self, upload: Upload) -> Result<Scanned, BackupError> {
         let source = Source::open(upload, false).await?;
         let store = self.repository.store().await?;
         self.retention
@@ -283,7 +283,7 @@ impl FullBackups {
         wanted: Option<Wanted>,
         mut writing: Option<&mut Writing>,
         job: &Job,
-    ) -> Result<Scanned, NoBackup> {
+    ) -> Result<Scanned, BackupError> {
         let length = source.length;
         let (sender, parser) = wanted
             .map(|wanted| {
@@ -322,7 +322,8 @@ impl FullBackups {
         let damage = page_damage(&scan);
         let scan = scan.map_err(|why| why.to_string());
         Ok(Scanned {
-            contents: judge(sum, scan, length, is_plain_copy).map_err(broken)?,
+            contents: validate_complete(sum, scan, length, is_plain_copy)
+                .map_err(broken)?,
             damage,
             database: OptionFuture::from(parser).await.and_then(Result::ok),
             bytes: length,
@@ -337,7 +338,7 @@ impl FullBackups {
         is_plain_copy: bool,
         known: Manifest,
         job: &Job,
-    ) -> Result<Manifest, NoBackup> {
+    ) -> Result<Manifest, BackupError> {
         let store = job
             .interruptible(job.wait_for(self.repository.store_for_data()))
             .await?;
@@ -546,7 +547,7 @@ mod tests {
             backups.delete(&begun.id).await.unwrap()
         };
         let (imported, canceled) = tokio::join!(importing, canceling);
-        assert!(matches!(imported, Err(NoBackup::Canceled)));
+        assert!(matches!(imported, Err(BackupError::Canceled)));
         assert_eq!(canceled.error.as_deref(), Some("it was canceled"));
         assert_eq!(backups.list().await.unwrap().backups, []);
     }

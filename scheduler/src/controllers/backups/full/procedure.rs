@@ -5,14 +5,14 @@ use std::sync::Arc;
 use etcd_api::backups::Backup;
 use etcd_backup::catalog::{BackupKind, Trigger};
 use etcd_backup::manifest::FORMAT;
-use etcd_backup::{BackupError, Manifest, Store};
+use etcd_backup::{Manifest, Store, StoreError};
 use tokio::sync::oneshot;
 
 use super::attempt::Reservation;
 use super::{FullBackups, taking};
 use crate::adapters::members::snapshots::{self, Donors};
 use crate::controllers::backups::decision::SpaceClaim;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 
 #[derive(Clone)]
@@ -70,13 +70,13 @@ impl BackupRequest {
 /// A backup that has an ID. It runs to its end also if this is dropped.
 pub(crate) struct RunningBackup {
     pub(crate) backup: Backup,
-    result: oneshot::Receiver<Result<StoredBackup, NoBackup>>,
+    result: oneshot::Receiver<Result<StoredBackup, BackupError>>,
 }
 
 impl RunningBackup {
     /// Waits for the backup, and for the retention after it.
-    pub(crate) async fn result(self) -> Result<StoredBackup, NoBackup> {
-        self.result.await.unwrap_or(Err(NoBackup::Crashed))
+    pub(crate) async fn result(self) -> Result<StoredBackup, BackupError> {
+        self.result.await.unwrap_or(Err(BackupError::Crashed))
     }
 }
 
@@ -95,7 +95,7 @@ impl FullBackups {
     pub(crate) fn submit(
         self: &Arc<Self>,
         request: BackupRequest,
-    ) -> Result<RunningBackup, NoBackup> {
+    ) -> Result<RunningBackup, BackupError> {
         let reservation = self.reserve_for(&request)?;
         Ok(RunningBackup {
             backup: reservation.backup.clone(),
@@ -110,7 +110,7 @@ impl FullBackups {
     pub(crate) async fn submit_when_idle(
         self: &Arc<Self>,
         request: BackupRequest,
-    ) -> Result<RunningBackup, NoBackup> {
+    ) -> Result<RunningBackup, BackupError> {
         let submitted = self.when_idle(|| self.submit(request.clone()));
         request.parent.wait_for(submitted).await
     }
@@ -119,7 +119,7 @@ impl FullBackups {
         self: Arc<Self>,
         request: BackupRequest,
         reservation: Reservation,
-    ) -> Result<StoredBackup, NoBackup> {
+    ) -> Result<StoredBackup, BackupError> {
         let (repository, context) = (&self.repository, &self.context);
         let mut location = String::new();
         let steps = async |backup: Backup, job: Job| {
@@ -142,7 +142,7 @@ impl FullBackups {
                     donors,
                     job.initiator(),
                 );
-                let begun = begun.await.map_err(NoBackup::NoSource)?;
+                let begun = begun.await.map_err(BackupError::NoSource)?;
                 Ok((published, auth, begun))
             });
             let (published, auth, (source, snapshot, _reading)) = snapshot.await?;
@@ -205,7 +205,7 @@ impl FullBackups {
 
         // 8. Delete the backups that it displaces, or that were in its way.
         // Only a directory shows its free space, so any refusal of another store may mean that it is full.
-        let is_refused = matches!(result, Err(NoBackup::Store(BackupError::Store(_))));
+        let is_refused = matches!(result, Err(BackupError::Store(StoreError::Store(_))));
         if is_refused && request.retention != RetentionMode::Never {
             self.retention
                 .delete_old(request.trigger, &request.parent)
@@ -225,11 +225,11 @@ impl FullBackups {
         Ok(StoredBackup { manifest, location })
     }
 
-    async fn open_listed_store(&self, job: &Job) -> Result<Store, NoBackup> {
+    async fn open_listed_store(&self, job: &Job) -> Result<Store, BackupError> {
         if self.repository.listing_age().is_none() {
             // Its error says more than that of a listing, which other callers may share.
             self.repository.store().await?;
-            job.wait_for(self.repository.look()).await?;
+            job.wait_for(self.repository.list()).await?;
         }
         let store = self.repository.store_for_data().await?;
         // They only refine the doubt, and must not prevent a backup.
@@ -243,7 +243,7 @@ impl FullBackups {
         bytes: u64,
         request: &BackupRequest,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         if request.retention == RetentionMode::Never {
             return self.retention.check_space(store, bytes).await;
         }

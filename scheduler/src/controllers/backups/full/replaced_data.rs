@@ -16,7 +16,7 @@ use tracing::warn;
 use super::FullBackups;
 use super::importing::Upload;
 use crate::controllers::backups::pins::{self, RETAINED_VOLUME_PREFIX};
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::Job;
 use crate::state::published::Published;
 use crate::state::published::find_once_published;
@@ -149,7 +149,7 @@ impl FullBackups {
             revision: manifest.revision,
             by: manifest.by.clone(),
         };
-        let saved = caught(async {
+        let saved = catch_panic(async {
             let reserve = || self.reserve(&manifest.by, &Job::default());
             let reservation = self.when_idle(reserve).await?;
             let mut read_error = None;
@@ -159,7 +159,7 @@ impl FullBackups {
                     .interruptible(Box::pin(self.repository.read_back(&manifest, &job)))
                     .await
                 {
-                    Err(damage @ NoBackup::Damaged { .. }) => return Err(damage),
+                    Err(damage @ BackupError::Damaged { .. }) => return Err(damage),
                     // The backup is complete, and may soon be the only copy. The source still has to stay.
                     result => read_error = result.err(),
                 }
@@ -178,7 +178,7 @@ impl FullBackups {
             read_error.map_or(Ok(manifest), Err)
         });
         let result = Box::pin(saved).await.map_err(|why| match why {
-            NoBackup::NotImported(why) => why,
+            BackupError::NotImported(why) => why,
             why => why.to_string(),
         });
         let result = result.map(|stored| VolumeBackup {

@@ -16,7 +16,7 @@ use crate::adapters::members;
 use crate::adapters::members::snapshots;
 use crate::adapters::members::snapshots::{Begun, Source};
 use crate::controllers::backups::recorder::{FLUSHED_WITHIN, auth_of};
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 use crate::state::published::Published;
 
@@ -88,7 +88,7 @@ pub(super) async fn copy(
     mut begun: Begun,
     writing: &mut Writing,
     job: &Job,
-) -> Result<(), NoBackup> {
+) -> Result<(), BackupError> {
     let mut copied = 0;
     let mut next = Ok(Some(begun.first));
     while let Some(data) = next? {
@@ -99,7 +99,7 @@ pub(super) async fn copy(
             .stream
             .next()
             .await
-            .map_err(|why| NoBackup::BrokenOff(why.to_string()));
+            .map_err(|why| BackupError::Interrupted(why.to_string()));
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use futures_util::{StreamExt, stream};
 use super::importing::Upload;
 use super::*;
 use crate::controllers::backups::config::OWN_DIRECTORY;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 use crate::controllers::workers::Backups;
 use crate::samples;
@@ -94,7 +94,7 @@ async fn an_upload_waits_for_the_running_backup() {
         .attempt
         .send_modify(|attempt| attempt.backup = None);
     let error = import.await.unwrap_err();
-    assert!(!matches!(error, NoBackup::Busy(_)), "{error}");
+    assert!(!matches!(error, BackupError::Busy(_)), "{error}");
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn a_panic_is_the_end_of_a_backup() {
         .full
         .supervise(begun, |_, _| async { panic!("a defect") })
         .await;
-    assert!(matches!(ended, Err(NoBackup::Crashed)));
+    assert!(matches!(ended, Err(BackupError::Crashed)));
     assert!(backups.warnings()[0].contains("an internal error"));
     backups
         .full
@@ -263,7 +263,7 @@ async fn a_worse_backup_displaces_no_good_one() {
     };
     write(&store, 0, at(20_000)).await;
     for (second, revision) in (1..).zip([5, 6, 30_000, 30_001]) {
-        backups.repository.look().await.unwrap();
+        backups.repository.list().await.unwrap();
         let new = at(revision);
         let doubt = backups.repository.catalog().doubt(&new);
         write(&store, second, Manifest { doubt, ..new }).await;
@@ -319,10 +319,10 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
         Manifest::default(),
     )
     .await;
-    first.repository.look().await.unwrap();
+    first.repository.list().await.unwrap();
     let nas = state.path().join("nas");
     let second = open(Some(format!("file://{}", nas.display())));
-    let why = second.repository.look().await.unwrap_err().to_string();
+    let why = second.repository.list().await.unwrap_err().to_string();
     assert!(why.contains("/nas does not exist. Mount its disk"), "{why}");
     assert!(!nas.exists());
     assert_eq!(
@@ -330,7 +330,7 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
         [format!("The scheduler cannot read the backups: {why}")]
     );
     std::fs::create_dir(&nas).unwrap();
-    second.repository.look().await.unwrap();
+    second.repository.list().await.unwrap();
     let old = &second.list().await.unwrap().backups[0];
     assert_eq!(
         old.earlier_store.as_ref(),
@@ -349,9 +349,9 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
         Manifest::default(),
     )
     .await;
-    second.repository.look().await.unwrap();
+    second.repository.list().await.unwrap();
     std::fs::rename(nas.join("etcd"), nas.join("away")).unwrap();
-    assert!(second.repository.look().await.is_err());
+    assert!(second.repository.list().await.is_err());
 }
 
 /// A small archive of 32 MB of zeros. Its header says another length.
@@ -398,10 +398,10 @@ async fn a_zip_bomb_does_not_fill_the_store() {
         (why, read, copied)
     };
     let (why, read, _) = import(1 << 60).await;
-    assert!(matches!(why, NoBackup::NoRoom { .. }), "{why}");
+    assert!(matches!(why, BackupError::NoSpace { .. }), "{why}");
     assert!(read < 5, "{read}");
     let (why, read, copied) = import(1 << 10).await;
-    assert!(matches!(why, NoBackup::NotImported(_)), "{why}");
+    assert!(matches!(why, BackupError::NotImported(_)), "{why}");
     assert!(copied <= 1 << 10 && read < 30, "{copied} {read}");
     assert_eq!(backups.list().await.unwrap().backups, []);
 }
@@ -426,7 +426,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     write(&store, now - 20 * MINUTE, at(5)).await;
     write(&store, ten_years, at(6)).await;
     // As long as nothing else has its data, it is needed.
-    backups.repository.look().await.unwrap();
+    backups.repository.list().await.unwrap();
     let ids = |manifests: &[Manifest]| -> Vec<i64> {
         manifests.iter().map(|it| it.revision).collect()
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use etcd_backoff::Backoff;
 use etcd_backup::catalog::View;
 use etcd_backup::timeline::Head;
-use etcd_backup::{BackupError, Manifest};
+use etcd_backup::{Manifest, StoreError};
 use etcd_keys::history::History;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -15,9 +15,9 @@ use tracing::{info, warn};
 
 use super::Recorder;
 use super::buffer::SegmentBuffer;
-use crate::controllers::errors::{NoBackup, NoKeys};
+use crate::controllers::errors::{BackupError, KeyspaceError};
 use crate::controllers::jobs::{Job, JobKind};
-use crate::controllers::keyspace::aside;
+use crate::controllers::keyspace::spawn_thread;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::from_secs(60, 120);
@@ -51,8 +51,9 @@ impl Recorder {
                 attempts_left,
                 ..
             } = skip;
-            let backfill =
-                |job| aside(move || Ok(this.backfill(&runtime, &skip, &backup, &job)?));
+            let backfill = |job| {
+                spawn_thread(move || Ok(this.backfill(&runtime, &skip, &backup, &job)?))
+            };
             let ended = self
                 .context
                 .jobs
@@ -62,7 +63,10 @@ impl Recorder {
                 Ok(()) => info!("closed the gap of the continuous backup"),
                 Err(error)
                     if attempts_left > 0
-                        && !matches!(error, NoKeys::Backup(NoBackup::NotCovered(_))) =>
+                        && !matches!(
+                            error,
+                            KeyspaceError::Backup(BackupError::NotCovered(_))
+                        ) =>
                 {
                     warn!(%error, "cannot close the gap of the continuous backup yet");
                     tokio::time::sleep(
@@ -118,12 +122,12 @@ impl Recorder {
         skip: &Skip,
         backup: &Manifest,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         if skip.after.revision >= skip.until.revision {
             return Ok(());
         }
         let file = runtime.block_on(self.repository.unpack_to_scratch(backup, job))?;
-        let history = History::open(&file).map_err(BackupError::from)?;
+        let history = History::open(&file).map_err(StoreError::from)?;
         let store_open = |buffer: &mut SegmentBuffer| {
             let Some(mut sealed) = buffer.seal() else {
                 return Ok(());
@@ -156,7 +160,7 @@ impl Recorder {
         scanned.map_err(|error| {
             error
                 .downcast()
-                .unwrap_or_else(|error| NoBackup::NotCovered(error.to_string()))
+                .unwrap_or_else(|error| BackupError::NotCovered(error.to_string()))
         })
     }
 }

@@ -31,14 +31,14 @@ pub(super) struct Checkpoint {
 pub(super) struct Skipped;
 
 /// A segment in memory.
-pub(super) struct Unstored {
+pub(super) struct PendingSegment {
     pub(super) segment: Segment,
     opened_ms: u64,
     pub(super) encoded: Vec<u8>,
     pub(super) leases: Ttls,
 }
 
-impl Unstored {
+impl PendingSegment {
     /// What follows the encoded changes.
     pub(super) fn trailer(&self) -> Vec<u8> {
         let ttls = self.leases.iter();
@@ -62,7 +62,7 @@ pub(super) struct SegmentBuffer {
     /// The newest checkpoint that the watch has reached, and those that it has not.
     reached: Option<Checkpoint>,
     ahead: VecDeque<Checkpoint>,
-    pub(super) open: Option<Unstored>,
+    pub(super) open: Option<PendingSegment>,
     /// Whether a full segment is being compressed, which takes the memory of two.
     pub(super) is_packing: bool,
     /// No more changes will come.
@@ -133,7 +133,7 @@ impl SegmentBuffer {
                 || now_ms.saturating_sub(after_ms) > LATE_AFTER_MS,
             records,
         };
-        let open = self.open.get_or_insert_with(|| Unstored {
+        let open = self.open.get_or_insert_with(|| PendingSegment {
             segment: Segment {
                 first: revision,
                 from_ms: after_ms,
@@ -165,12 +165,12 @@ impl SegmentBuffer {
 
     /// Whether the open segment has to be stored now.
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
-        let is_old = |it: &Unstored| it.opened_ms.abs_diff(now_ms) >= SEGMENT_MS;
+        let is_old = |it: &PendingSegment| it.opened_ms.abs_diff(now_ms) >= SEGMENT_MS;
         self.has_ended || self.is_full() || self.open.as_ref().is_some_and(is_old)
     }
 
     /// Ends the open segment.
-    pub(super) fn seal(&mut self) -> Option<Unstored> {
+    pub(super) fn seal(&mut self) -> Option<PendingSegment> {
         self.is_packing = self.is_full();
         let mut sealed = self.open.take()?;
         if let Some(reached) = self.reached {

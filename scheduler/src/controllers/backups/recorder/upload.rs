@@ -5,10 +5,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::buffer::{SegmentBuffer, Unstored};
+use super::buffer::{PendingSegment, SegmentBuffer};
 use super::watching::{CHECKPOINT_EVERY, RETRY_STORE_AFTER, Session};
 use super::{Recorder, leases};
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::{Job, JobKind};
 
 impl Session<'_> {
@@ -64,7 +64,7 @@ impl Session<'_> {
     /// `None` if the options have changed before the store took the segment.
     async fn store(
         &self,
-        mut sealed: Unstored,
+        mut sealed: PendingSegment,
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Option<()> {
         let recorder = self.recorder;
@@ -84,7 +84,7 @@ impl Session<'_> {
     /// Tries until it succeeds, or the options have changed.
     async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Option<T>
     where
-        F: Future<Output = Result<T, NoBackup>>,
+        F: Future<Output = Result<T, BackupError>>,
     {
         while self.recorder.repository.config().url == self.config.url {
             let why = match self
@@ -114,8 +114,8 @@ impl Session<'_> {
 impl Recorder {
     pub(super) async fn pack_segment(
         &self,
-        sealed: &Unstored,
-    ) -> Result<PackedSegment, NoBackup> {
+        sealed: &PendingSegment,
+    ) -> Result<PackedSegment, BackupError> {
         let store = self.repository.store_for_data().await?;
         Ok(store
             .pack_segment(sealed.segment, &[&sealed.encoded, &sealed.trailer()])

@@ -22,7 +22,7 @@ use crate::adapters::members::breaker::Permit;
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
 use crate::controllers::backups::config::Config;
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 
 pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
 const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ const PAUSED_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum WatchEnd {
     #[error("the backup options have changed")]
     Reconfigured,
     #[error("the store takes changes more slowly than clients make them")]
@@ -55,21 +55,21 @@ enum Ended {
     TooLarge,
 }
 
-impl From<WatchError> for Ended {
+impl From<WatchError> for WatchEnd {
     fn from(why: WatchError) -> Self {
         match why {
-            WatchError::TooLarge => Ended::TooLarge,
+            WatchError::TooLarge => WatchEnd::TooLarge,
             WatchError::Member(why) => why.into(),
         }
     }
 }
 
-impl From<EtcdError> for Ended {
+impl From<EtcdError> for WatchEnd {
     fn from(why: EtcdError) -> Self {
         match why {
-            EtcdError::Compacted => Ended::Overtaken,
-            EtcdError::NotSent { reason } => Ended::Suspended(reason),
-            why => Ended::Member(why),
+            EtcdError::Compacted => WatchEnd::Overtaken,
+            EtcdError::NotSent { reason } => WatchEnd::Suspended(reason),
+            why => WatchEnd::Member(why),
         }
     }
 }
@@ -95,8 +95,8 @@ impl Recorder {
                 .await;
             let _ = config.wait_for(|it| it.options.continuous).await;
             let recording = self.context.fence.run(self.record(&mut last_pod));
-            let Err(why) = caught(async { recording.await? }).await;
-            let is_of_store = !matches!(why, NoBackup::NoSource(_));
+            let Err(why) = catch_panic(async { recording.await? }).await;
+            let is_of_store = !matches!(why, BackupError::NoSource(_));
             let why = why.to_string();
             {
                 let mut index = self.state();
@@ -117,7 +117,7 @@ impl Recorder {
     }
 
     /// Watches the best member but the last one, until that fails and all that it sent is stored.
-    async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, NoBackup> {
+    async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, BackupError> {
         let config = self.repository.config();
         // The watch continues where the segments end.
         self.repository.wait_for_fetch().await;
@@ -127,7 +127,7 @@ impl Recorder {
             .into_iter()
             .min_by_key(|it| Some(it.pod) == *last_pod);
         let source =
-            source.ok_or_else(|| NoBackup::NoSource("no member is healthy".into()))?;
+            source.ok_or_else(|| BackupError::NoSource("no member is healthy".into()))?;
         let pod = *last_pod.insert(source.pod);
         let Err(ended) = async {
             let session = Session {
@@ -139,19 +139,19 @@ impl Recorder {
             session.run().await
         }
         .await;
-        Err(NoBackup::NoSource(format!(
+        Err(BackupError::NoSource(format!(
             "the watch on {pod} has ended: {ended}"
         )))
     }
 }
 
 impl Session<'_> {
-    async fn run(&self) -> Result<!, Ended> {
+    async fn run(&self) -> Result<!, WatchEnd> {
         let Err(mut ended) = Box::pin(self.catch_up()).await;
-        while let Ended::Overtaken
-        | Ended::TooFarBehind(_)
-        | Ended::TooLarge
-        | Ended::Suspended(_) = ended
+        while let WatchEnd::Overtaken
+        | WatchEnd::TooFarBehind(_)
+        | WatchEnd::TooLarge
+        | WatchEnd::Suspended(_) = ended
         {
             sleep(RETRY_AFTER).await;
             let first = self.skip_to_present(&ended).await?;
@@ -177,14 +177,14 @@ impl Session<'_> {
         })
     }
 
-    async fn catch_up(&self) -> Result<!, Ended> {
+    async fn catch_up(&self) -> Result<!, WatchEnd> {
         let first = self.checkpoint().await?;
         let head = self.stored_head().unwrap_or_else(|| start_at(first));
         let bytes = self.check_backlog(head.revision, first.revision).await?;
         Box::pin(self.resume(head, first, bytes)).await
     }
 
-    async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, Ended> {
+    async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, WatchEnd> {
         let used_bytes = self.client.status().await?.db_size_in_use;
         Ok(self
             .recorder
@@ -193,12 +193,12 @@ impl Session<'_> {
     }
 
     /// Leaves all changes so far to the next full backup.
-    async fn skip_to_present(&self, cause: &Ended) -> Result<Checkpoint, Ended> {
+    async fn skip_to_present(&self, cause: &WatchEnd) -> Result<Checkpoint, WatchEnd> {
         let stored = self.stored_head();
         self.recorder.update_baselines([i64::MAX; 2]).await;
         let checkpoint = self.checkpoint().await?;
         let until = start_at(checkpoint);
-        let is_compacted = matches!(cause, Ended::Overtaken);
+        let is_compacted = matches!(cause, WatchEnd::Overtaken);
         let mut pending = None;
         let mut index = self.recorder.state();
         if self.recorder.repository.config().url == self.config.url {
@@ -229,7 +229,7 @@ impl Session<'_> {
         head: Head,
         first: Checkpoint,
         backlog_bytes: u64,
-    ) -> Result<!, Ended> {
+    ) -> Result<!, WatchEnd> {
         let max_bytes = self.recorder.max_change_bytes();
         let (watch, permit) = self
             .client
@@ -259,7 +259,7 @@ impl Session<'_> {
         current: i64,
         mut watch: Watch,
         mut permit: Permit,
-    ) -> Result<!, Ended> {
+    ) -> Result<!, WatchEnd> {
         let mut changes = buffer.subscribe();
         let mut head = buffer.borrow().head.revision;
         loop {
@@ -277,7 +277,7 @@ impl Session<'_> {
                 head = buffer.head.revision;
                 buffer.is_full()
             });
-            added.map_err(|Skipped| Ended::Overtaken)?;
+            added.map_err(|Skipped| WatchEnd::Overtaken)?;
             if head >= current {
                 std::mem::take(&mut permit).succeeded().await;
             }
@@ -285,7 +285,7 @@ impl Session<'_> {
                 let sealed =
                     timeout(BLOCKED_FOR, changes.wait_for(|buffer| !buffer.is_full()))
                         .await;
-                sealed.map(drop).map_err(|_| Ended::Blocked)?;
+                sealed.map(drop).map_err(|_| WatchEnd::Blocked)?;
             }
         }
     }
@@ -294,7 +294,7 @@ impl Session<'_> {
     async fn keep_baselines(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
-    ) -> Result<!, Ended> {
+    ) -> Result<!, WatchEnd> {
         let mut last: Option<(Instant, u64)> = None;
         loop {
             let budget = self.recorder.backlog_budget();
@@ -315,7 +315,7 @@ impl Session<'_> {
         }
     }
 
-    async fn checkpoint(&self) -> Result<Checkpoint, Ended> {
+    async fn checkpoint(&self) -> Result<Checkpoint, WatchEnd> {
         let status = self.client.status().await?;
         let at_ms = self.recorder.context.clock.now().0;
         Ok(Checkpoint {
@@ -332,7 +332,7 @@ impl Session<'_> {
     async fn keep_checking(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
-    ) -> Result<!, Ended> {
+    ) -> Result<!, WatchEnd> {
         let mut auth_asked: Option<Instant> = None;
         while self.is_configured() {
             if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
@@ -349,7 +349,7 @@ impl Session<'_> {
                 self.check_backlog(head, checkpoint.revision).await?;
             }
         }
-        Err(Ended::Reconfigured)
+        Err(WatchEnd::Reconfigured)
     }
 
     pub(super) fn is_configured(&self) -> bool {
@@ -373,12 +373,12 @@ fn start_at(checkpoint: Checkpoint) -> Head {
 }
 
 /// After a pause, reading on would make the member load all that was written meanwhile.
-async fn detect_pause() -> Result<!, Ended> {
+async fn detect_pause() -> Result<!, WatchEnd> {
     loop {
         let started = Instant::now();
         sleep(CHECKPOINT_EVERY).await;
         if started.elapsed() > CHECKPOINT_EVERY + PAUSED_AFTER {
-            return Err(Ended::Paused);
+            return Err(WatchEnd::Paused);
         }
     }
 }

@@ -11,7 +11,7 @@ use etcd_api::What;
 use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified, PinReason};
 use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
 use etcd_backup::unpacking::Unpacker;
-use etcd_backup::{BackupError, Manifest, Store, manifest};
+use etcd_backup::{Manifest, Store, StoreError, manifest};
 use etcd_keys::report::KeyCounts;
 use etcd_keys::{Database, KeysError, Wanted};
 use futures_util::TryStreamExt;
@@ -22,10 +22,10 @@ use tracing::{info, warn};
 
 use super::Repository;
 use crate::controllers::backups::inventory::Edit;
-use crate::controllers::errors::NoBackup;
-use crate::controllers::errors::NoKeys;
+use crate::controllers::errors::BackupError;
+use crate::controllers::errors::KeyspaceError;
 use crate::controllers::jobs::Job;
-use crate::controllers::keyspace::{aside, spawn_parser};
+use crate::controllers::keyspace::{spawn_parser, spawn_thread};
 use crate::told::events::NewEvent;
 
 /// What is in a database, or why its pages cannot be followed. Only etcd's own verdict marks a backup for that.
@@ -70,7 +70,7 @@ impl Repository {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         self.state().last_written = Some(manifest.archive_sha256.clone());
         self.check(manifest, job).await.map(drop)
     }
@@ -80,7 +80,7 @@ impl Repository {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<PageScan, NoBackup> {
+    ) -> Result<PageScan, BackupError> {
         self.check_into(manifest, None, job).await
     }
 
@@ -89,7 +89,7 @@ impl Repository {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<(PageScan, Result<Database, NoKeys>), NoBackup> {
+    ) -> Result<(PageScan, Result<Database, KeyspaceError>), BackupError> {
         let (parser, database) = spawn_parser(
             format!("backup {}", manifest.id),
             false,
@@ -105,11 +105,11 @@ impl Repository {
         manifest: &Manifest,
         parser: Option<mpsc::Sender<Bytes>>,
         job: &Job,
-    ) -> Result<PageScan, NoBackup> {
+    ) -> Result<PageScan, BackupError> {
         let manifest = &self.fetched_copy(manifest);
         let is_proven = self.is_proven(manifest);
         let checked = check(&self.store().await?, manifest, is_proven, parser, job).await;
-        if let Err(NoBackup::Damaged { why, .. }) = &checked {
+        if let Err(BackupError::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
                 .await;
         }
@@ -121,7 +121,7 @@ impl Repository {
         self: &Arc<Self>,
         manifest: &Manifest,
         from: u64,
-    ) -> Result<BoxStream<'static, Result<Bytes, BackupError>>, NoBackup> {
+    ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, BackupError> {
         let manifest = &self.fetched_copy(manifest);
         let (repository, marked) = (Arc::clone(self), manifest.clone());
         let opened = self.store().await?.read(manifest, from).await;
@@ -131,7 +131,7 @@ impl Repository {
             .or_else(move |error| {
                 let (repository, manifest) = (Arc::clone(&repository), marked.clone());
                 async move {
-                    if let BackupError::Damaged(why) = &error {
+                    if let StoreError::Damaged(why) = &error {
                         repository.note_verified(manifest, Some(why.clone())).await;
                     }
                     Err(error)
@@ -141,7 +141,7 @@ impl Repository {
         // Until the first piece, a client can still get a proper error.
         match pieces.try_next().await {
             Ok(first) => Ok(stream::iter(first.map(Ok)).chain(pieces).boxed()),
-            Err(BackupError::Damaged(why)) => Err(NoBackup::Damaged {
+            Err(StoreError::Damaged(why)) => Err(BackupError::Damaged {
                 id: manifest.id.clone(),
                 why,
             }),
@@ -152,7 +152,7 @@ impl Repository {
     pub(crate) async fn count_keys(
         self: &Arc<Self>,
         manifest: &Manifest,
-    ) -> Result<KeyCounts, NoKeys> {
+    ) -> Result<KeyCounts, KeyspaceError> {
         let mut pieces = self.read(manifest, 0).await?;
         let (parser, database) = spawn_parser(
             manifest.id.clone(),
@@ -160,19 +160,19 @@ impl Repository {
             Wanted::default(),
             self.context.scratch.clone(),
         );
-        while let Some(piece) = pieces.try_next().await.map_err(NoBackup::from)? {
+        while let Some(piece) = pieces.try_next().await.map_err(BackupError::from)? {
             // A parser that has ended says why.
             let _ = parser.send(piece).await;
         }
         drop(parser);
         let database = database.await?;
-        aside(move || Ok(etcd_keys::looks::counts(&database)?)).await
+        spawn_thread(move || Ok(etcd_keys::looks::counts(&database)?)).await
     }
 
     pub(crate) async fn is_damaged(&self, manifest: &Manifest, job: &Job) -> bool {
         matches!(
             self.check(manifest, job).await,
-            Err(NoBackup::Damaged { .. })
+            Err(BackupError::Damaged { .. })
         )
     }
 
@@ -217,7 +217,10 @@ impl Repository {
     }
 
     /// Clears the doubt about a backup, and about all that lack the same data.
-    pub(crate) async fn accept(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
+    pub(crate) async fn accept(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, BackupError> {
         let store = self.store().await?;
         let mut accepted = self.find_full(&store, id).await?;
         if let Some(doubt) = accepted.doubt.take() {
@@ -243,16 +246,16 @@ impl Repository {
         &self,
         backup: &Manifest,
         job: &Job,
-    ) -> Result<File, NoBackup> {
+    ) -> Result<File, BackupError> {
         let backup = &self.fetched_copy(backup);
         self.context
             .check_space(&self.context.scratch.directory, backup.database_bytes)?;
-        let mut file = self.context.scratch.file().map_err(BackupError::from)?;
+        let mut file = self.context.scratch.file().map_err(StoreError::from)?;
         let Err(why) = unpack(&self.store().await?, backup, &mut file, job).await else {
             return Ok(file);
         };
         if self.is_damaged(backup, job).await {
-            return Err(NoBackup::Damaged {
+            return Err(BackupError::Damaged {
                 id: backup.id.clone(),
                 why: why.to_string(),
             });
@@ -266,7 +269,7 @@ async fn unpack(
     manifest: &Manifest,
     file: &mut File,
     job: &Job,
-) -> Result<(), BackupError> {
+) -> Result<(), StoreError> {
     let (mut pieces, mut unpacker) =
         (store.read(manifest, 0).await?, Unpacker::default());
     while let Some(piece) = pieces.try_next().await? {
@@ -286,13 +289,13 @@ async fn check(
     is_proven: bool,
     parser: Option<mpsc::Sender<Bytes>>,
     job: &Job,
-) -> Result<PageScan, NoBackup> {
-    let damaged = |why: String| NoBackup::Damaged {
+) -> Result<PageScan, BackupError> {
+    let damaged = |why: String| BackupError::Damaged {
         id: manifest.id.clone(),
         why,
     };
-    let not_read = |why: BackupError| match why {
-        BackupError::Damaged(why) => damaged(why),
+    let not_read = |why: StoreError| match why {
+        StoreError::Damaged(why) => damaged(why),
         why => why.into(),
     };
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
@@ -330,7 +333,7 @@ async fn check(
     drop(sender);
     let (snapshot, pages) = inspected
         .await
-        .map_err(|error| BackupError::from(std::io::Error::from(error)))?;
+        .map_err(|error| StoreError::from(std::io::Error::from(error)))?;
     if !is_proven {
         snapshot.finish().map_err(damaged)?;
     }

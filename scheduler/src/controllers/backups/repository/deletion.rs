@@ -20,7 +20,7 @@ use crate::controllers::backups::decision::{
 use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
 use crate::controllers::backups::pins::{HeldPins, Pins};
 use crate::controllers::backups::settings;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 
 const SEGMENTS_DELETED_AT_ONCE: usize = 8;
@@ -174,7 +174,7 @@ impl Repository {
         &self,
         store: &Store,
         permit: BackupPermit,
-    ) -> Result<bool, NoBackup> {
+    ) -> Result<bool, BackupError> {
         let _turn = self.backup_locks.lock(&permit.manifest().id).await;
         if permit.is_pinned(&self.pins()) {
             return Ok(false);
@@ -210,7 +210,7 @@ impl Repository {
         url: &str,
         permit: SegmentPermit,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let store = &self.store().await?;
         if self.config().url != url {
             return Ok(());

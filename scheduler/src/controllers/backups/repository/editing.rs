@@ -4,7 +4,7 @@ use etcd_backup::Manifest;
 
 use super::Repository;
 use crate::controllers::backups::inventory::{Edit, Input, Sequence};
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 /// An edit that overrides all listings until this is dropped, which also happens if its job is cancelled.
 pub(crate) struct WriteGuard<'a> {
@@ -40,7 +40,7 @@ impl Repository {
         &self,
         manifest: Manifest,
         edit: Edit,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let marks_damage =
             matches!(&edit, Edit::Verified { result, .. } if result.error.is_some());
         let began = self.apply(Input::WriteBegan(edit));
@@ -56,7 +56,7 @@ impl Repository {
     }
 
     /// Writes the newest known state of a manifest, which may have changed since the caller read it.
-    async fn write_manifest(&self, manifest: Manifest) -> Result<(), NoBackup> {
+    async fn write_manifest(&self, manifest: Manifest) -> Result<(), BackupError> {
         let store = self.store().await?;
         let _turn = self.backup_locks.lock(&manifest.id).await;
         let known = self.catalog().get(&manifest.id).cloned();

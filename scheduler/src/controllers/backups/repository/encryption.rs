@@ -5,7 +5,7 @@ use etcd_backup::catalog::Location;
 use etcd_backup::settings::{ALLOW_UNENCRYPTED, allows_unencrypted};
 
 use super::Repository;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 /// Whether the settings neither have a key nor say that none is wanted.
 pub(super) fn lacks_key(store: &Store, settings: &[(String, String)]) -> bool {
@@ -23,14 +23,14 @@ impl Repository {
     /// The store, for writing etcd's data into it.
     ///
     /// The backups themselves tell whether a key is needed, so this also holds after the loss of the scheduler's state.
-    pub(crate) async fn store_for_data(&self) -> Result<Store, NoBackup> {
+    pub(crate) async fn store_for_data(&self) -> Result<Store, BackupError> {
         let settings = self.settings().await?;
         let store = self.store_with(settings.clone()).await?;
         if !lacks_key(&store, &settings) {
             return Ok(store);
         }
         if !self.state().inventory.listing().has_backups_listed {
-            self.look().await?;
+            self.list().await?;
         }
         // New credentials for a new store easily lack the key. To have none at all, the operator has cleared the option.
         let counts_earlier_stores = self.config().credentials.is_some();
@@ -40,7 +40,7 @@ impl Repository {
                 && (counts_earlier_stores || entry.location == Location::Current)
         });
         if has_encrypted {
-            return Err(NoBackup::Settings {
+            return Err(BackupError::Settings {
                 from: self.source_of_settings(),
                 why: missing_key(),
             });

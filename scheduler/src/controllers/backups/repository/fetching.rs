@@ -10,7 +10,7 @@ use etcd_backoff::Backoff;
 use etcd_backup::catalog::{Catalog, Location, Warning};
 use etcd_backup::sandbox::SandboxFiles;
 
-use etcd_backup::{BackupError, Manifest, Store};
+use etcd_backup::{Manifest, Store, StoreError};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -21,7 +21,7 @@ use crate::adapters::mesos::sandbox_files::SandboxError;
 use crate::controllers::backups::config::{OWN_DIRECTORY, own_url};
 
 use crate::controllers::backups::sandboxes::{SandboxStore, Sandboxes};
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 
 const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
@@ -56,7 +56,7 @@ impl Repository {
             join_all(sandboxes.iter().map(|sandbox| self.open_sandbox(sandbox))).await;
         for (sandbox, files) in sandboxes.iter().zip(opened) {
             let Some(files) = files else { continue };
-            let fetch = |job| caught(Box::pin(self.fetch(sandbox, files, job)));
+            let fetch = |job| catch_panic(Box::pin(self.fetch(sandbox, files, job)));
             let result = self
                 .context
                 .jobs
@@ -67,13 +67,17 @@ impl Repository {
         }
         self.give_up_sandboxes();
         // Its error is a warning.
-        let _ = self.look().await;
+        let _ = self.list().await;
         self.context.persist().await;
     }
 
     /// Forgets a sandbox only if all that it had has arrived. An agent lists whatever is left during a garbage collection, and
     /// nothing if it cannot read the directory (Mesos: `src/files/files.cpp`), so a complete listing proves nothing.
-    fn end_fetch(&self, sandbox: &SandboxStore, result: Result<FailedFiles, NoBackup>) {
+    fn end_fetch(
+        &self,
+        sandbox: &SandboxStore,
+        result: Result<FailedFiles, BackupError>,
+    ) {
         let (url, host, catalog) = (sandbox.url(), &sandbox.host, self.catalog());
         let failure = match result {
             Ok(failed) => failed.describe(),
@@ -137,8 +141,8 @@ impl Repository {
         sandbox: &SandboxStore,
         mut files: SandboxFiles,
         job: Job,
-    ) -> Result<FailedFiles, NoBackup> {
-        job.wait_for(self.look()).await?;
+    ) -> Result<FailedFiles, BackupError> {
+        job.wait_for(self.list()).await?;
         let settings = self.settings().await?;
         let open = |files: &SandboxFiles| {
             Store::open_sandbox(
@@ -227,7 +231,7 @@ impl Repository {
                     settings.to_vec(),
                     &self.context.service,
                 ),
-                None => Err(BackupError::Store(
+                None => Err(StoreError::Store(
                     source
                         .failure
                         .clone()
@@ -263,13 +267,13 @@ impl Repository {
     }
 
     /// Waits for a client that asks for a recovery point, since only the current store's segments count.
-    pub(crate) async fn wait_for_segments(&self) -> Result<(), NoBackup> {
+    pub(crate) async fn wait_for_segments(&self) -> Result<(), BackupError> {
         if !self.config().options.continuous {
             return Ok(());
         }
         timeout(CLIENT_PATIENCE, self.wait_for_fetch())
             .await
-            .map_err(|_| NoBackup::StillFetching)
+            .map_err(|_| BackupError::StillFetching)
     }
 
     /// Has a backup fetched before the others, and waits for it. A recovery point, and `latest`, wait for all files. After
@@ -314,11 +318,11 @@ impl Repository {
     }
 
     /// Adds the cause to "no such backup", if it may be in a sandbox that cannot be listed.
-    pub(crate) fn explain_unknown(&self, error: NoBackup) -> NoBackup {
+    pub(crate) fn explain_unknown(&self, error: BackupError) -> BackupError {
         match (&error, self.sandbox_warning(&self.catalog())) {
-            (NoBackup::Unknown(id), Some(warning)) => {
-                NoBackup::NotCovered(format!("the store has no backup {id}. {warning}"))
-            }
+            (BackupError::Unknown(id), Some(warning)) => BackupError::NotCovered(
+                format!("the store has no backup {id}. {warning}"),
+            ),
             _ => error,
         }
     }

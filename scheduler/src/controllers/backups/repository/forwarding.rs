@@ -12,30 +12,30 @@ use tracing::warn;
 
 use super::{Repository, own_url};
 use crate::controllers::backups::config::store_url;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 /// How long a store that the scheduler leaves gets for its last writes.
 pub(crate) const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 
 /// The backups of an earlier installation continue in another store.
 #[derive(Clone)]
-pub(crate) struct Moved {
+pub(crate) struct MovedStore {
     pub(crate) cluster_id: String,
     to: String,
 }
 
-impl Moved {
+impl MovedStore {
     /// Reads the note that follows the newest of these backups.
     pub(crate) async fn read(store: &Store, backups: &[Manifest]) -> Option<Self> {
         let last = newest(backups.iter())?;
-        Some(Moved {
+        Some(MovedStore {
             to: store.forwarding(last).await?,
             cluster_id: last.cluster_id.clone(),
         })
     }
 }
 
-impl fmt::Display for Moved {
+impl fmt::Display for MovedStore {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
@@ -96,7 +96,9 @@ impl Repository {
         let write = async {
             let store = self.open_fenced(from, self.settings().await?)?;
             store.look_for_directory(true, LEAVE_WITHIN).await?;
-            Ok::<_, NoBackup>(store.put_forwarding(&last, &hide_url_passwords(to)).await?)
+            Ok::<_, BackupError>(
+                store.put_forwarding(&last, &hide_url_passwords(to)).await?,
+            )
         };
         if let Ok(Ok(())) = timeout(LEAVE_WITHIN, write).await {
             self.state().forwarded.insert(from.to_owned());
@@ -119,14 +121,14 @@ impl Repository {
             .filter(|backup| backup.begun_at_ms < began_ms)
             .cloned()
             .collect();
-        let moved = Moved::read(store, &earlier).await.filter(|moved| {
+        let moved = MovedStore::read(store, &earlier).await.filter(|moved| {
             moved.cluster_id != own_cluster && !self.stores().has(&moved.to)
         });
         self.state().moved = moved;
     }
 
     /// As of the last listing.
-    pub(crate) fn moved(&self) -> Option<Moved> {
+    pub(crate) fn moved(&self) -> Option<MovedStore> {
         self.state().moved.clone()
     }
 

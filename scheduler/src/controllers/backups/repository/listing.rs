@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_backup::store::Listed;
 use etcd_launch::write_private;
 use tokio::time::{Instant, timeout};
@@ -13,8 +13,8 @@ use tracing::warn;
 
 use super::{MANIFEST_CACHE_FILE, Repository};
 use crate::controllers::backups::inventory::{Input, ListingResult, Scope, Sequence};
-use crate::controllers::backups::stores::Found;
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::backups::stores::StoreContent;
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 
 /// How long a client waits for a listing before it gets earlier knowledge. Clients time out after 30 s.
@@ -66,10 +66,10 @@ impl Repository {
     }
 
     /// Lists what has never been listed.
-    pub(crate) async fn ensure_listed(&self) -> Result<(), NoBackup> {
+    pub(crate) async fn ensure_listed(&self) -> Result<(), BackupError> {
         let listing = self.state().inventory.listing().clone();
         if !listing.has_backups_listed {
-            self.look().await?;
+            self.list().await?;
         }
         if !listing.has_segments_listed {
             self.know_segments().await?;
@@ -95,7 +95,7 @@ impl Repository {
 
     /// Lists the full backups, for as long as the stores keep answering. Callers that arrive during a listing
     /// share the next one.
-    pub(crate) async fn look(&self) -> Result<(), NoBackup> {
+    pub(crate) async fn list(&self) -> Result<(), BackupError> {
         self.wait_for_sandbox_listings().await;
         let asked_at = Instant::now();
         let _turn = self.listing_backups.lock().await;
@@ -103,18 +103,18 @@ impl Repository {
             && last.began_at >= asked_at
         {
             return match &last.error {
-                Some(error) => Err(BackupError::Store(error.clone()).into()),
+                Some(error) => Err(StoreError::Store(error.clone()).into()),
                 None => Ok(()),
             };
         }
         self.with_current_options(|| self.list_backups()).await
     }
 
-    async fn list_backups(&self) -> Result<(), NoBackup> {
+    async fn list_backups(&self) -> Result<(), BackupError> {
         let began_at = Instant::now();
         let began_at_ms = self.context.clock.monotonic().0;
         let began = self.apply(Input::ListingBegan(Scope::Backups));
-        let listing = caught(async {
+        let listing = catch_panic(async {
             let store = self.store().await?;
             let listed = store.look().await?;
             self.read_forwarding(&store, &listed.manifests).await;
@@ -196,9 +196,9 @@ impl Repository {
             let mut manifests = listing.backups.iter().map(|entry| &entry.manifest);
             if manifests.any(|manifest| manifest.earlier_store.as_ref() == earlier_store)
             {
-                Found::Backups
+                StoreContent::Backups
             } else {
-                Found::Nothing
+                StoreContent::Nothing
             }
         };
         let (mut stores, current) = (self.stores(), self.config());
@@ -206,7 +206,7 @@ impl Repository {
         for url in stores.earlier(&current.url) {
             let mut unreadable = listing.unreadable_stores.iter();
             let found = if unreadable.any(|(other, _)| *other == url) {
-                Found::Unknown
+                StoreContent::Unknown
             } else {
                 found_in(Some(&url))
             };
@@ -229,22 +229,22 @@ impl Repository {
     }
 
     /// Lists for a waiting client. If that takes long, earlier knowledge has to do. A silent store is an error.
-    pub(crate) async fn listed(self: &Arc<Self>) -> Result<(), NoBackup> {
+    pub(crate) async fn list_for_client(self: &Arc<Self>) -> Result<(), BackupError> {
         let this = Arc::clone(self);
         let heard = self.manifests.heard();
-        let mut listing = self.context.jobs.spawn(async move { this.look().await });
+        let mut listing = self.context.jobs.spawn(async move { this.list().await });
         let ended = match timeout(CLIENT_TIMEOUT, &mut listing).await {
             Ok(ended) => ended,
             Err(_) if self.manifests.heard() == heard => listing.await,
             Err(_) => {
                 self.apply(Input::CacheRead(self.store().await?.remembered(&[])));
                 if self.state().inventory.listing().backups.is_empty() {
-                    return Err(NoBackup::StillReading(self.config().url.clone()));
+                    return Err(BackupError::StillReading(self.config().url.clone()));
                 }
                 return Ok(());
             }
         };
-        ended.unwrap_or(Err(NoBackup::Crashed))
+        ended.unwrap_or(Err(BackupError::Crashed))
     }
 
     /// Lists the segments, unless that was done recently. Without the continuous backup, a store need not
@@ -252,7 +252,7 @@ impl Repository {
     pub(crate) async fn list_segments(
         &self,
         fresh_for: Duration,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let is_fresh = || {
             let state = self.state();
             let is_recent = |at: Instant| at.elapsed() < fresh_for;
@@ -267,7 +267,7 @@ impl Repository {
             return Ok(());
         }
         let listing = self.with_current_options(|| {
-            caught(async {
+            catch_panic(async {
                 let began = self.apply(Input::ListingBegan(Scope::Segments));
                 let segments = self.store().await?.segments().await?;
                 self.apply(Input::ListingEnded(
@@ -284,7 +284,7 @@ impl Repository {
         }
     }
 
-    pub(crate) async fn know_segments(&self) -> Result<(), NoBackup> {
+    pub(crate) async fn know_segments(&self) -> Result<(), BackupError> {
         self.list_segments(SEGMENT_LISTING_INTERVAL).await
     }
 }

@@ -14,7 +14,7 @@ use tracing::warn;
 use super::Repository;
 use crate::controllers::backups::inventory::{Edit, Input};
 use crate::controllers::backups::pins::{self, HeldPins, PinFacts, Pins};
-use crate::controllers::errors::{NoBackup, caught};
+use crate::controllers::errors::{BackupError, catch_panic};
 use crate::controllers::jobs::{Job, JobKind};
 
 /// Some pins follow from the catalog and the planner's state, which tell nobody of a change.
@@ -77,7 +77,7 @@ impl Repository {
     pub(crate) async fn keep_pin_files(self: Arc<Self>) {
         loop {
             self.context.fence.wait().await;
-            let sync = |job| caught(self.sync_pin_files(job));
+            let sync = |job| catch_panic(self.sync_pin_files(job));
             let result = self
                 .context
                 .jobs
@@ -100,7 +100,7 @@ impl Repository {
     }
 
     /// Writes held pins, and then removes obsolete files. What takes too long is left to the next call.
-    pub(crate) async fn sync_pin_files(&self, job: Job) -> Result<(), NoBackup> {
+    pub(crate) async fn sync_pin_files(&self, job: Job) -> Result<(), BackupError> {
         let _turn = self.changing_pins.lock().await;
         let catalog = self.update_pins();
         let Some(installation) = catalog.installation() else {
@@ -130,7 +130,7 @@ impl Repository {
         change: Change,
         within: Duration,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         if files.is_empty() {
             return Ok(());
         }
@@ -174,7 +174,7 @@ impl Repository {
         backup: &Manifest,
         file: PinFile,
         change: Change,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let _turn = self.backup_locks.lock(&backup.id).await;
         let edit = match change {
             Change::Write => {
@@ -198,7 +198,7 @@ impl Repository {
     pub(crate) async fn remove_pins(
         &self,
         is_meant: impl Fn(&BackupPin) -> bool,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let _turn = self.changing_pins.lock().await;
         self.held_pins().remove(&is_meant);
         let catalog = self.catalog();
@@ -217,7 +217,7 @@ impl Repository {
         self: &Arc<Self>,
         id: &str,
         duration: Option<Duration>,
-    ) -> Result<Backup, NoBackup> {
+    ) -> Result<Backup, BackupError> {
         let (store, manifest) = self.find_listed(id).await?;
         let ends_at_ms =
             duration.map(|duration| self.context.clock.now().plus(duration).0);
@@ -230,7 +230,7 @@ impl Repository {
 
         let written = self.sync_pin_files(Job::default()).await;
         if self.update_pins().get(&manifest.id).is_none() {
-            return Err(NoBackup::Unknown(manifest.id));
+            return Err(BackupError::Unknown(manifest.id));
         }
         let mut notes = Vec::new();
         if self.held_pins().is_unwritten(&new) {
@@ -250,7 +250,7 @@ impl Repository {
     }
 
     /// `backup unpin`. The pins that follow from a retained volume or a warning would come back at once, and so stay.
-    pub(crate) async fn unpin(self: &Arc<Self>, id: &str) -> Result<Backup, NoBackup> {
+    pub(crate) async fn unpin(self: &Arc<Self>, id: &str) -> Result<Backup, BackupError> {
         let (store, manifest) = self.find_listed(id).await?;
         let needed = pins::needed_now(&self.catalog(), &self.pin_facts());
         self.remove_pins(|pin| pin.backup == manifest.id && !needed.contains(pin))
@@ -263,9 +263,9 @@ impl Repository {
     pub(crate) async fn find_listed(
         self: &Arc<Self>,
         id: &str,
-    ) -> Result<(Store, Manifest), NoBackup> {
+    ) -> Result<(Store, Manifest), BackupError> {
         let store = self.store().await?;
-        self.listed().await?;
+        self.list_for_client().await?;
         let manifest = self.find_full(&store, id).await?;
         Ok((store, manifest))
     }

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use etcd_api::What;
 use etcd_backup::store::{Listed, PinFile, Segment};
-use etcd_backup::{BackupError, Manifest, Store};
+use etcd_backup::{Manifest, Store, StoreError};
 use tokio::time::Instant;
 
 use super::Repository;
 use super::fetching::is_stored;
 use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
 use crate::controllers::backups::sandboxes::{SandboxStore, Source};
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 
 /// A wrong checksum may be the network's fault.
@@ -79,7 +79,7 @@ impl SandboxCopy<'_> {
         &mut self,
         file: impl Display,
         started: Instant,
-        result: Result<(), NoBackup>,
+        result: Result<(), BackupError>,
     ) {
         self.job.progress();
         let Err(error) = result else { return };
@@ -94,9 +94,9 @@ impl SandboxCopy<'_> {
         }
     }
 
-    fn validate_encryption(&self, is_encrypted: bool) -> Result<(), NoBackup> {
+    fn validate_encryption(&self, is_encrypted: bool) -> Result<(), BackupError> {
         match &self.plaintext_refusal {
-            Some(why) if !is_encrypted => Err(BackupError::Store(why.clone()).into()),
+            Some(why) if !is_encrypted => Err(StoreError::Store(why.clone()).into()),
             _ => Ok(()),
         }
     }
@@ -110,7 +110,7 @@ impl SandboxCopy<'_> {
             self.record(
                 "the users of a restore",
                 started,
-                result.map_err(NoBackup::from),
+                result.map_err(BackupError::from),
             );
         }
     }
@@ -164,7 +164,7 @@ impl SandboxCopy<'_> {
         &self,
         backup: &Manifest,
         pins: &BTreeSet<PinFile>,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let repository = self.repository;
         let _turn = repository.backup_locks.lock(&backup.id).await;
         if repository.sandboxes.borrow().is_excluded(&backup.id) {
@@ -194,7 +194,7 @@ impl SandboxCopy<'_> {
         };
         match retry_if_damaged(copy).await {
             Ok(copied) => repository.add_to_inventory(copied),
-            Err(BackupError::Damaged(why)) => {
+            Err(StoreError::Damaged(why)) => {
                 let why =
                     format!("its copy on agent {} is damaged: {why}", self.sandbox.host);
                 self.write_off(vec![backup.id.clone()], &why);
@@ -205,7 +205,7 @@ impl SandboxCopy<'_> {
     }
 
     /// Fails only if one of the stores cannot be listed.
-    pub(super) async fn segments(&mut self) -> Result<(), NoBackup> {
+    pub(super) async fn segments(&mut self) -> Result<(), BackupError> {
         let timelines = self.from.segments().await?;
         if timelines.is_empty() {
             return Ok(());
@@ -243,7 +243,7 @@ impl SandboxCopy<'_> {
         Ok(())
     }
 
-    async fn check_space_for(&self, segments: &[Segment]) -> Result<(), NoBackup> {
+    async fn check_space_for(&self, segments: &[Segment]) -> Result<(), BackupError> {
         match self.to.segment_directory() {
             Some(directory) if !segments.is_empty() => {
                 let bytes = segments.iter().map(|segment| segment.bytes).sum();
@@ -262,7 +262,7 @@ impl SandboxCopy<'_> {
         url: &str,
         cluster_id: &str,
         segment: Segment,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         self.validate_encryption(segment.is_encrypted)?;
         match retry_if_damaged(|| self.to.copy_segment(&self.from, cluster_id, segment))
             .await
@@ -272,7 +272,7 @@ impl SandboxCopy<'_> {
                 cluster_id,
                 SegmentChange::Stored(copied),
             ),
-            Err(BackupError::Damaged(why)) => {
+            Err(StoreError::Damaged(why)) => {
                 let name = segment.name();
                 let why = format!(
                     "segment {name} on agent {} is damaged: {why}",
@@ -289,13 +289,13 @@ impl SandboxCopy<'_> {
     }
 }
 
-async fn retry_if_damaged<T, F: Future<Output = Result<T, BackupError>>>(
+async fn retry_if_damaged<T, F: Future<Output = Result<T, StoreError>>>(
     copy: impl Fn() -> F,
-) -> Result<T, BackupError> {
+) -> Result<T, StoreError> {
     let mut attempts = 1..ATTEMPTS_PER_FILE;
     loop {
         match Box::pin(copy()).await {
-            Err(BackupError::Damaged(_)) if attempts.next().is_some() => {}
+            Err(StoreError::Damaged(_)) if attempts.next().is_some() => {}
             result => return result,
         }
     }

@@ -5,14 +5,14 @@ use std::pin::pin;
 use etcd_backup::catalog::TimelineId;
 use etcd_backup::store::{PackedSegment, Segment};
 use etcd_backup::timeline::Head;
-use etcd_backup::{BackupError, Store};
+use etcd_backup::{Store, StoreError};
 use etcd_keys::changes::Batch;
 use futures_util::{Stream, StreamExt};
 use tracing::warn;
 
 use super::Repository;
 use crate::controllers::backups::inventory::{Edit, Input, SegmentChange};
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 impl Repository {
     pub(super) fn note_segment(
@@ -40,7 +40,7 @@ impl Repository {
         &self,
         cluster_id: &str,
         packed: &PackedSegment,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let config = self.config();
         let store = self.store().await?;
         if let Some(directory) = store.segment_directory() {
@@ -63,7 +63,7 @@ impl Repository {
         store: &'a Store,
         cluster_id: &'a str,
         segments: Vec<Segment>,
-    ) -> impl Stream<Item = (Segment, Result<Batch, NoBackup>)> + 'a {
+    ) -> impl Stream<Item = (Segment, Result<Batch, BackupError>)> + 'a {
         let url = self.config().url.clone();
         store
             .read_segments(cluster_id, segments)
@@ -80,14 +80,14 @@ impl Repository {
                 };
                 let batch = content.and_then(|it| {
                     Batch::read(&it, segment.first, segment.last)
-                        .map_err(BackupError::Damaged)
+                        .map_err(StoreError::Damaged)
                 });
                 let batch = batch.map_err(|why| match why {
-                    BackupError::Damaged(why) => {
+                    StoreError::Damaged(why) => {
                         let name = segment.name();
                         warn!(name, why, "a segment is missing or damaged");
                         mark(true);
-                        NoBackup::DamagedSegment { name, why }
+                        BackupError::DamagedSegment { name, why }
                     }
                     why => why.into(),
                 });
@@ -118,10 +118,10 @@ impl Repository {
         store: &Store,
         cluster_id: &str,
         segment: Segment,
-    ) -> Result<Batch, NoBackup> {
+    ) -> Result<Batch, BackupError> {
         let read = pin!(self.batches(store, cluster_id, vec![segment]))
             .next()
             .await;
-        read.map_or(Err(NoBackup::Crashed), |(_, batch)| batch)
+        read.map_or(Err(BackupError::Crashed), |(_, batch)| batch)
     }
 }

@@ -166,7 +166,9 @@ fn data_that_the_service_cannot_use() {
         target
     };
     let check = |data: Vec<u8>, target: &Target, expected: &[&str]| {
-        let told = judge(&contents(data), target).err().unwrap_or_default();
+        let told = validate_contents(&contents(data), target)
+            .err()
+            .unwrap_or_default();
         assert_eq!(told.is_empty(), expected.is_empty(), "{told}");
         assert!(expected.iter().all(|it| told.contains(it)), "{told}");
     };
@@ -197,9 +199,9 @@ fn data_that_the_service_cannot_use() {
     let judged = |target: &Target| {
         validate_programs(&target.program).map_err(|why| why.contains("etcdutl"))
     };
-    assert_eq!(judged(&without_tool), Err(true));
+    assert_eq!(validate_restore(&without_tool), Err(true));
     without_tool.program.version = EtcdVersion::parse("3.4.23");
-    assert_eq!(judged(&without_tool), Ok(()));
+    assert_eq!(validate_restore(&without_tool), Ok(()));
 }
 
 /// A service whose members have lost all data, so that nothing is waited for or saved.
@@ -379,7 +381,7 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
         for result in [dry_run, real_run] {
             match result {
                 Ok(()) => assert!(is_accepted, "{serving:?} {choice:?}"),
-                Err(NoBackup::UsersUnknown(..)) => {
+                Err(BackupError::UsersUnknown(..)) => {
                     assert!(!is_accepted, "{serving:?} {choice:?}")
                 }
                 Err(error) => panic!("{error}"),

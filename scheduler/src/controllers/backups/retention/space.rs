@@ -7,7 +7,7 @@ use super::Retention;
 use crate::controllers::backups::decision::{
     DeleteRequest, InUse, Requests, SpaceClaim, advise_deletion,
 };
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 
 const REASON: &str = "the store has no space for a new backup";
@@ -21,7 +21,7 @@ impl Retention {
         bytes: u64,
         claim: SpaceClaim,
         job: &Job,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         if self.check_space(store, bytes).await.is_ok() {
             return Ok(());
         }
@@ -36,7 +36,7 @@ impl Retention {
         let url = self.repository.config().url.clone();
         let _turn = job.wait_for(self.runs.lock(&url)).await;
         // The backups that are to stay may have been removed by hand, so an earlier listing will not do.
-        job.wait_for(self.repository.look()).await?;
+        job.wait_for(self.repository.list()).await?;
         for permit in self.decide(request).backups_to_delete {
             if let Some(permit) =
                 permit.revalidate(&self.repository.pins(), &self.in_use())
@@ -58,7 +58,7 @@ impl Retention {
         bytes: u64,
         claim: SpaceClaim,
         source: Option<&str>,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         let Err(full) = self.check_space(store, bytes).await else {
             return Ok(());
         };
@@ -79,12 +79,12 @@ impl Retention {
     /// Names the backups to delete if `error` is a lack of space that their deletion would end. Any other error stays as it is.
     pub(crate) fn advise_deletion(
         &self,
-        error: NoBackup,
+        error: BackupError,
         source: Option<&str>,
-    ) -> NoBackup {
+    ) -> BackupError {
         let missing_megabytes = match &error {
-            NoBackup::NoRoom { needed, free, .. } => needed.saturating_sub(*free),
-            NoBackup::DiskLimit { needed, limit } => needed.saturating_sub(*limit),
+            BackupError::NoSpace { needed, free, .. } => needed.saturating_sub(*free),
+            BackupError::DiskLimit { needed, limit } => needed.saturating_sub(*limit),
             _ => return error,
         };
         let advice = advise_deletion(
@@ -95,7 +95,7 @@ impl Retention {
             &needed_by_restore(source),
         );
         match advice {
-            Some(advice) => NoBackup::NoSpaceForSafetyBackup {
+            Some(advice) => BackupError::NoSpaceForSafetyBackup {
                 cause: error.to_string(),
                 advice: advice.to_string(),
             },
@@ -108,7 +108,7 @@ impl Retention {
         &self,
         store: &Store,
         bytes: u64,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         match store.directory() {
             Some(directory) => {
                 self.repository
@@ -121,10 +121,14 @@ impl Retention {
     }
 
     /// `None` unless the error is a lack of space. Its numbers are rounded to megabytes, so less may be missing.
-    fn request_for(&self, error: &NoBackup, claim: SpaceClaim) -> Option<DeleteRequest> {
+    fn request_for(
+        &self,
+        error: &BackupError,
+        claim: SpaceClaim,
+    ) -> Option<DeleteRequest> {
         let megabytes = match error {
-            NoBackup::NoRoom { needed, free, .. } => needed.saturating_sub(free + 2),
-            NoBackup::DiskLimit { needed, limit } => needed.saturating_sub(limit + 1),
+            BackupError::NoSpace { needed, free, .. } => needed.saturating_sub(free + 2),
+            BackupError::DiskLimit { needed, limit } => needed.saturating_sub(limit + 1),
             _ => return None,
         };
         Some(DeleteRequest::ForSpace {

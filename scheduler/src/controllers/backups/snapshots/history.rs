@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use super::Snapshots;
 use crate::controllers::backups::recorder::FLUSHED_WITHIN;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 use crate::controllers::jobs::Job;
 
 fn gap(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLine {
@@ -29,10 +29,10 @@ impl Snapshots {
         since_ms: u64,
         job: &Job,
         lines: mpsc::Sender<KeyLine>,
-    ) -> Result<(), NoBackup> {
+    ) -> Result<(), BackupError> {
         job.set_step("waiting for the store to list the segments");
         let store = self.repository.store().await?;
-        self.repository.listed().await?;
+        self.repository.list_for_client().await?;
         self.repository.know_segments().await?;
         self.recorder.flush_changes(FLUSHED_WITHIN).await;
         let catalog = self.repository.catalog();
@@ -40,7 +40,7 @@ impl Snapshots {
         if clusters.is_empty() {
             let why =
                 "the store has no segments. Set backup.continuous to record changes";
-            return Err(NoBackup::NotCovered(why.to_owned()));
+            return Err(BackupError::NotCovered(why.to_owned()));
         }
         if let Some(end) = catalog.end_of_recording()
             && lines.send(KeyLine::Gap(end)).await.is_err()
@@ -75,7 +75,7 @@ impl Snapshots {
                 }
                 let changes = match batch {
                     Ok(batch) => batch.changes,
-                    Err(why @ NoBackup::DamagedSegment { .. }) => {
+                    Err(why @ BackupError::DamagedSegment { .. }) => {
                         let Segment {
                             first,
                             last,

@@ -9,7 +9,7 @@ use etcd_keys::rewriting::Leases;
 
 use super::Snapshots;
 use crate::controllers::backups::recorder::FLUSHED_WITHIN;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 /// Another installation may be writing the segments that a new one restores.
 const FOREIGN_FRESH_FOR: Duration = Duration::from_secs(2);
@@ -27,27 +27,29 @@ pub(crate) struct Resolved {
 
 impl Snapshots {
     /// Builds nothing.
-    pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, NoBackup> {
+    pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, BackupError> {
         self.list_for(id).await?;
         self.resolve_listed(id).await
     }
 
     /// Lists the store if the ID names no backup, as `latest` does.
-    pub(super) async fn list_for(&self, id: &str) -> Result<(), NoBackup> {
+    pub(super) async fn list_for(&self, id: &str) -> Result<(), BackupError> {
         match catalog::Target::parse(id) {
-            Some(target) if target.backup.is_none() => self.repository.listed().await,
+            Some(target) if target.backup.is_none() => {
+                self.repository.list_for_client().await
+            }
             _ => Ok(()),
         }
     }
 
     /// [`Self::resolve`] for a caller that has just listed the store.
-    pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, NoBackup> {
-        let target =
-            catalog::Target::parse(id).ok_or_else(|| NoBackup::Unknown(id.to_owned()))?;
+    pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, BackupError> {
+        let target = catalog::Target::parse(id)
+            .ok_or_else(|| BackupError::Unknown(id.to_owned()))?;
         let mut attempts = 1..super::ATTEMPTS;
         loop {
             match Box::pin(self.try_resolve(&target)).await {
-                Err(NoBackup::DamagedSegment { .. }) if attempts.next().is_some() => {}
+                Err(BackupError::DamagedSegment { .. }) if attempts.next().is_some() => {}
                 resolved => {
                     return resolved
                         .map_err(|error| self.repository.explain_unknown(error));
@@ -56,7 +58,10 @@ impl Snapshots {
         }
     }
 
-    async fn try_resolve(&self, target: &catalog::Target) -> Result<Resolved, NoBackup> {
+    async fn try_resolve(
+        &self,
+        target: &catalog::Target,
+    ) -> Result<Resolved, BackupError> {
         let store = self.repository.store().await?;
         let Latest {
             point,
@@ -112,7 +117,7 @@ impl Snapshots {
         &self,
         store: &Store,
         target: &catalog::Target,
-    ) -> Result<Latest, NoBackup> {
+    ) -> Result<Latest, BackupError> {
         let named = match &target.backup {
             Some(id) => Some(self.repository.find_full(store, id).await?),
             None => None,
@@ -164,7 +169,7 @@ impl Snapshots {
         store: &Store,
         located: &Located<'_>,
         at_ms: u64,
-    ) -> Result<i64, NoBackup> {
+    ) -> Result<i64, BackupError> {
         let Some(segment) = located.segment_at(at_ms) else {
             return Ok(located.range.last);
         };
@@ -174,7 +179,7 @@ impl Snapshots {
             .await?
             .revision_at(at_ms);
         let found = found.map_err(|(after_ms, seen_ms)| {
-            NoBackup::NotCovered(format!(
+            BackupError::NotCovered(format!(
                 "the watch was interrupted, so changes between {} and {} have no exact time. Choose a \
                  time outside of that range, or find the revision with `backup history` and use --revision",
                 utc(after_ms),

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
 
-use etcd_backup::{BackupError, Store};
+use etcd_backup::{Store, StoreError};
 use etcd_keys::auth::AuthData;
 use tracing::warn;
 
 use super::Snapshots;
-use crate::controllers::errors::NoBackup;
+use crate::controllers::errors::BackupError;
 
 impl Snapshots {
     fn saved_users(&self) -> MutexGuard<'_, BTreeSet<u64>> {
@@ -18,11 +18,11 @@ impl Snapshots {
     }
 
     /// Returns the time by which a snapshot's ID refers to them.
-    pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, NoBackup> {
+    pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, BackupError> {
         let saved_at_ms = self.context.clock.now().0;
         let store = self.repository.store_for_data().await?;
         let saved = store.put_users(saved_at_ms, &users.to_bytes()).await;
-        saved.map_err(NoBackup::UsersNotSaved)?;
+        saved.map_err(BackupError::UsersNotSaved)?;
         self.saved_users().insert(saved_at_ms);
         Ok(saved_at_ms)
     }
@@ -31,7 +31,7 @@ impl Snapshots {
         &self,
         store: &Store,
         saved_at_ms: u64,
-    ) -> Result<AuthData, BackupError> {
+    ) -> Result<AuthData, StoreError> {
         let users = AuthData::from_bytes(&store.read_users(saved_at_ms).await?)?;
         self.saved_users().insert(saved_at_ms);
         Ok(users)

@@ -60,7 +60,7 @@ pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(),
     let settings =
         settings::read(access.secrets, options.backup.credentials.as_deref()).await?;
     let url = store_url(&options.backup, &options.scheduler.state_dir);
-    let explain = |error: etcd_backup::BackupError| {
+    let explain = |error: etcd_backup::StoreError| {
         let sentences = [error.to_string()]
             .into_iter()
             .chain(likely_mistakes(&url, &settings));
@@ -72,7 +72,7 @@ pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(),
     let store = store.fenced(move || {
         fence
             .check()
-            .map_err(|error| etcd_backup::BackupError::Store(error.to_string()))
+            .map_err(|error| etcd_backup::StoreError::Store(error.to_string()))
     });
     // The scheduler creates the default store itself.
     if options.backup.store.is_some() {

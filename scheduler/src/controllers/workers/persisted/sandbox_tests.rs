@@ -165,7 +165,7 @@ impl Site {
         let packed = store.pack_segment(segment, &[b"changes"]).await.unwrap();
         store.put_segment(&cluster_id, &packed).await.unwrap();
         store.put_users(7, b"users").await.unwrap();
-        repository.look().await.unwrap();
+        repository.list().await.unwrap();
         repository.pin_restore_source(&manifests[0].id);
         repository.sync_pin_files(Job::default()).await.unwrap();
         repository.update_pins();

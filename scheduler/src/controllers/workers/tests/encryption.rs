@@ -23,7 +23,7 @@ async fn start(etcd: &Etcd, store: &TempDir, minutes: u32) -> Service {
     service
 }
 
-async fn is_encrypted(service: &Service) -> Result<bool, NoBackup> {
+async fn is_encrypted(service: &Service) -> Result<bool, BackupError> {
     let running = service
         .backups
         .full

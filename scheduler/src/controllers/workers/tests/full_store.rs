@@ -80,7 +80,7 @@ async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
             .unwrap();
         assert!(matches!(
             running.result().await,
-            Err(NoBackup::DiskLimit { .. })
+            Err(BackupError::DiskLimit { .. })
         ));
         assert_eq!(service.ids(), old);
         assert!(backups.warnings()[0].contains("`backup delete ID`"));
@@ -116,7 +116,7 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
     ] {
         assert!(matches!(
             back_up(trigger, retention).await,
-            Err(NoBackup::DiskLimit { .. })
+            Err(BackupError::DiskLimit { .. })
         ));
     }
     assert_eq!(service.ids(), old);
@@ -150,7 +150,7 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
     for source in [&old[2], &point] {
         let refused = check(source.as_str()).await;
         assert!(
-            matches!(refused, Err(NoBackup::NoSpaceForSafetyBackup { .. })),
+            matches!(refused, Err(BackupError::NoSpaceForSafetyBackup { .. })),
             "{source}"
         );
     }
@@ -171,9 +171,9 @@ async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
 
     let refused = Box::pin(backups.full.import(upload(truncated), "alice", false)).await;
     assert_eq!(service.ids(), old);
-    assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+    assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
     let refused = Box::pin(backups.full.inspect(upload(truncated))).await;
-    assert!(matches!(refused, Err(NoBackup::DiskLimit { .. })));
+    assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
 
     let expected = backups.full.expect_upload(ClusterId(1), None);
     Box::pin(Arc::clone(&backups.full).receive(expected, upload(&whole))).await;

@@ -29,7 +29,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
         .join(&good);
 
     std::fs::rename(&folder, &away).unwrap();
-    backups.repository.look().await.unwrap();
+    backups.repository.list().await.unwrap();
     let missing = Warning::Missing(vec![good.clone()]);
     assert!(backups.monitor.warnings().contains(&missing));
     etcdctl(&etcd, &["del", "key"]);

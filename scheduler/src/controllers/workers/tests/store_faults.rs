@@ -286,7 +286,7 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
                 }
                 Err(error) => {
                     assert_eq!(
-                        matches!(error, NoBackup::Canceled),
+                        matches!(error, BackupError::Canceled),
                         is_cancelled,
                         "{case}: {error}"
                     );
@@ -302,7 +302,7 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
             let next = back_up(&service).await;
             let repository = &service.backups.repository;
             drop(repository.check(&next, &Job::default()).await.unwrap());
-            repository.look().await.unwrap();
+            repository.list().await.unwrap();
             assert_eq!(service.ids(), [first.id.as_str(), &next.id], "{case}");
             service.backups.delete(&next.id).await.unwrap();
         }
@@ -318,7 +318,7 @@ async fn start_until_request(
     number: usize,
 ) -> (
     String,
-    impl Future<Output = Result<Manifest, NoBackup>> + use<>,
+    impl Future<Output = Result<Manifest, BackupError>> + use<>,
 ) {
     service.backups.repository.ensure_listed().await.unwrap();
     injection
@@ -353,7 +353,7 @@ async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
         injection.is_released.cancel();
         Box::pin(result).await.unwrap();
         assert_eq!(service.ids(), [id.as_str()]);
-        service.backups.repository.look().await.unwrap();
+        service.backups.repository.list().await.unwrap();
         assert_eq!(service.ids(), [id.as_str()]);
         service.backups.delete(&id).await.unwrap();
     }
@@ -369,7 +369,7 @@ async fn an_archive_that_arrives_after_its_cancellation_is_deleted() {
     assert!((&mut deletion).now_or_never().is_none());
     skip_grace_period().await;
     deletion.await.unwrap();
-    assert!(matches!(Box::pin(result).await, Err(NoBackup::Canceled)));
+    assert!(matches!(Box::pin(result).await, Err(BackupError::Canceled)));
 
     injection.is_released.cancel();
     timeout(MINUTE, injection.is_done.cancelled())
@@ -397,7 +397,7 @@ async fn a_client_that_follows_a_cancelled_backup_learns_why_it_is_gone() {
         format!("there is no complete backup {id}: it was canceled")
     );
     let other = Box::pin(service.backups.monitor.show("20200101-000000")).await;
-    assert!(matches!(other, Err(NoBackup::Unknown(_))));
+    assert!(matches!(other, Err(BackupError::Unknown(_))));
 }
 
 #[tokio::test]
@@ -445,7 +445,7 @@ async fn a_pin_that_the_store_refuses_is_held_until_its_file_is_written() {
 
     repository.sync_pin_files(Job::default()).await.unwrap();
     let without_state = Service::new(&etcd, &store, 2 * 60 * MINUTE).await.backups;
-    without_state.repository.look().await.unwrap();
+    without_state.repository.list().await.unwrap();
     assert!(without_state.repository.pins().has_backup(&old[0]));
     without_state.delete(&old[0]).await.unwrap();
     assert_eq!(files_of(&service, &store, &old[0]), Vec::<PathBuf>::new());
@@ -483,13 +483,13 @@ async fn a_listing_needs_no_request_for_each_backup_or_pin() {
     }
     // This one fills the cache of manifests.
     let repository = &service.backups.repository;
-    repository.look().await.unwrap();
+    repository.list().await.unwrap();
     for folder in folders {
         std::fs::write(folder.join("pin.operator.c0.never"), "").unwrap();
     }
 
     injection.requests.store(0, Ordering::Relaxed);
-    repository.look().await.unwrap();
+    repository.list().await.unwrap();
     assert_eq!(repository.pins().listed(&repository.catalog()).len(), 9_999);
     assert!(injection.requests.load(Ordering::Relaxed) <= 2);
 }
@@ -513,7 +513,10 @@ async fn a_backup_of_the_default_schedule_gives_way_without_a_failure() {
     assert!((&mut requested).now_or_never().is_none());
     injection.is_released.cancel();
     let requested = requested.await.unwrap().result().await.unwrap();
-    assert!(matches!(scheduled.result().await, Err(NoBackup::Canceled)));
+    assert!(matches!(
+        scheduled.result().await,
+        Err(BackupError::Canceled)
+    ));
     assert_eq!(service.ids(), [requested.manifest.id]);
     let events = service.backups.context.events.after(None, 10).events;
     assert!(
@@ -541,7 +544,7 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     let mut service = service_with(&etcd, &store, &injection).await;
     // An upload without a key needs a listing, whose requests are not to count.
     injection.requests.store(4, Ordering::Relaxed);
-    service.backups.repository.look().await.unwrap();
+    service.backups.repository.list().await.unwrap();
     injection.requests.store(0, Ordering::Relaxed);
     let full = Arc::clone(&service.backups.full);
     let upload = Upload {
@@ -559,7 +562,7 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
     ));
 
     let repository = &service.backups.repository;
-    repository.look().await.unwrap();
+    repository.list().await.unwrap();
     let catalog = repository.catalog();
     let [_, kept] = &catalog.listing().backups[..] else {
         panic!("{:?}", service.ids());
@@ -576,7 +579,7 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
     let service = service_with(&etcd, &store, &injection).await;
     // An upload without a key needs a listing, whose requests are not to count.
     injection.requests.store(4, Ordering::Relaxed);
-    service.backups.repository.look().await.unwrap();
+    service.backups.repository.list().await.unwrap();
     let receive = async |cluster_id, is_readable| {
         let next_request = if is_readable { 4 } else { 0 };
         injection.requests.store(next_request, Ordering::Relaxed);
@@ -603,7 +606,7 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
     }
     // A copy that was read back stays.
     ids.push(receive(1, true).await);
-    service.backups.repository.look().await.unwrap();
+    service.backups.repository.list().await.unwrap();
     assert_eq!(service.ids(), ids);
 }
 
@@ -614,7 +617,7 @@ async fn a_backup_is_cancelled_before_its_task_has_run() {
     let service = service_with(&etcd, &store, &injection).await;
     let running = service.backups.full.submit(request()).unwrap();
     service.backups.delete(&running.backup.id).await.unwrap();
-    assert!(matches!(running.result().await, Err(NoBackup::Canceled)));
+    assert!(matches!(running.result().await, Err(BackupError::Canceled)));
     assert_eq!(injection.requests.load(Ordering::Relaxed), 0);
     let next = back_up(&service).await;
     assert_eq!(service.ids(), [next.id]);
@@ -627,7 +630,7 @@ async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
     let injection = Injection::new(Fault::Hangs, 0);
     let mut service = service_with(&etcd, &former, &injection).await;
     let repository = Arc::clone(&service.backups.repository);
-    let listing = tokio::spawn(async move { repository.look().await });
+    let listing = tokio::spawn(async move { repository.list().await });
     timeout(MINUTE, injection.is_reached.cancelled())
         .await
         .unwrap();

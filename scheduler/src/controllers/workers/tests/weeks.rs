@@ -249,7 +249,7 @@ impl World {
         self.settle().await;
         let (backups, good) = (self.backups(), self.newest_backup());
         self.store.hide_until(Some(good.clone()));
-        self.retry("a listing", async || backups.repository.look().await)
+        self.retry("a listing", async || backups.repository.list().await)
             .await;
         assert!(backups.repository.missing_warning().is_some());
         self.delete_prefix("/app/").await;

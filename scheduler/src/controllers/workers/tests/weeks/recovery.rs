@@ -15,7 +15,7 @@ impl World {
         let backups = self.backups();
         self.retry("a download", async || {
             let (_, pieces) = backups.read(id, 0).await?;
-            Ok::<_, NoBackup>(pieces.try_collect().await?)
+            Ok::<_, BackupError>(pieces.try_collect().await?)
         })
         .await
     }

@@ -1,17 +1,17 @@
 //! Why keys cannot be read or written back, in words for operators. No sentence names a key.
 
 use etcd_admin::EtcdError;
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_keys::KeysError;
 
-use super::NoBackup;
+use super::BackupError;
 
 /// Why keys cannot be read or written back.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoKeys {
+pub(crate) enum KeyspaceError {
     /// The backup or its store is the cause.
     #[error(transparent)]
-    Backup(#[from] NoBackup),
+    Backup(#[from] BackupError),
     /// No member begins a snapshot.
     #[error("no member can provide a snapshot now: {0}")]
     NoSnapshot(String),
@@ -26,7 +26,7 @@ pub(crate) enum NoKeys {
     Io(#[from] std::io::Error),
     /// The values that would be overwritten are in no backup.
     #[error("the current data cannot be saved: {0}")]
-    NotSaved(NoBackup),
+    NotSaved(BackupError),
     /// The state store does not work.
     #[error("the state store does not take the partial restore: {0}")]
     NotStored(String),
@@ -47,7 +47,7 @@ pub(crate) enum NoKeys {
         "the database would grow to about {0} MB, and etcd.quota is {1} MB. Raise etcd.quota, or run \
          `defragment --free-space`"
     )]
-    NoRoom(u64, u64),
+    OverQuota(u64, u64),
     /// A prefix of the request.
     #[error(
         "no key starts with {0:?}, in the backup or in the cluster. A prefix has no wildcards; `backup keys` lists the keys"
@@ -58,19 +58,21 @@ pub(crate) enum NoKeys {
     Missing(u64),
 }
 
-impl NoKeys {
+impl KeyspaceError {
     /// Whether another try may succeed without an operator.
-    pub(crate) fn may_pass(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
-            NoKeys::Backup(why) | NoKeys::NotSaved(why) => matches!(
+            KeyspaceError::Backup(why) | KeyspaceError::NotSaved(why) => matches!(
                 why,
-                NoBackup::NoSource(_)
-                    | NoBackup::BrokenOff(_)
-                    | NoBackup::Lock(_)
-                    | NoBackup::StillReading(_)
-                    | NoBackup::Store(BackupError::Store(_) | BackupError::Silent(..))
+                BackupError::NoSource(_)
+                    | BackupError::Interrupted(_)
+                    | BackupError::Lock(_)
+                    | BackupError::StillReading(_)
+                    | BackupError::Store(StoreError::Store(_) | StoreError::Silent(..))
             ),
-            NoKeys::NoSnapshot(_) | NoKeys::Member(_) | NoKeys::NotStored(_) => true,
+            KeyspaceError::NoSnapshot(_)
+            | KeyspaceError::Member(_)
+            | KeyspaceError::NotStored(_) => true,
             _ => false,
         }
     }

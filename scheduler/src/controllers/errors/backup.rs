@@ -4,14 +4,14 @@ use std::io;
 use std::path::PathBuf;
 
 use etcd_api::backup_id::LATEST;
-use etcd_backup::BackupError;
+use etcd_backup::StoreError;
 use etcd_backup::catalog::ResolveError;
 
 use crate::adapters::store::LockNotHeld;
 
 /// Why there is no backup.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoBackup {
+pub(crate) enum BackupError {
     /// Two at once would only disturb each other.
     #[error("backup {0} is in progress")]
     Busy(String),
@@ -20,7 +20,7 @@ pub(crate) enum NoBackup {
     NoSource(String),
     /// The store does not work.
     #[error(transparent)]
-    Store(#[from] BackupError),
+    Store(#[from] StoreError),
     /// Only the holder of the lock writes.
     #[error(transparent)]
     Lock(#[from] LockNotHeld),
@@ -51,7 +51,7 @@ pub(crate) enum NoBackup {
          and {stays} MB that stay free",
         .directory.display()
     )]
-    NoRoom {
+    NoSpace {
         /// The directory.
         directory: PathBuf,
         /// In megabytes, as all others.
@@ -133,19 +133,19 @@ pub(crate) enum NoBackup {
     LeasesUnknown(String),
     /// The store does not take the users that a restore is to keep.
     #[error("--users=current needs a backup store that takes writes: {0}")]
-    UsersNotSaved(BackupError),
+    UsersNotSaved(StoreError),
     /// Two at once would take twice the resources.
     #[error("backup {0} is being verified. Wait until it has finished")]
     BeingVerified(String),
     /// Members need it.
     #[error("backup {0} is being restored or verified")]
-    Restored(String),
+    InUse(String),
     /// A snapshot from elsewhere cannot be used.
     #[error("cannot import the snapshot: {0}")]
     NotImported(String),
     /// The data did not come to its end.
     #[error("the copy was interrupted: {0}")]
-    BrokenOff(String),
+    Interrupted(String),
     /// An operator has deleted it.
     #[error("it was canceled")]
     Canceled,
@@ -165,11 +165,11 @@ pub(crate) enum NoBackup {
     Unknown(String),
 }
 
-impl From<ResolveError> for NoBackup {
+impl From<ResolveError> for BackupError {
     fn from(error: ResolveError) -> Self {
         match error {
-            ResolveError::Empty => NoBackup::Unknown(LATEST.to_owned()),
-            error => NoBackup::NotCovered(error.to_string()),
+            ResolveError::Empty => BackupError::Unknown(LATEST.to_owned()),
+            error => BackupError::NotCovered(error.to_string()),
         }
     }
 }
