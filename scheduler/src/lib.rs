@@ -25,6 +25,13 @@ use simulation::{chance, digest, etcd};
 pub use start::process::main;
 
 #[cfg(test)]
+#[path = "../../crates/backup-service/tests/fixtures/etcd_process.rs"]
+#[expect(
+    dead_code,
+    reason = "only the backup service's tests restore a cluster"
+)]
+mod etcd_process;
+#[cfg(test)]
 #[path = "../tests/fixtures/release_1_7_0.rs"]
 mod release_1_7_0;
 #[cfg(test)]

@@ -83,6 +83,11 @@ fn scheduler() {
 }
 
 #[test]
+fn backup_service() {
+    check("## Backup service layers", "crates/backup-service/src");
+}
+
+#[test]
 fn executor() {
     check("## Executor layers", "executor/src");
 }
@@ -109,6 +114,7 @@ fn connections_use_our_resolver() {
         "scheduler",
         "executor",
         "crates/backup",
+        "crates/backup-service",
         "crates/cli",
         "crates/etcd",
         "crates/mesos",
@@ -144,10 +150,9 @@ fn only_the_client_connects_to_members() {
         "tonic::",
     ];
     // None of these calls a member.
-    const OTHER_HTTP_CLIENTS: [&str; 4] = [
+    const OTHER_HTTP_CLIENTS: [&str; 3] = [
         "adapters/secrets.rs",
         "adapters/service_account.rs",
-        "controllers/backups/full/importing.rs",
         "start/plan_update.rs",
     ];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scheduler/src");
@@ -171,6 +176,44 @@ fn only_the_client_connects_to_members() {
     }
 }
 
+/// The backup service reaches a member only through its trait `Cluster`, and deletes a backup only with a permit.
+#[test]
+fn the_backup_service_passes_by_no_gate() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/backup-service/src");
+    let mut waivers = Vec::new();
+    for file in sources(root.clone()) {
+        let path = file
+            .strip_prefix(&root)
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .to_owned();
+        if path.contains("tests") {
+            continue;
+        }
+        let text = fs::read_to_string(&file).unwrap();
+        let code = text.split("mod tests {").next().unwrap();
+        for way in ["MemberClient::", "etcd_client::", "tonic::"] {
+            assert!(
+                !code.contains(way),
+                "{path}: replace {way} by the trait Cluster"
+            );
+        }
+        waivers.extend(code.matches("disallowed_methods").map(|_| path.clone()));
+    }
+    waivers.sort();
+    // The first is for tests, and the last for the cache of built snapshots.
+    assert_eq!(
+        waivers,
+        [
+            "lib.rs",
+            "repository/deletion.rs",
+            "repository/deletion.rs",
+            "snapshots.rs"
+        ]
+    );
+}
+
 /// Code reads conditions, and never takes their sentences or commands apart.
 #[test]
 fn no_message_is_split() {
@@ -180,6 +223,7 @@ fn no_message_is_split() {
     let parts = [
         "scheduler",
         "crates/planner",
+        "crates/backup-service",
         "crates/api",
         "crates/cli",
         "crates/conditions",

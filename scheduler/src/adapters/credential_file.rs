@@ -104,48 +104,6 @@ impl Fingerprint {
     }
 }
 
-/// The last usable value of a credential, and why the newest one is not usable.
-pub(crate) struct LastGood<T>(Mutex<(Option<Arc<T>>, Option<String>)>);
-
-impl<T> Default for LastGood<T> {
-    fn default() -> Self {
-        LastGood(Mutex::new((None, None)))
-    }
-}
-
-impl<T> LastGood<T> {
-    /// Returns the value that is in force. It fails only if none has ever been usable.
-    pub(crate) fn update(&self, read: Result<T, String>) -> Result<Arc<T>, String> {
-        let (value, failure) = &mut *lock(&self.0);
-        match read {
-            Ok(new) => {
-                *failure = None;
-                Ok(Arc::clone(value.insert(Arc::new(new))))
-            }
-            Err(why) => {
-                let previous = value.clone().ok_or_else(|| why.clone())?;
-                if failure.as_ref() != Some(&why) {
-                    warn!(why, "the previous credentials stay in force");
-                }
-                *failure = Some(why);
-                Ok(previous)
-            }
-        }
-    }
-
-    pub(crate) fn current(&self) -> Option<Arc<T>> {
-        lock(&self.0).0.clone()
-    }
-
-    pub(crate) fn failure(&self) -> Option<String> {
-        lock(&self.0).1.clone()
-    }
-
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        self.failure().as_deref().map(unusable)
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -160,12 +118,15 @@ type Loader<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
 pub(crate) struct CredentialFile<T> {
     paths: Vec<PathBuf>,
     load: Loader<T>,
-    last_good: LastGood<T>,
+
     state: Mutex<State<T>>,
 }
 
 struct State<T> {
+    /// The last usable content.
     value: Arc<T>,
+    /// Why the newest content is not usable.
+    failure: Option<String>,
     /// `None` before the first check, which so notices a change since the initial value was read.
     version: Option<Version>,
     read_at: Instant,
@@ -199,13 +160,13 @@ impl<T> CredentialFile<T> {
     where
         T: Send + Sync + 'static,
     {
-        let value = Arc::new(initial);
         let file = Arc::new(CredentialFile {
             paths,
             load: Box::new(load),
-            last_good: LastGood(Mutex::new((Some(Arc::clone(&value)), None))),
+
             state: Mutex::new(State {
-                value,
+                value: Arc::new(initial),
+                failure: None,
                 version: None,
                 read_at: Instant::now(),
             }),
@@ -219,23 +180,24 @@ impl<T> CredentialFile<T> {
     pub(crate) fn current(&self) -> Arc<T> {
         let mut state = lock(&self.state);
         let version = Some(Version::of(&self.paths));
-        let is_retry_due = self.last_good.failure().is_some()
-            && state.read_at.elapsed() >= RETRY_INTERVAL;
+        let is_retry_due =
+            state.failure.is_some() && state.read_at.elapsed() >= RETRY_INTERVAL;
         if version != state.version || is_retry_due {
             let read = (self.load)();
             if read.is_ok() && state.version.is_some() {
                 info!(files = ?self.paths, "reloaded credentials");
             }
             let is_change = version != state.version || read.is_ok();
-            let value = self
-                .last_good
-                .update(read)
-                .unwrap_or_else(|_| Arc::clone(&state.value));
-            *state = State {
-                value,
-                version,
-                read_at: Instant::now(),
-            };
+            match read {
+                Ok(value) => (state.value, state.failure) = (Arc::new(value), None),
+                Err(why) => {
+                    if state.failure.as_ref() != Some(&why) {
+                        warn!(why, "the previous credentials stay in force");
+                    }
+                    state.failure = Some(why);
+                }
+            }
+            (state.version, state.read_at) = (version, Instant::now());
             if is_change {
                 CHANGES.send_replace(());
             }
@@ -246,7 +208,7 @@ impl<T> CredentialFile<T> {
     /// Why the files cannot be used now.
     pub(crate) fn failure(&self) -> Option<String> {
         self.current();
-        self.last_good.failure()
+        lock(&self.state).failure.clone()
     }
 
     pub(crate) fn condition(&self) -> Option<Condition> {

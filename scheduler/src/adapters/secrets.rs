@@ -153,6 +153,13 @@ async fn ask_dcos(account: &ServiceAccount, path: &str) -> Result<Vec<u8>, Strin
     Ok(secret.to_vec())
 }
 
+#[async_trait::async_trait]
+impl etcd_backup_service::SecretSource for SecretReader {
+    async fn read_text(&self, place: &str) -> Result<String, String> {
+        SecretReader::read_text(self, place).await
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use axum::http::{HeaderMap, StatusCode};

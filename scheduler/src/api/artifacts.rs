@@ -18,10 +18,11 @@ use super::ApiState;
 use super::refusal::Refusal;
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::api::Authorized;
-use crate::controllers::jobs::Job;
-use crate::controllers::workers::Upload;
+
+use crate::controllers::backups::uploads::ExpectedUpload;
 use crate::state::published::find_once_published;
 use crate::state::task::spawn_detached;
+use etcd_backup_service::Upload;
 
 /// The backup that is being restored, if its snapshot is at this path. The path is valid until all
 /// members that begin with it have started.
@@ -30,7 +31,7 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
     let restore = published.state.restore()?;
     let source = match restore.stage {
         RestoreStage::Checking(_) if published.state.staging().is_some() => {
-            state.backups.restore.candidate()?
+            state.restore_sources.candidate()?
         }
         _ => restore.source()?.clone(),
     };
@@ -52,8 +53,9 @@ fn restored_at(state: &ApiState, path: &str) -> Option<String> {
 async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
     let request = state.artifacts.key.read(path, file)?;
     let path = format!("{ARTIFACT_PATH}{}", request.path);
-    let find =
-        || restored_at(state, &path).or_else(|| state.backups.verifier.served_at(&path));
+    let find = || {
+        restored_at(state, &path).or_else(|| Some(state.verification.served_at(&path)?.0))
+    };
     find_once_published(&state.published, find).await?;
     let (id, tasks) = match restored_at(state, &path) {
         Some(id) => {
@@ -65,10 +67,10 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
                 .filter_map(|it| it.running());
             (id, launches.map(|it| it.task_id.clone()).collect())
         }
-        None => (
-            state.backups.verifier.served_at(&path)?,
-            vec![state.backups.verifier.verifying_task()?],
-        ),
+        None => {
+            let (id, task) = state.verification.served_at(&path)?;
+            (id, vec![task])
+        }
     };
     let key = request.recipient();
     if !state.artifacts.recipients.admit(&tasks, &key).await {
@@ -78,11 +80,15 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         );
         return None;
     }
-    let (manifest, pieces) =
-        match state.backups.snapshots.read(&id, 0, &Job::default()).await {
-            Ok(found) => found,
-            Err(why) => return Some(Refusal::Backup(why).into_response()),
-        };
+    let opened = async {
+        let manifest = state.backups.find_archive(&id).await?;
+        let pieces = state.backups.read_archive(&manifest, 0).await?;
+        Ok((manifest, pieces))
+    };
+    let (manifest, pieces) = match Box::pin(opened).await {
+        Ok(found) => found,
+        Err(why) => return Some(Refusal::Backup(why).into_response()),
+    };
     tracing::info!(id = manifest.id, "sending a backup to an agent");
     let broadcaster = &state.artifacts.broadcaster;
     let (key, pieces) = broadcaster.subscribe(&request, tasks.len(), pieces).ok()?;
@@ -90,7 +96,7 @@ async fn backup(state: &ApiState, path: &str, file: &str) -> Option<Response> {
         (header::CONTENT_TYPE.as_str(), ARCHIVE_TYPE),
         (STREAM_KEY_HEADER, &key),
     ];
-    let proof = if state.backups.repository.is_proven(&manifest) {
+    let proof = if state.backups.is_snapshot_checked(&manifest) {
         Some([(PROOF_HEADER, request.seal_proof().ok()?)])
     } else {
         None
@@ -138,7 +144,8 @@ pub(crate) async fn receive(
     let Some(request) = state.artifacts.key.read(&path, &file) else {
         return Refusal::NoSuchProgram.into_response();
     };
-    let Some(expected) = state.backups.full.expected_upload(&request.path).await else {
+    let find = || ExpectedUpload::find(&state.published.borrow(), &request.path);
+    let Some(expected) = find_once_published(&state.published, find).await else {
         return Refusal::NoSuchProgram.into_response();
     };
     let (sender, mut receiver) = mpsc::channel(1);
@@ -146,8 +153,9 @@ pub(crate) async fn receive(
         data: stream::poll_fn(move |context| receiver.poll_recv(context)).boxed(),
         length: None,
     };
+    let (backups, facts) = (Arc::clone(&state.backups), state.facts.clone());
     let saving =
-        spawn_detached(Arc::clone(&state.backups.full).receive(expected, upload));
+        spawn_detached(async move { expected.receive(upload, &backups, &facts).await });
     let (mut body, mut opening) = (
         body.into_data_stream(),
         state.artifacts.key.open_upload(&request),

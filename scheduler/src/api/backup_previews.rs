@@ -10,7 +10,7 @@ use crate::state::commands::Actor;
 
 pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Answer {
     let mut notes = vec!["A backup of all data would be written into the store. Retention may then delete older ones.".to_owned()];
-    let last = state.backups.full.attempt();
+    let last = state.backups.facts().attempt;
     if let Some(running) = last.filter(|backup| backup.state == BackupState::Running) {
         notes.push(format!(
             "Backup {} is in progress. The command would wait for it, or interrupt it if the default schedule has begun it.",
@@ -39,7 +39,7 @@ pub(super) async fn verify(state: &ApiState, id: &str) -> Answer {
         "Backup {} would be restored into a temporary etcd on an agent. The cluster is not touched.",
         backup.id
     )];
-    if let Some(other) = state.backups.verifier.being_verified() {
+    if let Some(other) = state.backups.facts().being_verified {
         backup.notes.push(format!(
             "Backup {other} is being verified, and only one is verified at a time."
         ));
@@ -95,7 +95,5 @@ pub(super) async fn unpin(state: &ApiState, id: &str) -> Answer {
 }
 
 async fn find(state: &ApiState, id: &str) -> Result<Backup, Refused> {
-    let repository = &state.backups.repository;
-    let (store, manifest) = repository.find_listed(id).await?;
-    Ok(repository.describe(manifest, &store))
+    Ok(state.backups.show_stored(id).await?)
 }

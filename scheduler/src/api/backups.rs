@@ -1,5 +1,6 @@
 //! `/v1/backups`: backups in the store.
 
+mod restore_disks;
 mod upload;
 
 use std::io::Write;
@@ -31,10 +32,10 @@ use super::jobs;
 use super::refusal::{Answer, Refusal, Refused};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking, download, plan_starts};
-use crate::controllers::backups::restoring::{Checked, Choices};
-use crate::controllers::jobs::Job;
-use crate::controllers::workers::BackupError;
+use etcd_backup_service::{CheckedBackup, RestoreChoices};
+
 use crate::state::commands::{Actor, Command};
+use etcd_backup_service::BackupError;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -52,7 +53,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn list(_: Authorized<ListBackups>, State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&state.backups.monitor.overview().await?))
+    Ok(answer::ok(&state.backups.list().await?))
 }
 
 /// Whether a terminal may break the line at this character, or show the following text in another direction.
@@ -84,7 +85,7 @@ async fn create(
     if request.dry_run {
         return backup_previews::create(&state, &by, label);
     }
-    let running = state.backups.begin(&by.to_string(), label).await?;
+    let running = state.create_backup(&by, label).await?;
     state.backups.persist().await;
     let response = answer::json(StatusCode::ACCEPTED, &running.backup);
     let request = format!("take backup {}", running.backup.id);
@@ -102,7 +103,7 @@ async fn show(
     Authorized(GetBackup { id }): Authorized<GetBackup>,
     State(state): State<ApiState>,
 ) -> Answer {
-    Ok(answer::ok(&state.backups.monitor.show(&id).await?))
+    Ok(answer::ok(&state.backups.show(&id).await?))
 }
 
 async fn delete(
@@ -124,7 +125,7 @@ async fn verify(
     if dry_run {
         return backup_previews::verify(&state, &id).await;
     }
-    let backup = state.backups.verifier.begin_verification(&id).await?;
+    let backup = state.backups.verify(&id).await?;
     let response = answer::json(StatusCode::ACCEPTED, &backup);
     let request = format!("verify backup {}", backup.id);
     let work = verification_result(state.clone(), backup);
@@ -134,7 +135,7 @@ async fn verify(
 /// The verification's own deadlines bound this wait.
 async fn verification_result(state: ApiState, begun: Backup) -> Result<(), String> {
     loop {
-        let shown = state.backups.monitor.show(&begun.id).await;
+        let shown = state.backups.show(&begun.id).await;
         let backup = shown.map_err(|error| error.to_string())?;
         if !backup.is_being_verified {
             return match backup.verified {
@@ -160,7 +161,7 @@ async fn accept(
     if dry_run {
         return backup_previews::accept(&state, &id).await;
     }
-    let backup = state.backups.repository.accept(&id).await?;
+    let backup = state.backups.accept(&id).await?;
     info!(%by, id = backup.id, "accepted a backup");
     let request = format!("accept backup {}", backup.id);
     Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
@@ -192,11 +193,7 @@ async fn pin(
     if dry_run {
         return backup_previews::pin(&state, &id, duration).await;
     }
-    let backup = state
-        .backups
-        .repository
-        .pin_for_operator(&id, duration)
-        .await?;
+    let backup = state.backups.pin(&id, duration).await?;
     info!(%by, id = backup.id, "pinned a backup");
     let request = format!("pin backup {}", backup.id);
     Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
@@ -210,7 +207,7 @@ async fn unpin(
     if dry_run {
         return backup_previews::unpin(&state, &id).await;
     }
-    let backup = state.backups.repository.unpin(&id).await?;
+    let backup = state.backups.unpin(&id).await?;
     info!(%by, id = backup.id, "unpinned a backup");
     let request = format!("unpin backup {}", backup.id);
     Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
@@ -223,17 +220,17 @@ async fn check(
     Extension(by): Extension<Actor>,
     body: Body,
 ) -> Answer {
-    let checker = &state.backups.restore;
+    let backups = &state.backups;
     let asked_at = crate::state::clock::now();
     let mut source = None;
-    let choices = Choices {
+    let choices = RestoreChoices {
         users: request.users,
         has_chosen_leases: request.drop_leased_keys || request.with_leased,
     };
     let checked = if let Some(id) = &request.backup {
-        let Checked {
+        let CheckedBackup {
             manifest, users, ..
-        } = checker.check_stored(id, choices).await?;
+        } = backups.check_restore(id, choices).await?;
         source = Some(manifest.id);
         RestoreCheck {
             etcd_version: manifest.etcd_version,
@@ -245,7 +242,7 @@ async fn check(
         }
     } else {
         upload::receive(body, None, |upload| {
-            Box::pin(checker.check_upload(upload, choices))
+            Box::pin(backups.check_upload(upload, choices))
         })
         .await?
     };
@@ -274,12 +271,11 @@ async fn check(
             deletes_old,
             without_saving,
         };
-        checker
-            .check_disks(asked_at, checked.database_bytes, flags)
+        restore_disks::check(&state.published, asked_at, checked.database_bytes, flags)
             .await
             .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
         if !without_saving {
-            checker
+            backups
                 .check_can_save(source.as_deref(), deletes_old)
                 .await?;
         }
@@ -299,7 +295,7 @@ async fn import(
 ) -> Answer {
     let name = by.to_string();
     let import =
-        |upload| Box::pin(state.backups.full.import(upload, &name, request.plain_copy));
+        |upload| Box::pin(state.backups.import(upload, &name, request.plain_copy));
     let backup = upload::receive(body, request.bytes, import).await?;
     let request = format!("import backup {}", backup.id);
     Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)
@@ -321,8 +317,8 @@ pub(crate) async fn archive(
     request_headers: &HeaderMap,
 ) -> Answer {
     let format = format.unwrap_or(ArchiveFormat::TarGz);
-    let manifest = state.backups.snapshots.find(&id, &Job::default()).await?;
-    let read = |from| state.backups.repository.read(&manifest, from);
+    let manifest = state.backups.find_archive(&id).await?;
+    let read = |from| state.backups.read_archive(&manifest, from);
     let name = format!(
         "attachment; filename=\"etcd-{}.{}\"",
         manifest.id,

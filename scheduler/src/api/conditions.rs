@@ -2,6 +2,7 @@
 
 mod backups;
 mod members;
+mod quota;
 mod rebuild;
 pub(super) mod role;
 mod scheduler;
@@ -24,6 +25,7 @@ use crate::adapters::mesos;
 use crate::adapters::mesos::credential::MesosCredentialStatus;
 use crate::adapters::start_files;
 use crate::adapters::store::{StandbyReport, ZooKeeper};
+use crate::controllers::backups::reports;
 use crate::controllers::certificates::KEY_FILE;
 use crate::controllers::findings::PROBER_TASK;
 use crate::state::published::Published;
@@ -67,9 +69,9 @@ pub(super) const STORE_NOT_IN_FILE: &str = "Write the new backup.store into the 
 
 /// Every condition that holds, the most urgent first.
 pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
-    let backups = &state.backups;
+    let backups = &state.backups.facts();
     let mut options = Options::clone(&state.options);
-    options.backup = backups.repository.config().options.clone();
+    options.backup = backups.options().clone();
     let notice = |code, cause: Option<String>| {
         cause.map(|cause| Condition::of_service(code, cause))
     };
@@ -106,19 +108,22 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             .as_ref()
             .and_then(MesosCredentialStatus::condition),
         state_file,
-        backups.repository.moved_condition(),
-        backups::newer_data(state, published),
-        super::migration::condition(state),
-        backups.repository.config().settings.condition(),
-        notice(Code::TokensUnchecked, state.access.warning()),
-        notice(Code::DatabaseFillsUp, backups.usage.usage_warning()),
         notice(
-            Code::ComparisonFailed,
-            backups.comparison.comparison_warning(),
+            Code::BackupTrouble,
+            backups.moved.as_ref().map(ToString::to_string),
         ),
+        backups::newer_data(backups, published),
+        super::migration::condition(backups),
+        backups
+            .credentials_error
+            .as_deref()
+            .map(credential_file::unusable),
+        notice(Code::TokensUnchecked, state.access.warning()),
+        notice(Code::DatabaseFillsUp, quota::warning(published)),
+        notice(Code::ComparisonFailed, backups::comparison_warning(backups)),
         notice(
             Code::PartialRestore,
-            backups.prefix_restore.partial_restore_warning(),
+            backups::prefix_restore_warning(backups),
         ),
     ];
     let outdated_files = state.findings.borrow().outdated_files.clone();
@@ -126,7 +131,7 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
     let role = state.findings.borrow().role.clone();
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
 
-    let catalog = backups.repository.catalog();
+    let catalog = &backups.catalog;
     let prober_fault = task_faults.get(PROBER_TASK).cloned();
     let mut conditions = evaluate(&Facts {
         published,
@@ -149,19 +154,19 @@ pub(crate) fn all(state: &ApiState, published: &Published) -> Vec<Condition> {
             ca_failure: state.ca_failure(),
             slow_disks: published.pods().into_iter().filter_map(slow_disk).collect(),
             backup_age: backups
-                .newest()
+                .newest_backup_at_ms()
                 .map(|at| Duration::from_millis(published.at.0.saturating_sub(at))),
-            backup_warnings: backups.monitor.warnings(),
+            backup_warnings: reports::warnings(backups, &state.members.breaker),
             last_verification: catalog.last_verification(),
             unencrypted_backups: catalog.unencrypted(),
-            rebuild: rebuild::RebuildFacts::of(state),
+            rebuild: rebuild::RebuildFacts::of(state, backups.options()),
             role,
             reported: reported
                 .into_iter()
                 .flatten()
                 .chain(outdated_files)
                 .chain(task_faults.into_values())
-                .chain(backups.context.jobs.overdue())
+                .chain(backups.overdue_jobs.iter().map(backups::overdue))
                 .collect(),
         },
     });

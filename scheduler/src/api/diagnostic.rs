@@ -18,9 +18,9 @@ use futures_util::future::join_all;
 use super::{ApiState, Authorized, answer, certificates, status};
 use crate::adapters::members::client::{self, Client};
 use crate::adapters::members::probing::running_members;
-use crate::controllers::workers::LATEST;
 use crate::state::clock;
 use crate::state::published::Published;
+use etcd_api::backup_id::LATEST;
 
 const LIMITS: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
@@ -52,8 +52,7 @@ pub(crate) async fn show(
     let published = state.published();
     let members = running_members(&published).into_iter();
     let asked = join_all(members.map(|(pod, url)| ask(&state.members, pod, url)));
-    let (answers, newest_backup) =
-        tokio::join!(asked, state.backups.monitor.show(LATEST));
+    let (answers, newest_backup) = tokio::join!(asked, state.backups.show(LATEST));
     let newest = answers.iter().filter(|it| !it.members.is_empty());
     let newest = newest.max_by_key(|it| it.status.as_ref().map(|it| it.raft_index));
     let members = newest.map(|it| MemberList {

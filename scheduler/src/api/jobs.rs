@@ -53,8 +53,10 @@ pub(super) async fn track_partial_restore(
 ) -> Response {
     let stored = report_start(state, by, request, Goal::PartialRestore);
     // The restore may end before its operation exists, and the event loop then ignores that result. So it is repeated.
-    let restore = Arc::clone(&state.backups.prefix_restore);
-    let stored = once_stored(stored, move |_| async move { restore.report_result() });
+    let backups = Arc::clone(&state.backups);
+    let stored = once_stored(stored, move |_| async move {
+        backups.repeat_prefix_restore_result()
+    });
     with_id(response, stored).await
 }
 

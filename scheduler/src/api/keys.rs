@@ -5,14 +5,14 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::keys::{KeyLine, LINES, NOW, PrefixOrder};
+use etcd_api::keys::{KeyLine, LINES, NOW, PartialRestore, PrefixOrder};
 use etcd_api::requests::keys::{
     DiffBackup, GetBackupKey, GetKeyHistory, GetUsage, ListBackupKeys,
 };
@@ -27,10 +27,10 @@ use super::refusal::{Answer, Refused};
 use super::routes::Routes;
 use super::snapshot::NO_BUFFERING;
 use super::{ApiState, Authorized, answer};
-use crate::controllers::jobs::Job;
-use crate::controllers::workers::{BackupError, KeyspaceError, spawn_thread};
 use crate::state::commands::Actor;
 use crate::state::task::spawn_detached;
+use etcd_backup_service::Job;
+use etcd_backup_service::{BackupError, KeyspaceError, spawn_thread};
 
 const WAITING_EVERY: Duration = Duration::from_secs(1);
 /// Lines are sent together up to so many bytes.
@@ -132,7 +132,7 @@ where
 
 /// The id of a complete backup, also for `latest`.
 async fn complete(state: &ApiState, id: &str) -> Result<String, BackupError> {
-    let backup = state.backups.monitor.show(id).await?;
+    let backup = state.backups.show(id).await?;
     let found = backup.content.map(|_| backup.id);
     found.ok_or_else(|| BackupError::Unknown(id.to_owned()))
 }
@@ -190,11 +190,11 @@ async fn look(
     info!(%by, id, other, with_values = wanted.values, "showing keys");
     Ok(in_lines(async move |lines| {
         let (backups, job) = (&state.backups, &lines.job);
-        let first = backups.snapshots.keys_of(&id, &wanted, job).await?;
+        let first = backups.backup_keys(&id, &wanted, job).await?;
         let second = match other.as_deref() {
             None => None,
-            Some(NOW) => Some(backups.keys.keys_now(&wanted, job).await?.0),
-            Some(id) => Some(backups.snapshots.keys_of(id, &wanted, job).await?),
+            Some(NOW) => Some(backups.current_keys(&wanted, job).await?),
+            Some(id) => Some(backups.backup_keys(id, &wanted, job).await?),
         };
         let told = lines.send_all(move |tell| match second {
             None => looks::keys(&first, limit, tell),
@@ -223,8 +223,7 @@ async fn history(
         let (sender, mut found) = mpsc::channel(1);
         let read = state
             .backups
-            .snapshots
-            .history(&wanted, since_ms, &lines.job, sender);
+            .key_history(&wanted, since_ms, &lines.job, sender);
         let send = async {
             while left > 0
                 && let Some(line) = found.recv().await
@@ -254,7 +253,7 @@ async fn usage(
         .try_into()
         .map_err(|_| Refused::bad_request("depth is too large"))?;
     Ok(in_lines(async move |lines| {
-        let usage = state.backups.usage.usage(
+        let usage = state.backups.usage(
             request.prefix.as_deref().unwrap_or_default(),
             depth,
             &lines.job,
@@ -303,15 +302,14 @@ async fn restore(
         overwrite_leased: request.overwrite_leased,
         delete_new: request.delete_new,
         drop_ended_leases: with_leased && request.drop_ended_leases,
-        cluster_id: cluster_id.unwrap_or_else(|| state.backups.context.cluster_id()),
+        cluster_id: cluster_id.unwrap_or_else(|| state.published().cluster_id()),
         revision,
     };
     if request.dry_run {
         return Ok(in_lines(async move |lines| {
             let preview = state
                 .backups
-                .prefix_restore
-                .preview(order, &lines.job)
+                .preview_prefix_restore(order, &lines.job)
                 .await?;
             lines.send(KeyLine::Preview(preview)).await;
             Ok(())
@@ -319,9 +317,9 @@ async fn restore(
     }
     // What is stored has to begin, also if the client goes.
     let begun = spawn_detached(async move {
-        let (restore, store) = (&state.backups.prefix_restore, Arc::clone(&state.store));
-        let begun = restore
-            .begin_partial_restore(store, order, by.clone())
+        let begun = state
+            .backups
+            .begin_prefix_restore(order, &by.to_string())
             .await?;
         let request = format!("restore keys of backup {}", begun.order.backup);
         let response = answer::json(StatusCode::ACCEPTED, &begun);
@@ -330,8 +328,16 @@ async fn restore(
     begun.await.map_err(|_| BackupError::Crashed)?
 }
 
+fn newest_restore(state: &ApiState) -> Result<PartialRestore, KeyspaceError> {
+    state
+        .backups
+        .facts()
+        .prefix_restore
+        .ok_or(KeyspaceError::NoRestore)
+}
+
 async fn show(_: Authorized<GetPartialRestore>, State(state): State<ApiState>) -> Answer {
-    Ok(answer::ok(&state.backups.prefix_restore.partial_restore()?))
+    Ok(answer::ok(&newest_restore(&state)?))
 }
 
 async fn stop(
@@ -340,16 +346,9 @@ async fn stop(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     if dry_run {
-        return Ok(answer::result(
-            &state.backups.prefix_restore.partial_restore()?,
-            true,
-        ));
+        return Ok(answer::result(&newest_restore(&state)?, true));
     }
-    let stopped = state
-        .backups
-        .prefix_restore
-        .stop_partial_restore(&state.store, by.clone())
-        .await?;
+    let stopped = state.backups.stop_prefix_restore(&by.to_string()).await?;
     let request = "stop the partial restore".to_owned();
     Ok(super::jobs::record(&state, by, request, answer::ok(&stopped)).await)
 }

@@ -1,7 +1,5 @@
 //! `/v1/migration`: the CLI runs a migration, and may be interrupted after the data has been replaced.
 
-use std::sync::atomic::Ordering;
-
 use axum::extract::{Extension, State};
 use etcd_api::Message;
 use etcd_api::requests::restores::{
@@ -13,6 +11,7 @@ use super::refusal::Answer;
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, jobs};
 use crate::state::commands::Actor;
+use etcd_backup_service::BackupFacts;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -41,11 +40,7 @@ async fn end_heartbeat(
 }
 
 fn heartbeat(state: &ApiState, is_running: bool) -> Answer {
-    state
-        .backups
-        .restore
-        .users
-        .set_migration_running(is_running);
+    state.backups.set_migration_running(is_running);
     Ok(answer::ok(&Message {
         message: "It is recorded.".to_owned(),
     }))
@@ -56,12 +51,12 @@ async fn dismiss(
     state: State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    if state.backups.restore.users.is_migration_running() {
+    if state.backups.facts().is_migration_running {
         let why = "`migrate` is still running. If it was killed, try again in 15 s.";
         return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
     }
     if dry_run {
-        return Ok(answer::would(match condition(&state) {
+        return Ok(answer::would(match condition(&state.backups.facts()) {
             Some(_) => {
                 "The warning about an incomplete migration would end. The data stays as it is."
             }
@@ -75,12 +70,7 @@ async fn dismiss(
 }
 
 async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
-    state
-        .backups
-        .context
-        .is_migration_incomplete
-        .store(is_incomplete, Ordering::SeqCst);
-    state.backups.persist().await;
+    state.backups.set_migration_incomplete(is_incomplete).await;
     let message = if is_incomplete {
         "A migration is incomplete."
     } else {
@@ -91,8 +81,8 @@ async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
     }))
 }
 
-pub(crate) fn condition(state: &ApiState) -> Option<Condition> {
-    state.backups.context.is_migration_incomplete.load(Ordering::SeqCst).then(|| {
+pub(crate) fn condition(backups: &BackupFacts) -> Option<Condition> {
+    backups.is_migration_incomplete.then(|| {
         let cause = "A migration is running, was interrupted, or has found differences. This service may lack data of the source";
         let remedy = "Keep the source, and move no clients until `migrate` has exited with 0. To give the migration up, run \
                       `debug dismiss-migration`";

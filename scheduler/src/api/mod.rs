@@ -82,12 +82,15 @@ use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::mesos::credential::MesosCredentialStatus;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError};
+use crate::controllers::backups::proofs;
+use crate::controllers::backups::restore_source::RestoreSources;
+use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
 use crate::controllers::findings::{Findings, TaskFaults};
 use crate::controllers::options::rollback::Rollback;
 use crate::controllers::options::start_options::StartOptions;
-use crate::controllers::workers::Backups;
+use crate::state::commands::Actor;
 use crate::state::commands::LoopCommand;
 use crate::state::facts::FactSender;
 use crate::state::freshness;
@@ -96,6 +99,8 @@ use crate::told::events::EventLog;
 use crate::told::history::History;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
+use etcd_backup_service::BackupService;
+use etcd_backup_service::{BackupError, RunningBackup};
 
 /// What answers are made from.
 #[derive(Clone)]
@@ -139,7 +144,12 @@ pub(crate) struct ApiState {
     /// How the service was in the last day.
     pub(crate) history: Arc<History>,
     /// Backups in a store.
-    pub(crate) backups: Arc<Backups>,
+    pub(crate) backups: Arc<BackupService>,
+    /// The task that verifies a backup, which downloads it through the API.
+    pub(crate) verification: Arc<VerificationTasks>,
+    /// The backup that a restore is checking, which the executors download through the API.
+    pub(crate) restore_sources: Arc<RestoreSources>,
+
     /// Snapshots under way.
     pub(crate) snapshots: Arc<snapshot::Slots>,
     /// The JSON of `/v1/status`, for the requests that wait for it together.
@@ -173,6 +183,23 @@ impl ApiState {
         self.findings.send_modify(|findings| {
             findings.alternative_to_cancel = rollback.alternative()
         });
+    }
+
+    /// Lists the backup store before somebody relies on a saved volume. Returns false if one no longer counts as saved.
+    async fn confirm_saved_volumes(&self) -> bool {
+        proofs::confirm_saved_volumes(&self.backups, &self.published).await
+    }
+
+    /// Starts a backup for an operator, even if a member has failed during the last one.
+    pub(crate) async fn create_backup(
+        &self,
+        by: &Actor,
+        label: Option<String>,
+    ) -> Result<RunningBackup, BackupError> {
+        // The breaker would otherwise remember the snapshot that this interrupts.
+        self.backups.interrupt_default_backup().await;
+        self.members.breaker.reset();
+        self.backups.create(&by.to_string(), label).await
     }
 
     /// The latest cluster state, without the answers of members that have expired since.

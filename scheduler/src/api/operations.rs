@@ -60,7 +60,7 @@ fn refusal_with_keys(state: &ApiState, id: OperationId) -> Option<String> {
     let Goal::Restore { number, .. } = published.state.operations().get(id)?.goal else {
         return None;
     };
-    state.backups.restore.refusal_with_keys(number)
+    state.restore_sources.refusal_with_keys(number)
 }
 
 async fn list_updates(

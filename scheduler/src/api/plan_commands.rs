@@ -71,7 +71,7 @@ async fn control(
         part,
     } = &command
         && part.plan == PlanName::Decommission
-        && !state.backups.monitor.confirm_saved_volumes().await
+        && !state.confirm_saved_volumes().await
     {
         let why = "Nothing is released: the backup of a retained volume has just been found missing or damaged, or its store cannot be listed. See `status`";
         return Err(Refused::in_words(StatusCode::CONFLICT, why.to_owned()));
@@ -87,8 +87,8 @@ async fn control(
         let (url, _) = backup_id::split_user_choice(backup);
         let (url, _) = backup_id::split_with_leased(url);
         let url = url.strip_suffix(UNLEASED).unwrap_or(url);
-        state.backups.full.preempt().await;
-        let begun = state.backups.full.fetch(url, &by.to_string())?;
+
+        let begun = state.backups.import_from_url(url, &by.to_string()).await?;
         backup.replace_range(..url.len(), fetched.insert(begun.id));
     }
     let answer = send(&state, by, command, false).await;

@@ -12,8 +12,8 @@ use etcd_api::agents::MAY_PASS;
 use super::answer;
 use crate::adapters::mesos::logs::NoLog;
 use crate::controllers::certificates::CertificateError;
-use crate::controllers::workers::{BackupError, KeyspaceError};
 use crate::state::commands::CommandRefusal;
+use etcd_backup_service::{BackupError, KeyspaceError};
 
 /// Bytes of a refusal. It can have a reason for each option.
 const LONGEST: usize = 1 << 20;

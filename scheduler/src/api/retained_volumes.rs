@@ -20,7 +20,7 @@ pub(super) async fn save(
 ) -> Answer {
     // The pod may have left the service, so its name need not be a known one.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
-    state.backups.monitor.confirm_saved_volumes().await;
+    state.confirm_saved_volumes().await;
     let mode = if dry_run { Mode::DryRun } else { Mode::Run };
     let accepted =
         asking::send_without_probes(&state, by, Command::SaveVolumes { pod }, mode)
@@ -55,7 +55,7 @@ pub(super) async fn list(
     let current = || state.published.borrow().volumes.clone();
     // A client polls while a save is in progress, and acts on the answer only afterwards.
     if !current().iter().any(|volume| volume.state.is_in_progress()) {
-        state.backups.monitor.confirm_saved_volumes().await;
+        state.confirm_saved_volumes().await;
     }
     let volumes = current();
     let of_pod = volumes
@@ -65,7 +65,7 @@ pub(super) async fn list(
         volumes: of_pod.map(describe).collect(),
     };
     // A client acts on a result, so the next scheduler has to know it too.
-    state.backups.context.persist().await;
+    state.backups.persist().await;
     Ok(answer::ok(&list))
 }
 

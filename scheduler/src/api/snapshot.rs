@@ -23,11 +23,11 @@ use super::{ApiState, Authorized, answer, download};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::reading::Reading;
 use crate::adapters::members::snapshots::{
-    Begun, Donors, ENDED_WITHIN, GuardedStream, Source, begin_any, file_name,
-    source_candidates,
+    Begun, ENDED_WITHIN, GuardedStream, begin_any, file_name, source_candidates,
 };
 use crate::state::commands::Actor;
 use crate::state::published::Published;
+use etcd_backup_service::{Donors, MemberEndpoint};
 
 /// One for a backup that runs every night, and one for an operator who cannot wait
 /// for it. Each makes a member keep what it would free.
@@ -97,7 +97,7 @@ type Held = (OwnedSemaphorePermit, Reading);
 
 fn answer_with(
     published: &Published,
-    source: &Source,
+    source: &MemberEndpoint,
     begun: Begun,
     held: Held,
 ) -> Response {

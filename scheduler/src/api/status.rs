@@ -43,13 +43,14 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
     if let Some(snapshot) = published.state.snapshot()
-        && state.backups.repository.lacks(snapshot)
+        && state.backups.facts().lacks_archive(&snapshot.path)
     {
         status.update_snapshot = None;
     }
     status.standbys = state.store.standbys();
-    status.newest_backup_at_ms = state.backups.newest();
-    status.recovery_point_ms = state.backups.repository.catalog().recovery_point_ms();
+    let backups = state.backups.facts();
+    status.newest_backup_at_ms = backups.newest_backup_at_ms();
+    status.recovery_point_ms = backups.catalog.recovery_point_ms();
     status
 }
 

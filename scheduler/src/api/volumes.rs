@@ -14,7 +14,7 @@ pub(super) async fn list(
     State(state): State<ApiState>,
 ) -> Answer {
     // Whoever reads "saved" may release the volume next.
-    state.backups.monitor.confirm_saved_volumes().await;
+    state.confirm_saved_volumes().await;
     let volumes: Vec<ServiceVolume> = state
         .published
         .borrow()

@@ -2,14 +2,8 @@
 
 pub(crate) mod backups;
 pub(crate) mod certificates;
-pub(crate) mod context;
-mod errors;
 pub(crate) mod findings;
-pub(crate) mod jobs;
-mod keyspace;
 pub(crate) mod options;
-mod prefix_restore;
 pub(crate) mod secrets;
 pub(crate) mod state_copies;
 pub(crate) mod state_file;
-pub(crate) mod workers;

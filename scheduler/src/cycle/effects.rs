@@ -27,12 +27,15 @@ use crate::adapters::members::{maintenance, snapshots, trials, used_bytes};
 use crate::adapters::mesos::translate::operations::{self, Feedback};
 use crate::adapters::mesos::translate::reservations::Reserver;
 use crate::adapters::mesos::translate::tasks::{self, LaunchFrame};
+use crate::adapters::secrets::SecretReader;
+use crate::controllers::backups::restore_source::RestoreSources;
 use crate::controllers::certificates::Certificates;
-use crate::controllers::workers::{BackupError, Backups};
 use crate::cycle::failpoint::{self, Stage};
 use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
 use crate::told::metrics::Metrics;
+use etcd_backup_service::{BackupError, BackupService};
+use etcd_planner::model::state::SnapshotTaken;
 
 /// How long etcd is asked to agree on a change of members. It gives up itself
 /// after seven seconds and then says why.
@@ -409,7 +412,7 @@ pub(crate) struct EtcdAccess {
     pub(crate) readers: Readers,
     pub(crate) secrets: SecretReader,
     /// A prefix restore reads the snapshot that precedes a compaction.
-    pub(crate) backups: Arc<Backups>,
+    pub(crate) backups: Arc<BackupService>,
 }
 
 impl EtcdAccess {
@@ -458,7 +461,8 @@ pub(crate) async fn ask_etcd(
 pub(crate) async fn ask_backups(
     id: EffectId,
     effect: Effect,
-    backups: Arc<Backups>,
+    backups: Arc<BackupService>,
+    sources: Arc<RestoreSources>,
     facts: FactSender,
     metrics: Arc<Metrics>,
 ) {
@@ -466,8 +470,16 @@ pub(crate) async fn ask_backups(
     failpoint::hit(Stage::Before, name);
     let result = match &effect {
         Effect::TakeSnapshot { target } => {
-            let taken = backups.before_update(target.clone()).await;
-            taken.map(Event::SnapshotTaken)
+            let taken = backups.create_before_upgrade(&target.0).await;
+            taken.map(|stored| {
+                Event::SnapshotTaken(SnapshotTaken {
+                    target: target.clone(),
+                    path: stored.location,
+                    revision: stored.manifest.revision,
+                    bytes: stored.manifest.archive_bytes,
+                    at: crate::state::clock::monotonic(),
+                })
+            })
         }
         Effect::PrepareRestore {
             backup,
@@ -475,10 +487,7 @@ pub(crate) async fn ask_backups(
             without_saving,
             since,
         } => {
-            let prepared =
-                backups
-                    .restore
-                    .prepare_restore(backup, *must_save, *without_saving);
+            let prepared = sources.prepare(backup, *must_save, *without_saving);
             let prepared = prepared.await;
             let since = *since;
             prepared.map(|from| Event::RestorePrepared { since, from })
@@ -611,7 +620,7 @@ async fn ask(
             member_id, limit, ..
         } => Ok(maintenance::defragment(client, *member_id, *limit).await?),
         Effect::Compact { scope } => {
-            let recording = etcd.backups.prefix_restore.record_deletions();
+            let recording = etcd.backups.record_deletions();
             let consumer =
                 recording.map(|(pieces, rest)| SnapshotConsumer::new(pieces, rest));
             maintenance::compact(client, *scope, etcd.compaction_limit(), consumer)

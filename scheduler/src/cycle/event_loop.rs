@@ -33,8 +33,7 @@ use crate::adapters::mesos::translate::operations::Feedback;
 use crate::adapters::mesos::translate::tasks::LaunchFrame;
 use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::{Certificates, Refusals};
-use crate::controllers::jobs::JobKind;
-use crate::controllers::workers::Backups;
+
 use crate::cycle::effects::{
     self, EtcdAccess, FileSource, JOBS_AT_MOST, MesosJob, NoCall,
 };
@@ -46,6 +45,7 @@ use crate::state::task::spawn_detached;
 use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
+use etcd_backup_service::BackupService;
 use etcd_planner::model::state::OperationId;
 
 /// How long a compaction waits for the continuous backup, which needs the history.
@@ -57,6 +57,8 @@ mod orders;
 mod preview;
 mod storing;
 
+use crate::controllers::backups::restore_source::RestoreSources;
+use crate::controllers::backups::verification::VerificationTasks;
 use inverse_offers::InverseOffers;
 use orders::Answer;
 
@@ -126,7 +128,11 @@ pub(crate) struct Wiring {
     /// Where launches get their files.
     pub(crate) files: FileSource,
     /// Backups in a store.
-    pub(crate) backups: Arc<Backups>,
+    pub(crate) backups: Arc<BackupService>,
+    /// The task that verifies a backup gets its status updates here.
+    pub(crate) verification: Arc<VerificationTasks>,
+    /// This checks the backup that a restore asks for.
+    pub(crate) restore_sources: Arc<RestoreSources>,
     /// What every launch has in common.
     pub(crate) frame: LaunchFrame,
     /// Which offered resources are for this service.
@@ -387,11 +393,7 @@ impl EventLoop {
         let is_check_wanted = state.is_restoring()
             || etcd_planner::awaits_backup(state, &self.model.target);
         if !is_check_wanted {
-            self.wiring
-                .backups
-                .context
-                .jobs
-                .cancel(&JobKind::RestoreCheck);
+            self.wiring.backups.cancel_restore_check();
         }
         let early = self.give_back_early_offers(now);
         let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
@@ -419,7 +421,10 @@ impl EventLoop {
         );
         if is_of_backups {
             let backups = Arc::clone(&self.wiring.backups);
-            spawn_detached(effects::ask_backups(id, effect, backups, facts, metrics));
+            let sources = Arc::clone(&self.wiring.restore_sources);
+            spawn_detached(effects::ask_backups(
+                id, effect, backups, sources, facts, metrics,
+            ));
             return;
         }
         let urls = self.client_urls(&effect);
@@ -431,7 +436,7 @@ impl EventLoop {
                 scope: CompactionScope::Round { .. },
             } = effect
             {
-                backups.recorder.flush_changes(COMPACTION_WAITS_FOR).await;
+                backups.flush_changes(COMPACTION_WAITS_FOR).await;
             }
             Box::pin(effects::ask_etcd(id, effect, urls, etcd, facts, metrics)).await;
         });
@@ -556,7 +561,7 @@ impl Shell for EventLoop {
                 warn!(%effect, %error, "cannot prepare the call to Mesos");
                 let why = error.to_string();
                 if let Effect::VerifyBackup { .. } = effect {
-                    self.wiring.backups.verifier.not_launched(why.clone());
+                    self.wiring.verification.not_launched(why.clone());
                 }
                 if let NoCall::NotAtHand { programs, why } = error {
                     let why = why.to_string();

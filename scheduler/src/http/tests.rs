@@ -25,6 +25,8 @@ use crate::adapters::mesos::agents::ListAge;
 use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::Store;
 use crate::api::access::Access;
+use crate::controllers::backups::restore_source::RestoreSources;
+use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::Certificates;
 use crate::controllers::options::start_options::StartOptions;
 use crate::samples;
@@ -124,6 +126,15 @@ impl Service {
         let store = Arc::new(store);
         let (sender, receiver) = watch::channel(Arc::new(published));
         let (commands, received) = Orders::channel();
+        let healthy = samples::published(&samples::healthy_model());
+        let backups = samples::backups(directory.path(), &store, healthy);
+        let verification =
+            VerificationTasks::new(receiver.clone(), FactSender::without_loop());
+        let restore_sources = RestoreSources::new(
+            Arc::clone(&backups),
+            receiver.clone(),
+            FactSender::without_loop(),
+        );
         Service {
             state: ApiState {
                 published: receiver,
@@ -154,10 +165,9 @@ impl Service {
                     Access::from_file(&tokens, RevokedSecrets::default()).unwrap(),
                 ),
                 options: Arc::new(samples::options()),
-                backups: samples::backups(
-                    directory.path(),
-                    samples::published(&samples::healthy_model()),
-                ),
+                backups,
+                verification: Arc::new(verification),
+                restore_sources: Arc::new(restore_sources),
                 snapshots: Arc::default(),
                 status: Default::default(),
                 started: Arc::new(StartOptions {
@@ -266,7 +276,7 @@ async fn commands_have_the_master_asked_first() {
         ("GET", "/v1/agents/host/may-delete"),
         ("PUT", "/v1/configurations/target?dry_run=true"),
     ] {
-        let mut service = healthy();
+        let service = healthy();
         let mut published = service.state.published.clone();
         let list = &service.state.agent_list;
         tokio::select! {

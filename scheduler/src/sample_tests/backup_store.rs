@@ -1,6 +1,5 @@
 //! The backup store, and what the state directory remembers of it.
 
-use std::fs;
 use std::sync::Arc;
 
 use etcd_backup::catalog::{BackupKind, Origin, TimelineId};
@@ -12,7 +11,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use serde_json::Value;
 
 use super::coverage::files_below;
-use crate::controllers::backups::stores::Stores;
 use crate::release_1_7_0::{
     self as release, BACKUP, BACKUP_OF_VOLUME, FIRST_CLUSTER, FIRST_STORE, LAST_BACKUP,
     NEXT_STORE, RESTORED_CLUSTER,
@@ -140,16 +138,6 @@ async fn the_note_leads_to_the_next_store() {
     let next = store.forwarding(&manifest(LAST_BACKUP).await).await;
     assert_eq!(next.as_deref(), Some(NEXT_STORE));
     assert_eq!(store.forwarding(&manifest(BACKUP).await).await, None);
-}
-
-#[test]
-fn both_stores_are_remembered() {
-    let directory = tempfile::tempdir().unwrap();
-    let sample = release::read("state/backup-stores.json");
-    fs::write(directory.path().join("backup-stores.json"), sample).unwrap();
-    let stores = Stores::read(directory.path());
-    assert!(stores.has(NEXT_STORE));
-    assert_eq!(stores.earlier(NEXT_STORE), [FIRST_STORE]);
 }
 
 #[tokio::test]

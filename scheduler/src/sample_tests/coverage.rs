@@ -47,7 +47,7 @@ fn a_test_names_each_sample() {
     let scheduler = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut tests =
         fs::read_to_string(scheduler.join("tests/fixtures/release_1_7_0.rs")).unwrap();
-    for sources in ["src", "../executor/src"] {
+    for sources in ["src", "../executor/src", "../crates/backup-service/src"] {
         for file in files_below(&scheduler.join(sources)) {
             if file.to_string_lossy().contains("sample_tests") {
                 tests.push_str(&fs::read_to_string(file).unwrap());

@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use super::coverage::files_below;
 use crate::adapters::store::Store;
-use crate::controllers::backups::stores::Stores;
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::state_copies::newest_readable;
 use crate::release_2_0_0::{self as release, MOMENTS, assert_whole};
@@ -70,7 +69,7 @@ fn each_entry_has_a_test() {
 }
 
 #[tokio::test]
-async fn the_cas_the_prefix_restore_the_events_and_the_known_stores_open() {
+async fn the_cas_the_prefix_restore_and_the_events_open() {
     let directory = release::state_directory("at-rest");
     let store = Arc::new(Store::open(directory.path()).unwrap());
     let keys = [release::read("throwaway-ca.key")];
@@ -93,7 +92,6 @@ async fn the_cas_the_prefix_restore_the_events_and_the_known_stores_open() {
         .unwrap()
         .continued("next", Timestamp(1_799_521_000_000));
     assert_eq!(events.after(None, usize::MAX).events.len(), 168);
-    assert!(Stores::read(directory.path()).has(STORE));
 }
 
 #[tokio::test]

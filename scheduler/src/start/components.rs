@@ -20,10 +20,14 @@ use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
 use crate::adapters::mesos::credential::MesosCredentialFile;
-use crate::adapters::mesos::sandbox_files;
+
 use crate::adapters::secrets::SecretReader;
-use crate::adapters::store::Store;
+use crate::adapters::store::{Entry, Store};
 use crate::api::state_copies::StateOwners;
+use crate::controllers::backups::cluster::ManagedCluster;
+use crate::controllers::backups::host::{self, SchedulerHost};
+use crate::controllers::backups::restore_source::RestoreSources;
+use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::findings::TaskFaults;
 use crate::controllers::options::start_options::StartOptions;
@@ -31,7 +35,6 @@ use crate::controllers::options::startup::{self, InitialState};
 use crate::controllers::options::{binaries, rollback};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::{self, StateCopies};
-use crate::controllers::workers::{Backups, Context};
 use crate::http::ApiState;
 use crate::options_gate::Binaries;
 use crate::start::credentials::Credentials;
@@ -41,6 +44,7 @@ use crate::state::facts::{self, FactReceiver};
 use crate::state::published::Published;
 use crate::told::metrics::Metrics;
 use crate::told::past::{Keeper, Past};
+use etcd_backup_service::BackupService;
 
 /// All parts of an active scheduler. None of them runs yet.
 pub(super) struct Components {
@@ -121,20 +125,41 @@ pub(super) async fn build(
         members.report(clock::monotonic_time(), unlisted).await;
     }
     let readers = Readers::default();
-    let mut context = Context::new(
-        options,
+    let master = Arc::default();
+    let verification = Arc::new(VerificationTasks::new(published.clone(), facts.clone()));
+    let cluster = ManagedCluster::new(
         published.clone(),
         members.clone(),
-        facts.clone(),
-        Arc::clone(&events),
-        Arc::clone(&metrics),
+        readers.clone(),
+        Arc::clone(&verification),
     );
-    context.secrets = secrets.clone();
-    context.readers = readers.clone();
-    context.sandbox = marathon.sandbox_with_state(options);
-    let master = Arc::default();
-    context.sandbox_opener = sandbox_files::opener(Arc::clone(&master));
-    let backups = Backups::open(options, context, &store)?;
+    let (state, saved) = Entry::open(&store, host::STATE_KEY)?;
+    let host = SchedulerHost {
+        store: Arc::clone(&store),
+        fence: store.fence(),
+        state,
+        secrets: secrets.clone(),
+        master: Arc::clone(&master),
+        facts: facts.clone(),
+        events: Arc::clone(&events),
+        metrics: Arc::clone(&metrics),
+    };
+    let settings = host::settings(options, marathon);
+
+    let target = store.target(&beginning.model.target_id)?;
+    let given = target
+        .map(|target| target.given_options())
+        .unwrap_or_default();
+    let backups = BackupService::new(
+        settings,
+        &options.backup,
+        &given,
+        saved,
+        Arc::new(cluster),
+        Arc::new(host),
+    );
+    let restore_sources =
+        RestoreSources::new(Arc::clone(&backups), published.clone(), facts.clone());
     let api = ApiState {
         published,
         commands,
@@ -155,7 +180,10 @@ pub(super) async fn build(
         agent_list: Default::default(),
         access: Arc::clone(&credentials.access),
         options: Arc::new(options.clone()),
-        backups: Arc::new(backups),
+        backups,
+        verification,
+        restore_sources: Arc::new(restore_sources),
+
         snapshots: Arc::default(),
         status: Default::default(),
         certificates,
@@ -188,8 +216,7 @@ fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
         &api.options,
     )?;
     let wiring = state_copies::Wiring {
-        repository: Arc::clone(&api.backups.repository),
-        jobs: Arc::clone(&api.backups.context.jobs),
+        backups: Arc::clone(&api.backups),
         certificates: Arc::clone(&api.certificates),
         store: Arc::clone(&api.store),
         published: api.published.clone(),

@@ -50,6 +50,7 @@ use crate::adapters::mesos::framework;
 use crate::adapters::secrets;
 pub(crate) use crate::adapters::start_files::note_start_files;
 use crate::adapters::store::Store;
+use crate::controllers::backups::host::with_store;
 pub(crate) use crate::controllers::options::binaries::sources;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::InitialState;
@@ -147,10 +148,8 @@ async fn run_active(
     let doors = Doors::open(&options, credentials.tls.clone()).await?;
 
     api.backups
-        .prefix_restore
-        .resume_partial_restore(&api.store)
-        .await;
-    tasks::register_backups(supervisor, &api.backups, &api.store);
+        .resume_prefix_restore(with_store(&api.store, Store::partial_restore).await);
+    tasks::register_backups(supervisor, &api);
     tasks::register_state(supervisor, &api, &owners, &past);
     tasks::register_statsd(supervisor, &api);
 
@@ -208,6 +207,8 @@ async fn run_active(
         frame: framework::launch_frame(&options, model.state.framework_id()),
         claims: framework::claims(&options.service),
         backups: Arc::clone(&api.backups),
+        verification: api.verification,
+        restore_sources: api.restore_sources,
         files,
         metrics: api.metrics,
         certificates: api.certificates,

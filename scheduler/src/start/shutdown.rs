@@ -14,29 +14,25 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::api::state_copies::StateOwners;
-use crate::controllers::workers::Backups;
 use crate::told::past::Keeper;
+use etcd_backup_service::BackupService;
 
 /// A disk or a store that hangs keeps no scheduler from ending.
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 
 /// `api_closed` is told when the last request has been answered.
 pub(super) async fn save_state(
-    backups: &Backups,
+    backups: &BackupService,
     owners: &StateOwners,
     past: &Keeper,
     api_closed: oneshot::Receiver<()>,
 ) {
-    let save_backups = async {
-        backups.recorder.flush_before_leaving().await;
-        backups.persist().await;
-    };
     // Side by side, so that one that hangs takes no time from the others.
     let steps = async {
         tokio::join!(
             past.end(),
             owners.secrets.refresh(),
-            save_backups,
+            backups.shut_down(),
             api_closed
         )
     };

@@ -28,7 +28,7 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::{self, PreviewError};
 use crate::controllers::options::{binaries, inspection};
 use crate::controllers::secrets::ActiveSecrets;
-use crate::controllers::workers;
+
 use crate::http::standby::{self, LockState};
 use crate::options_gate::Binaries;
 
@@ -294,7 +294,8 @@ impl Reporter {
                 Err(error) => problems.push(format!("it cannot use the CAs: {error}")),
             }
             if let Err(error) =
-                workers::validate_store(options, secrets, &self.manifests).await
+                etcd_backup_service::validate_store(options, secrets, &self.manifests)
+                    .await
             {
                 report.is_store_failing = matches!(
                     error,

@@ -10,19 +10,19 @@ use crate::adapters::store::Store;
 use crate::api::fault_events;
 use crate::api::state_copies::StateOwners;
 use crate::controllers::backups::newest::NewestFinder;
-use crate::controllers::backups::recorder::Recorder;
-use crate::controllers::backups::repository::Repository;
-use crate::controllers::backups::restored_users::RestoredUsers;
-use crate::controllers::backups::schedule::BackupSchedule;
+use crate::controllers::backups::options::{self, OptionsFollower};
+use crate::controllers::backups::proofs::ProofReporter;
+use crate::controllers::backups::reports::BackupReporter;
+use crate::controllers::backups::{comparison, revisions};
 use crate::controllers::certificates::{self, Certificates};
 use crate::controllers::findings::PROBER_TASK;
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::state_file::StateFileWatcher;
-use crate::controllers::workers::Backups;
 use crate::http::ApiState;
 use crate::told::past::Keeper;
 use crate::told::statsd;
+use etcd_backup_service::BackgroundTask;
 
 /// What a state store in ZooKeeper needs beside its lock.
 pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
@@ -32,57 +32,43 @@ pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
     }
 }
 
-pub(crate) fn register_backups(
-    supervisor: &Supervisor,
-    backups: &Arc<Backups>,
-    store: &Arc<Store>,
-) {
-    let store = Arc::clone(store);
-    supervisor.spawn("backup-state", backups, Backups::keep_persisted);
-    supervisor.spawn("backup-options", backups, move |backups| {
-        backups.follow_options(Arc::clone(&store))
-    });
+/// The tasks of the backup service, and those that connect it to the planner and to operators.
+pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
+    let (backups, published, facts) = (&api.backups, &api.published, &api.facts);
+    for (name, task) in BackgroundTask::ALL {
+        supervisor.spawn(name, backups, move |backups| backups.run(task));
+    }
+    let follower = OptionsFollower {
+        backups: Arc::clone(backups),
+        published: published.clone(),
+        store: Arc::clone(&api.store),
+        applied: published.borrow().target_id.clone().into(),
+    };
+    supervisor.spawn("backup-options", &Arc::new(follower), OptionsFollower::run);
+    supervisor.spawn("backup-credentials", backups, options::watch_credentials);
+    let reporter = BackupReporter {
+        backups: Arc::clone(backups),
+        breaker: api.members.breaker.clone(),
+        events: Arc::clone(&api.events),
+        metrics: Arc::clone(&api.metrics),
+        announced: Default::default(),
+    };
+    supervisor.spawn("backup-monitor", &Arc::new(reporter), BackupReporter::run);
+    let proofs = ProofReporter {
+        backups: Arc::clone(backups),
+        published: published.clone(),
+        facts: facts.clone(),
+    };
+    supervisor.spawn("backup-proofs", &proofs, ProofReporter::run);
+    let links = (Arc::clone(backups), published.clone(), facts.clone());
     supervisor.spawn(
-        "backup-credentials",
-        &backups.repository,
-        Repository::watch_settings,
-    );
-    supervisor.spawn(
-        "backup-listing",
-        &backups.schedule,
-        BackupSchedule::keep_listed,
-    );
-    supervisor.spawn(
-        "backup-pins",
-        &backups.repository,
-        Repository::keep_pin_files,
-    );
-    supervisor.spawn(
-        "backup-fetch",
-        &backups.repository,
-        Repository::fetch_sandboxes,
-    );
-    supervisor.spawn("backup-schedule", &backups.schedule, BackupSchedule::run);
-    supervisor.spawn("backup-monitor", backups, |backups| async move {
-        backups.monitor.run().await
-    });
-    supervisor.spawn(
-        "continuous-backup",
-        &backups.recorder,
-        |recorder| async move { recorder.record_changes().await },
-    );
-    supervisor.spawn("backfill", &backups.recorder, Recorder::backfill_gaps);
-    supervisor.spawn("newest-backup", backups, |backups| async move {
-        let finder = NewestFinder::new(
-            Arc::clone(&backups.repository),
-            Arc::clone(&backups.recorder),
-        );
-        finder.watch_newest().await
-    });
-    supervisor.spawn(
-        "restored-users",
-        &backups.restore.users,
-        RestoredUsers::watch_unread_sources,
+        "newest-backup",
+        &links,
+        |(backups, published, facts)| async move {
+            NewestFinder::new(backups, published, facts)
+                .watch_newest()
+                .await
+        },
     );
 }
 
@@ -137,10 +123,23 @@ pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
         )
     });
     supervisor.spawn("breaker", &api.members.breaker, Breaker::watch);
-    supervisor.spawn("snapshot-comparison", &api.backups, |backups| async move {
-        backups.comparison.compare_large_databases().await
+    let (backups, fence) = (Arc::clone(&api.backups), api.store.fence());
+    supervisor.spawn(
+        "snapshot-comparison",
+        &links,
+        move |(_, published, facts)| {
+            comparison::compare_large_databases(
+                Arc::clone(&backups),
+                published,
+                facts,
+                fence.clone(),
+            )
+        },
+    );
+    let backups = Arc::clone(&api.backups);
+    supervisor.spawn("revisions", &links, move |(client, published, _)| {
+        revisions::watch_revisions(Arc::clone(&backups), client, published)
     });
-    supervisor.spawn("revisions", &api.backups, Backups::watch_revisions);
     supervisor.spawn("history", api, |api| {
         api.history.record(api.published, api.members.tls.clone())
     });

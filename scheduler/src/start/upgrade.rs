@@ -6,11 +6,11 @@ use super::credentials::{Credentials, service_account};
 use super::{StartError, masters};
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::Store;
-use crate::controllers::backups::settings;
 use crate::controllers::certificates;
 use crate::controllers::options::inspection;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::StartupError;
+use etcd_backup_service::read_credentials;
 
 /// Fails unless this release can work with the members' executors and with the secrets. Any later start would run on
 /// and report an unusable secret, but this one would convert the state. The options gate checks the options.
@@ -40,7 +40,7 @@ pub(super) async fn validate(
     let unusable = inspection::unusable_certificates(&options, &secrets).await;
     refusals.extend(unusable.iter().map(ToString::to_string));
     if let Some(place) = &options.backup.credentials
-        && let Err(error) = settings::read(&secrets, Some(place)).await
+        && let Err(error) = read_credentials(&secrets, Some(place)).await
     {
         refusals.push(format!("cannot use backup.credentials: {error}"));
     }

@@ -27,17 +27,6 @@ impl Clock {
         }
     }
 
-    /// Follows tokio's paused time from `start` on.
-    #[cfg(test)]
-    pub(crate) fn simulated(start: Timestamp) -> Self {
-        let started = tokio::time::Instant::now();
-        let read = Arc::new(move || start.plus(started.elapsed()));
-        Clock {
-            calendar: read.clone(),
-            monotonic: read,
-        }
-    }
-
     pub(crate) fn now(&self) -> Timestamp {
         (self.calendar)()
     }

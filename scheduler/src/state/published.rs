@@ -169,6 +169,12 @@ impl Published {
         matches!(&self.service_waiting, Some(WaitingReason::NotAdopted { why }) if why.is_about_state_copy())
     }
 
+    /// The ID of the cluster as backups have it. It is empty before there is a cluster.
+    pub(crate) fn cluster_id(&self) -> String {
+        let id = self.state.cluster().reported_id();
+        id.map(|id| id.to_string()).unwrap_or_default()
+    }
+
     pub(crate) fn supports_continuous_backup(&self) -> bool {
         self.target
             .program

@@ -2,7 +2,7 @@
 
 use tokio::task::JoinHandle;
 
-/// Starts a task whose end nobody has to notice. Controllers use `Jobs::spawn` or the supervisor instead.
+/// Starts a task whose end nobody has to notice. Controllers use the supervisor instead.
 ///
 /// Clippy has one lint for all banned methods. A module that waived it for `tokio::spawn` could also delete a backup without
 /// a permit, so this is the only place that does.
@@ -45,15 +45,10 @@ mod tests {
     }
 
     #[test]
-    fn only_permitted_deletions_the_cache_and_tests_waive_the_banned_methods() {
+    fn only_the_translation_of_a_proof_and_tests_waive_the_banned_methods() {
         assert_eq!(
             occurrences("disallowed_methods"),
-            [
-                "controllers/backups/repository/deletion.rs",
-                "controllers/backups/repository/deletion.rs",
-                "controllers/backups/snapshots.rs",
-                "lib.rs",
-            ]
+            ["controllers/backups/proofs.rs", "lib.rs"]
         );
     }
 

@@ -79,11 +79,7 @@ pub(super) async fn ask(
     if matches!(action.command, Some(Command::Restore { .. })) {
         let (id, _) = backup_id::split_user_choice(&asked.on);
         let (id, _) = backup_id::split_with_leased(id);
-        let backup = state
-            .backups
-            .monitor
-            .show(id.trim_end_matches(UNLEASED))
-            .await;
+        let backup = state.backups.show(id.trim_end_matches(UNLEASED)).await;
         outage = Some(
             diagnostic::staging(&state.published())
                 .outage(backup.ok().map(|it| it.database_bytes)),
@@ -190,8 +186,7 @@ pub(super) async fn carry_out(
         Ok(action) => match action.command {
             Some(command) => commands::submit(&state, by, command).await.map(drop),
             None => state
-                .backups
-                .begin(&by.to_string(), None)
+                .create_backup(&by, None)
                 .await
                 .map(drop)
                 .map_err(Refusal::from),

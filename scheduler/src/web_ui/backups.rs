@@ -39,7 +39,7 @@ pub(super) async fn show(
     let content = html! {
         h1 { "Backups" }
         @if !state.published().healthy.is_empty() { (button(scope, "back-up", "", "Back up now")) }
-        @match state.backups.monitor.overview().await {
+        @match state.backups.list().await {
             Ok(overview) => (table(&overview, scope, now)),
             Err(why) => p.trouble { (why) },
         }

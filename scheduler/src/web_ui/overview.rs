@@ -21,8 +21,8 @@ use super::quantities::{moment, since, with_code};
 use super::remedies::Remedies;
 use super::{clients, events, findings, members, next_step, plans, plots};
 use crate::api::{ApiState, Authorized, doctor, status};
-use crate::controllers::workers::Backups;
 use crate::state::published::Published;
+use etcd_backup_service::BackupService;
 
 /// The event loop looks at everything every five seconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(20);
@@ -104,7 +104,7 @@ pub(super) async fn show(
 fn safety(
     summary: &Summary,
     status: &ServiceStatus,
-    backups: &Backups,
+    backups: &BackupService,
     report: &DoctorReport,
     remedies: &mut Remedies,
     scope: Scope,
@@ -123,7 +123,10 @@ fn safety(
         Verdict::Attention => ("busy", "Needs attention"),
         Verdict::Down => ("bad", "Down"),
     };
-    let backup = match (status.newest_backup_at_ms, backups.is_newest_verified()) {
+    let backup = match (
+        status.newest_backup_at_ms,
+        backups.facts().is_newest_verified(),
+    ) {
         (None, Some(false)) => "no backup that can be restored".to_owned(),
         (None, _) if status.was_restored() => "no backup since the restore".to_owned(),
         (None, _) => "no backup yet".to_owned(),

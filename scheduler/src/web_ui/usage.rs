@@ -22,7 +22,7 @@ pub(super) async fn show(
     asked: HeaderMap,
 ) -> Response {
     let prefix = prefix.unwrap_or_default();
-    let measured = state.backups.usage.recent_usage(&prefix).await;
+    let measured = state.backups.recent_usage(&prefix).await;
     let content = html! {
         h1 { "What fills the database" }
         form.confirm action="usage" {

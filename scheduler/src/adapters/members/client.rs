@@ -301,4 +301,4 @@ pub(super) fn answer_of_other_cluster(error: &EtcdError) -> Option<MemberAnswer>
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -187,7 +187,7 @@ mod tests {
     use etcd_launch::ClusterId;
 
     use super::*;
-    use crate::adapters::members::client::tests::Etcd;
+    use crate::etcd_process::Etcd;
     use crate::samples;
 
     /// Two servers with the same cluster ID stand in for members that have removed different compacted revisions so far.

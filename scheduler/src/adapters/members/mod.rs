@@ -23,6 +23,8 @@ use etcd_admin::EtcdError;
 use etcd_planner::model::alarm::{Alarm, AlarmKind};
 
 use crate::state::published::Published;
+use etcd_backup_service::DatabaseUsage;
+use etcd_planner::health::alarms;
 
 /// The error without the member's URL. Members that fail alike then have the same text.
 fn describe(error: &EtcdError) -> String {
@@ -60,6 +62,21 @@ pub(crate) fn memory_bytes(published: &Published) -> u64 {
         .filter_map(|slot| slot.placement());
     let megabytes = placements.map(|placement| placement.needs.mem.0);
     megabytes.fold(published.target.needs.mem.0, u64::min) << 20
+}
+
+/// How full the database of each member that answers is.
+pub(crate) fn database_usage(
+    published: &Published,
+) -> impl Iterator<Item = DatabaseUsage> {
+    published.probes.iter().filter_map(|(pod, probe)| {
+        let answer = probe.answer.as_ref().ok()?;
+        Some(DatabaseUsage {
+            pod: *pod,
+            file: answer.db_size_bytes,
+            in_use: answer.db_size_in_use_bytes,
+            quota: alarms::quota(published.state.slots().get(*pod)?)?,
+        })
+    })
 }
 
 /// The most data that a member has, with its history.

@@ -19,6 +19,7 @@ use crate::adapters::members::reading::{Readers, Reading};
 use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::state::task::spawn_detached;
+use etcd_backup_service::{Donors, MemberEndpoint};
 
 /// How long a member may take to send the first data. Two members can be tried before
 /// the client gives up.
@@ -30,26 +31,6 @@ pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Each has some ten kilobytes.
 const PIECES_AHEAD: usize = 32;
-
-/// A member that can be asked.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Source {
-    pub(crate) pod: SlotName,
-    pub(crate) member_id: MemberId,
-    pub(crate) cluster_id: ClusterId,
-    pub(crate) url: String,
-}
-
-/// Which members may provide a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Donors {
-    /// This member, if it is healthy, even if it leads.
-    Only(SlotName),
-    /// Those that have all that clients have written.
-    Healthy,
-    /// Also those that are left after the loss of the quorum.
-    Left,
-}
 
 fn are_left(published: &Published, donors: Donors) -> bool {
     donors == Donors::Left && published.healthy.is_empty()
@@ -77,7 +58,7 @@ fn serves_out_of_reach(published: &Published) -> usize {
 /// Members that can provide a snapshot, best first: healthy followers, the most
 /// up-to-date one first. The leader is asked only if it is the only voter, or [the only one within
 /// reach](serves_out_of_reach).
-fn sources(published: &Published, donors: Donors) -> Vec<Source> {
+fn sources(published: &Published, donors: Donors) -> Vec<MemberEndpoint> {
     let cluster = published.state.cluster();
     let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed()) else {
         return Vec::new();
@@ -98,14 +79,14 @@ fn sources(published: &Published, donors: Donors) -> Vec<Source> {
         Some((answer.member_id, answer.raft_applied_index))
     };
     let are_left = are_left(published, donors);
-    let mut sources: Vec<(u64, Source)> = running_members(published)
+    let mut sources: Vec<(u64, MemberEndpoint)> = running_members(published)
         .into_iter()
         .filter(|(pod, _)| are_left || published.healthy.contains(pod))
         .filter(|(pod, _)| !is_maintained(published, *pod))
         .filter_map(|(pod, url)| {
             let (member_id, applied) = applied(pod)?;
             let leads = published.leader == Some(member_id);
-            let source = Source {
+            let source = MemberEndpoint {
                 pod,
                 member_id,
                 cluster_id,
@@ -153,7 +134,7 @@ pub(crate) fn why_no_source(published: &Published) -> String {
 }
 
 /// Members that can be watched, best first. The leader comes last.
-pub(crate) fn watchable(published: &Published) -> Vec<Source> {
+pub(crate) fn watchable(published: &Published) -> Vec<MemberEndpoint> {
     let mut all = sources(published, Donors::Healthy);
     let pods = published.healthy.iter();
     let mut rest: Vec<_> = pods
@@ -257,7 +238,7 @@ pub(crate) async fn begin_any(
     readers: &Readers,
     donors: Donors,
     initiator: Initiator,
-) -> Result<(Source, Begun, Reading), String> {
+) -> Result<(MemberEndpoint, Begun, Reading), String> {
     let client = client.on_behalf_of(initiator);
     let mut failures = Vec::new();
     let is_newest = !are_left(published, donors);
@@ -283,7 +264,7 @@ pub(crate) async fn begin_any(
 /// read, and the snapshot has what the member has.
 async fn begin(
     client: &Client,
-    source: &Source,
+    source: &MemberEndpoint,
     is_newest: bool,
 ) -> Result<Begun, EtcdError> {
     let client = client.connect(&source.url).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_backup::sandbox::SandboxFiles;
-use futures_util::future::BoxFuture;
+
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryFutureExt};
 use mesos_v1::{AgentFiles, OperatorClient, OperatorError};
@@ -53,34 +53,26 @@ struct DirectoryEntry {
     mode: String,
 }
 
-/// Lists all files below a directory, from the agent's host name and the path.
-pub(crate) type SandboxOpener = Arc<
-    dyn Fn(String, String) -> BoxFuture<'static, Result<SandboxFiles, SandboxError>>
-        + Send
-        + Sync,
->;
-
-/// `master` is set a moment after the start, once the scheduler has logged in.
-pub(crate) fn opener(master: Arc<OnceLock<OperatorClient>>) -> SandboxOpener {
-    Arc::new(move |host, directory| {
-        let master = Arc::clone(&master);
-        Box::pin(async move {
-            let logged_in = async {
-                loop {
-                    match master.get() {
-                        Some(master) => return master,
-                        None => sleep(Duration::from_millis(20)).await,
-                    }
-                }
-            };
-            match timeout(SILENCE_TIMEOUT, logged_in).await {
-                Ok(master) => open(master, &host, &directory).await,
-                Err(_) => Err(SandboxError::Unreadable(
-                    "the scheduler has no access to Mesos yet".to_owned(),
-                )),
+/// Lists all files below a directory on an agent. `master` is set a moment after the start, once the scheduler has logged in.
+pub(crate) async fn open_once_logged_in(
+    master: &OnceLock<OperatorClient>,
+    host: &str,
+    directory: &str,
+) -> Result<SandboxFiles, SandboxError> {
+    let logged_in = async {
+        loop {
+            match master.get() {
+                Some(master) => return master,
+                None => sleep(Duration::from_millis(20)).await,
             }
-        })
-    })
+        }
+    };
+    match timeout(SILENCE_TIMEOUT, logged_in).await {
+        Ok(master) => open(master, host, directory).await,
+        Err(_) => Err(SandboxError::Unreadable(
+            "the scheduler has no access to Mesos yet".to_owned(),
+        )),
+    }
 }
 
 async fn open(

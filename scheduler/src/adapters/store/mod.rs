@@ -48,7 +48,7 @@ use etcd_api::status::StandbyStatus;
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{STATE_FORMAT, STATE_LIMIT_BYTES, TargetId};
 use etcd_planner::{PersistedState, Target};
-pub(crate) use fence::{Fence, LockNotHeld};
+pub(crate) use fence::Fence;
 use file::FileStore;
 pub(crate) use past::PAST_LIMIT_BYTES;
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@ use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt};
 
 use crate::api::refusal::{Refusal, Refused};
-use crate::controllers::workers::Upload;
+use etcd_backup_service::Upload;
 
 /// Passes the body to `receive`. If that fails because the client has stopped sending, the answer says so.
 pub(super) async fn receive<T, E, F>(
@@ -47,25 +47,32 @@ fn is_timeout(error: &(dyn Error + 'static)) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use axum::response::IntoResponse;
     use bytes::Bytes;
     use futures_util::stream;
 
     use super::*;
+    use crate::adapters::store::Store;
     use crate::samples;
 
     #[tokio::test]
     async fn a_stalled_upload_is_a_timeout() {
         let state = tempfile::tempdir().unwrap();
-        let backups =
-            samples::backups(state.path(), samples::published(&samples::healthy_model()));
+        let store = Arc::new(Store::open(state.path()).unwrap());
+        let backups = samples::backups(
+            state.path(),
+            &store,
+            samples::published(&samples::healthy_model()),
+        );
         for (kind, status) in [
             (io::ErrorKind::TimedOut, 408),
             (io::ErrorKind::ConnectionReset, 409),
         ] {
             let body =
                 Body::from_stream(stream::iter([Err::<Bytes, _>(io::Error::from(kind))]));
-            let import = |upload| Box::pin(backups.full.import(upload, "alice", false));
+            let import = |upload| Box::pin(backups.import(upload, "alice", false));
             let refused = receive(body, None, import).await.unwrap_err();
             assert_eq!(refused.into_response().status(), status);
         }

@@ -6,8 +6,9 @@ use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 use etcd_planner::changes::restore::notices;
 
 use super::{Facts, STORE_NOT_IN_FILE, risk};
-use crate::api::ApiState;
+
 use crate::state::published::Published;
+use etcd_backup_service::{BackupFacts, JobKind, OverdueJob};
 
 pub(super) fn setup(facts: &Facts<'_>) -> Vec<Condition> {
     let backup = &facts.options.backup;
@@ -146,15 +147,15 @@ pub(super) fn state(facts: &Facts<'_>) -> Vec<Condition> {
 }
 
 /// Names the safety backup that has newer data than a recovery began with, until its keys have been restored.
-pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Condition> {
+pub(super) fn newer_data(
+    backups: &BackupFacts,
+    published: &Published,
+) -> Option<Condition> {
     let restore = published
         .state
         .restore()
         .filter(|restore| restore.saved_newer_data_at.is_some())?;
-    let (catalog, cluster_id) = (
-        state.backups.repository.catalog(),
-        state.backups.context.cluster_id(),
-    );
+    let (catalog, cluster_id) = (&backups.catalog, published.cluster_id());
     let manifests = catalog
         .listing()
         .backups
@@ -177,13 +178,91 @@ pub(super) fn newer_data(state: &ApiState, published: &Published) -> Option<Cond
             && other.ended_at_ms < restore.since.0
             && other.revision >= safety.revision
     });
-    let is_merged = state
-        .backups
-        .prefix_restore
-        .partial_restore()
-        .is_ok_and(|merge| {
-            merge.state == PartialState::Complete && merge.order.backup == safety.id
-        });
+    let is_merged = backups.prefix_restore.as_ref().is_some_and(|merge| {
+        merge.state == PartialState::Complete && merge.order.backup == safety.id
+    });
     notices::newer_data(&published.state, published.at, &safety.id)
         .filter(|_| !is_repeat && !is_merged)
+}
+
+pub(super) fn comparison_warning(backups: &BackupFacts) -> Option<String> {
+    let why = backups.comparison_error.as_ref()?;
+    Some(format!(
+        "The members' data could not be compared, which is retried: {why}"
+    ))
+}
+
+/// What `status` says of a prefix restore that is in progress, or has failed.
+pub(super) fn prefix_restore_warning(backups: &BackupFacts) -> Option<String> {
+    let restore = backups.prefix_restore.as_ref()?;
+    if matches!(
+        restore.state,
+        PartialState::Complete | PartialState::Stopped
+    ) {
+        return None;
+    }
+    Some(format!(
+        "The partial restore of backup {} {}: {}. See `partial-restore status`",
+        restore.order.backup,
+        restore.state.said(),
+        restore.progress()
+    ))
+}
+
+pub(super) fn overdue(job: &OverdueJob) -> Condition {
+    let how_to_cancel = match &job.kind {
+        JobKind::Backup(id) => format!("run `backup delete {id}`"),
+        JobKind::RestoreCheck => "run `plan stop restore`".to_owned(),
+        JobKind::PrefixRestore => "run `partial-restore stop`".to_owned(),
+        _ => "run `backup create`, or change a backup option".to_owned(),
+    };
+    let cause = format!(
+        "no progress for over {} s: {}",
+        job.deadline.as_secs(),
+        job.kind
+    );
+    let remedy = format!(
+        "Check the backup store and the scheduler's disk. The job is abandoned after {} min. To cancel it now, {how_to_cancel}",
+        job.limit.as_secs() / 60
+    );
+    Condition::of_service(Code::Overdue, cause).with([Remedy::manual(remedy)])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use etcd_api::keys::PartialRestore;
+
+    use super::*;
+    use crate::http::tests::Service;
+    use crate::samples;
+
+    #[test]
+    fn the_warning_of_a_prefix_restore_names_no_key() {
+        let service = Service::showing(samples::published(&samples::healthy_model()));
+        let mut restore = PartialRestore::default();
+        (restore.order.backup, restore.order.prefix) = ("1".into(), "/secret/".into());
+        let mut facts = service.state.backups.facts();
+        facts.prefix_restore = Some(restore);
+        let warning = prefix_restore_warning(&facts).unwrap();
+        assert!(
+            warning.contains("1 is in progress") && !warning.contains("secret"),
+            "{warning}"
+        );
+    }
+
+    #[test]
+    fn an_overdue_backup_names_the_command_that_cancels_it() {
+        let job = OverdueJob {
+            kind: JobKind::Backup("20270101-000000".to_owned()),
+            deadline: Duration::from_secs(300),
+            limit: Duration::from_secs(1800),
+        };
+        let condition = overdue(&job).to_string();
+        assert!(
+            condition.contains("`backup delete 20270101-000000`"),
+            "{condition}"
+        );
+    }
 }

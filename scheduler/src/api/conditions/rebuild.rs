@@ -1,7 +1,7 @@
 //! Whether the service could be rebuilt from the backup store and the files that its operator keeps.
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
-use etcd_config::Signer;
+use etcd_config::{BackupOptions, Signer};
 
 use super::{Facts, risk};
 use crate::api::ApiState;
@@ -17,9 +17,8 @@ pub(super) struct RebuildFacts {
 }
 
 impl RebuildFacts {
-    pub(super) fn of(state: &ApiState) -> Self {
-        let (workers, in_file) = (&state.backups, &state.started.options.backup);
-        let in_use = &workers.repository.config().options;
+    pub(super) fn of(state: &ApiState, in_use: &BackupOptions) -> Self {
+        let in_file = &state.started.options.backup;
         let findings = state.findings.borrow();
         RebuildFacts {
             has_key: state.certificates.has_provided_key(),

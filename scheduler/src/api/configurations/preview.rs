@@ -210,15 +210,16 @@ async fn backup_warnings(state: &ApiState, permit: &Permit) -> Vec<String> {
         &permit.configuration().given,
         permit.target(),
     );
-    let repository = &state.backups.repository;
+
     let mut warnings = Vec::from_iter(
-        repository
+        state
+            .backups
             .change_cost(&options.backup, given, target.program.version)
             .await,
     );
     let store = &options.backup.store;
     if state.started.marathon.app.is_none()
-        && *store != repository.config().options.store
+        && *store != state.backups.facts().options().store
         && *store != state.started.options.backup.store
     {
         warnings.push(STORE_NOT_IN_FILE.to_owned());

@@ -168,7 +168,7 @@ pub(crate) async fn update(
         }
         state
             .backups
-            .check_options(&permit.configuration().options)
+            .validate_options(&permit.configuration().options.backup)
             .await?;
         match submit(state, by, &published, &permit).await? {
             Submission::Accepted => return Ok(preview),
@@ -356,7 +356,7 @@ pub(crate) async fn submit(
         .note_options(permit.changes(), Some(by.clone()), clock::now());
     state
         .backups
-        .reconfigure(&wanted.options, &wanted.given)
+        .reconfigure(&wanted.options.backup, &wanted.given)
         .await;
     // The new target replaces the options of this start, even refused ones.
     let given = state.started.given.to_json();

@@ -1,26 +1,23 @@
 //! Tells the planner how far the best backup of each cluster goes, so that it can rank them with the volumes.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backup::catalog::{BackupId, Catalog, Latest, RecoveryPoint};
 use etcd_conditions::Code;
-use etcd_launch::{ClusterId, LogPosition};
+use etcd_launch::ClusterId;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
-use futures_util::StreamExt;
+
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::recorder::{Recorder, RecorderStatus};
-use super::repository::Repository;
-use crate::controllers::context::Context;
-use crate::controllers::errors::{BackupError, catch_panic};
-use crate::controllers::jobs::{Job, JobKind};
 use crate::state::clock;
-use crate::state::published::Published;
+use crate::state::facts::FactSender;
+use crate::state::published::{Published, PublishedReceiver};
+use etcd_backup_service::{BackupError, BackupService, RecorderStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -41,7 +38,7 @@ struct Request {
 
 impl Request {
     /// `None` while no list of backups is needed.
-    fn of(published: &Published, recorder: RecorderStatus) -> Option<Self> {
+    fn of(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
         let mut conditions = published.conditions.iter();
         let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
@@ -69,25 +66,29 @@ impl Request {
         Some(Request {
             current,
             to_compare,
-            recorder,
+            recorder: backups.facts().recorder,
         })
     }
 }
 
 pub(crate) struct NewestFinder {
-    context: Arc<Context>,
-    repository: Arc<Repository>,
-    recorder: Arc<Recorder>,
+    backups: Arc<BackupService>,
+    published: PublishedReceiver,
+    facts: FactSender,
     /// What the planner has been told.
     reported: watch::Sender<StoredBackups>,
 }
 
 impl NewestFinder {
-    pub(crate) fn new(repository: Arc<Repository>, recorder: Arc<Recorder>) -> Self {
+    pub(crate) fn new(
+        backups: Arc<BackupService>,
+        published: PublishedReceiver,
+        facts: FactSender,
+    ) -> Self {
         NewestFinder {
-            context: Arc::clone(&repository.context),
-            repository,
-            recorder,
+            backups,
+            published,
+            facts,
             reported: watch::Sender::new(StoredBackups::Pending),
         }
     }
@@ -99,10 +100,10 @@ impl NewestFinder {
         self.send(&StoredBackups::Pending).await;
         let mut is_reading = false;
         let mut answered: Option<(Instant, Request, Vec<BackupId>)> = None;
-        while !self.context.results.is_closed() {
+        while !self.facts.is_closed() {
             sleep(POLL_INTERVAL).await;
-            let recorder = self.recorder.status();
-            let request = Request::of(&self.context.published.borrow(), recorder);
+            let published = Arc::clone(&self.published.borrow());
+            let request = Request::of(&published, &self.backups);
             if std::mem::replace(&mut is_reading, request.is_some()) != request.is_some()
             {
                 // The planner's deadline begins with this report, and no result outlasts its outage.
@@ -124,12 +125,7 @@ impl NewestFinder {
             if answered.as_ref().is_some_and(is_current) {
                 continue;
             }
-            let reading = |job| catch_panic(self.read(&request, job));
-            let jobs = &self.context.jobs;
-            let result = jobs
-                .run(JobKind::NewestBackup, &Job::default(), reading)
-                .await;
-            match result.flatten() {
+            match Box::pin(self.read(&request)).await {
                 Ok(()) => {}
                 // The catalog now knows of the damage, so the next attempt gets another point.
                 Err(BackupError::Damaged { .. } | BackupError::DamagedSegment { .. }) => {
@@ -146,7 +142,7 @@ impl NewestFinder {
 
     /// The full backups of the last listing, and those that this scheduler has stored since.
     fn backup_ids(&self) -> Vec<BackupId> {
-        let catalog = self.repository.catalog();
+        let catalog = self.backups.facts().catalog;
         let backups = catalog.listing().backups.iter();
         backups.map(|entry| entry.id.clone()).collect()
     }
@@ -160,16 +156,16 @@ impl NewestFinder {
 
     async fn send(&self, backups: &StoredBackups) {
         let observation = Observation::Backups(backups.clone());
-        let client = &self.context.members;
-        client.report(clock::monotonic_time(), observation).await;
+        self.facts
+            .observe(clock::monotonic_time(), observation)
+            .await;
     }
 
     /// Reports the listing, and then the positions that are requested. Every file of such a recovery point is read, so
     /// that the advice names only what can be built.
-    async fn read(&self, request: &Request, job: Job) -> Result<(), BackupError> {
-        job.wait_for(self.repository.list()).await?;
-        self.repository.list_segments(REFRESH_INTERVAL).await?;
-        let catalog = self.repository.catalog();
+    async fn read(&self, request: &Request) -> Result<(), BackupError> {
+        self.backups.list_recovery_points(REFRESH_INTERVAL).await?;
+        let catalog = self.backups.facts().catalog;
         let (mut backups, points): (Vec<_>, Vec<_>) =
             best_points(&catalog, request.current).into_iter().unzip();
         let is_current =
@@ -203,7 +199,7 @@ impl NewestFinder {
                 continue;
             }
             (backup.position, backup.read_error) =
-                match self.raft_position(point, &job).await {
+                match self.backups.read_raft_position(point).await {
                     Ok(Some(position)) => (Some(position), None),
                     Ok(None) => (
                         None,
@@ -214,7 +210,10 @@ impl NewestFinder {
                     ),
                     Err(
                         error @ (BackupError::Damaged { .. }
-                        | BackupError::DamagedSegment { .. }),
+                        | BackupError::DamagedSegment { .. }
+                        | BackupError::Canceled
+                        | BackupError::Interrupted(_)
+                        | BackupError::Crashed),
                     ) => return Err(error),
                     Err(error) => (None, Some(error.to_string())),
                 };
@@ -229,32 +228,6 @@ impl NewestFinder {
             return None;
         };
         backups.iter().find(|backup| backup.id == id).cloned()
-    }
-
-    /// A lower bound.
-    async fn raft_position(
-        &self,
-        point: RecoveryPoint,
-        job: &Job,
-    ) -> Result<Option<LogPosition>, BackupError> {
-        let store = self.repository.store().await?;
-        let (mut term, mut index) = (0, 0);
-        let mut batches = pin!(self.repository.batches(
-            &store,
-            &point.base.cluster_id,
-            point.segments
-        ));
-        while let Some((_, batch)) = batches.next().await {
-            let batch = batch?;
-            job.progress();
-            term = batch.raft_term.max(term);
-            index = batch.raft_index.max(index);
-        }
-        let contents = self.repository.check(&point.base, job).await?;
-        Ok(contents.ok().map(|contents| LogPosition {
-            term: contents.applied_term.max(term),
-            index: contents.applied_index.max(index),
-        }))
     }
 }
 

@@ -15,17 +15,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::backups::repository::Repository;
 use super::certificates::{self, CertificateError, Certificates};
-use super::errors::BackupError;
 use super::findings::Findings;
-use super::jobs::{Job, JobKind, Jobs};
 use crate::adapters::credential_file;
 use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
 use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
+use etcd_backup_service::BackupError;
+use etcd_backup_service::BackupService;
 
 const KEY: &str = "installation";
 /// Finds a copy that was deleted or damaged.
@@ -78,8 +77,8 @@ struct Installation {
 
 /// The parts of the scheduler that [`StateCopies`] uses.
 pub(crate) struct Wiring {
-    pub(crate) repository: Arc<Repository>,
-    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) backups: Arc<BackupService>,
+
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) store: Arc<Store>,
     pub(crate) published: PublishedReceiver,
@@ -88,8 +87,8 @@ pub(crate) struct Wiring {
 }
 
 pub(crate) struct StateCopies {
-    repository: Arc<Repository>,
-    jobs: Arc<Jobs>,
+    backups: Arc<BackupService>,
+
     published: PublishedReceiver,
     facts: FactSender,
     findings: watch::Sender<Findings>,
@@ -106,8 +105,8 @@ impl StateCopies {
     pub(crate) fn open(wiring: Wiring, options: &Options) -> Result<Self, StoreError> {
         let (entry, installation) = Entry::open(&wiring.store, KEY)?;
         Ok(StateCopies {
-            repository: wiring.repository,
-            jobs: wiring.jobs,
+            backups: wiring.backups,
+
             published: wiring.published,
             facts: wiring.facts,
             findings: wiring.findings,
@@ -125,7 +124,8 @@ impl StateCopies {
     }
 
     fn is_configured(&self) -> bool {
-        self.certificates.has_provided_key() && !self.repository.config().is_own_disk
+        self.certificates.has_provided_key()
+            && self.backups.facts().options().store.is_some()
     }
 
     fn report(&self, failure: Option<String>) {
@@ -154,15 +154,13 @@ impl StateCopies {
             } else if self.is_configured() {
                 let inputs = Some((
                     version(&published),
-                    self.repository.config().url.clone(),
+                    self.backups.facts().options().store.clone(),
                     self.certificates.keys_for_writing().ok(),
                 ));
                 if inputs != attempted || Instant::now() >= due {
                     let saved = self
-                        .jobs
-                        .run(JobKind::StateCopy, &Job::default(), |_| {
-                            self.save(&published)
-                        })
+                        .backups
+                        .supervise_state_copy(self.save(&published))
                         .await;
                     let failure = saved
                         .unwrap_or_else(|error| Err(error.into()))
@@ -235,7 +233,7 @@ impl StateCopies {
         self.entry.save(|| installation.clone()).await;
         drop(installation);
 
-        let store = self.repository.store().await?;
+        let store = self.backups.open_store().await?;
         let mut own = store.state_copies().await?;
         own.retain(|id| id.installation == name);
         let is_current = match own.last() {
@@ -262,7 +260,7 @@ impl StateCopies {
                 .await?;
             info!(id = %copy.id, "copied the CAs and options to the backup store");
         }
-        let catalog = self.repository.catalog();
+        let catalog = self.backups.facts().catalog;
         let listing = catalog.listing();
         let oldest = listing
             .backups

@@ -87,7 +87,7 @@ impl StateCopies {
         &self,
         wanted: Option<&str>,
     ) -> Result<(Vec<StateCopy>, Vec<StateCopyId>), StateCopyError> {
-        let store = self.repository.store().await?;
+        let store = self.backups.open_store().await?;
         self.certificates.fetch_key().await;
         let keys = self.certificates.keys_for_reading();
         let (mut found, ids) =
@@ -121,9 +121,9 @@ impl StateCopies {
             }
         };
         // The listing's error is in `status`.
-        let _ = self.repository.list_for_client().await;
+        let _ = self.backups.refresh().await;
         let mut warnings =
-            Vec::from_iter(self.repository.moved().map(|moved| format!("{moved}.")));
+            Vec::from_iter(self.backups.facts().moved.map(|moved| format!("{moved}.")));
         if let Some(newest) = ids
             .iter()
             .rfind(|id| id.installation == chosen.id.installation && **id > chosen.id)
@@ -206,7 +206,7 @@ impl StateCopies {
     }
 
     async fn is_newest(&self, id: &StateCopyId) -> Result<bool, StateCopyError> {
-        let all = self.repository.store().await?.state_copies().await?;
+        let all = self.backups.open_store().await?.state_copies().await?;
         Ok(all
             .iter()
             .all(|other| other.installation != id.installation || other <= id))

@@ -339,7 +339,7 @@ impl EventLoop {
             }
             let words = &translated.words;
             info!(task = status.task_id.value, %words, "task status");
-            self.wiring.backups.verifier.note_status(status);
+            self.wiring.verification.note_status(status);
             self.apply(Event::TaskStatus(translated));
         }
         if let Some(call) = Call::acknowledge(status) {

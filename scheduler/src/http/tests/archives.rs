@@ -30,12 +30,12 @@ async fn with_backup() -> (Service, Manifest) {
     let database = database();
     let manifest = Manifest {
         id: etcd_backup::store::id(samples::NOW.0),
-        cluster_id: backups.context.cluster_id(),
+        cluster_id: service.state.published().cluster_id(),
         begun_at_ms: samples::NOW.0,
         database_bytes: database.len() as u64,
         ..Manifest::default()
     };
-    let store = backups.repository.store().await.unwrap();
+    let store = backups.open_store().await.unwrap();
     let mut writing = store.begin_for(&manifest).unwrap();
     writing.put(&database).await.unwrap();
     let manifest = writing.finish(manifest).await.unwrap();

@@ -7,7 +7,7 @@ use super::InitError;
 use super::files::Files;
 use crate::controllers::certificates;
 use crate::controllers::state_copies;
-use crate::controllers::workers::MovedStore;
+use etcd_backup_service::MovedStore;
 
 pub(super) enum EarlierBackups {
     /// Also if the store does not answer, which another check reports.

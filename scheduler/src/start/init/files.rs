@@ -14,7 +14,7 @@ use super::{Init, InitError, print_line};
 use crate::adapters::secrets::SecretReader;
 use crate::controllers::certificates::api_ca;
 use crate::controllers::secrets;
-use crate::controllers::workers::read_store_settings;
+use etcd_backup_service::read_credentials;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -166,8 +166,7 @@ impl Files {
                 "note     --store-credentials is not read, because backup.credentials is not a missing file",
             );
         }
-        let settings =
-            read_store_settings(&SecretReader::without_account(), source).await;
+        let settings = read_credentials(&SecretReader::without_account(), source).await;
         self.store_settings = settings.map_err(|why| {
             InitError::Usage(format!("cannot use the store's credentials: {why}"))
         })?;

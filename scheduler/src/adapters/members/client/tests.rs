@@ -1,109 +1,21 @@
 //! On real etcd, from `ETCD_TEST_BIN_DIR` or PATH.
 
-use std::path::PathBuf;
-use std::process::Stdio;
-
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
 use etcd_planner::model::state::{UnmanagedMember, Update, UpdateAttempt};
-use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::*;
 use crate::adapters::store::fence::tests::StandInLock;
+use crate::etcd_process::Etcd;
 use crate::samples;
 use crate::state::facts::{self, FactReceiver};
 
 const POD: SlotName = SlotName::of(0);
 
-pub(crate) struct Etcd {
-    pub(crate) port: u16,
-    pub(crate) client: MemberClient,
-    process: Child,
-    token: String,
-    directory: TempDir,
-}
-
 impl Etcd {
-    pub(crate) async fn start(token: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0")
-            .await
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
-        let (process, client) = Etcd::run(token, port, &directory).await;
-        Etcd {
-            port,
-            client,
-            process,
-            token: token.to_owned(),
-            directory,
-        }
-    }
-
-    /// Kills the process, and starts another one on its data.
-    pub(crate) async fn crash(&mut self) {
-        self.process.kill().await.unwrap();
-        (self.process, self.client) =
-            Etcd::run(&self.token, self.port, &self.directory).await;
-    }
-
-    /// Replaces the process by that of a new cluster, which has the data of a snapshot.
-    pub(crate) async fn restore(&mut self, snapshot: &[u8], token: &str) {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("snapshot"), snapshot).unwrap();
-        let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
-        let restored = Command::new(binaries.unwrap_or_default().join("etcdutl"))
-            .args(["snapshot", "restore", "snapshot", "--mark-compacted"])
-            .args(["--bump-revision", "1000", "--initial-cluster-token", token])
-            .current_dir(directory.path())
-            .output();
-        let restored = restored.await.unwrap();
-        assert!(restored.status.success(), "{restored:?}");
-        self.process.kill().await.unwrap();
-        (self.process, self.client) = Etcd::run(token, self.port, &directory).await;
-        (self.token, self.directory) = (token.to_owned(), directory);
-    }
-
-    async fn run(token: &str, port: u16, directory: &TempDir) -> (Child, MemberClient) {
-        let url = format!("http://127.0.0.1:{port}");
-        let binaries = std::env::var_os("ETCD_TEST_BIN_DIR").map(PathBuf::from);
-        let process = Command::new(binaries.unwrap_or_default().join("etcd"))
-            .args([
-                "--listen-client-urls",
-                &url,
-                "--advertise-client-urls",
-                &url,
-            ])
-            .args([
-                "--listen-peer-urls",
-                "http://127.0.0.1:0",
-                "--initial-cluster-token",
-                token,
-            ])
-            .current_dir(directory.path())
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("no etcd: run `make setup`, and set ETCD_TEST_BIN_DIR");
-        let client = MemberClient::connect(&url, None).await.unwrap();
-        // etcd starts in real time, also while a test runs tokio's clock fast.
-        let started = std::time::Instant::now();
-        while let Err(error) = client.serves().await {
-            assert!(
-                started.elapsed() < Duration::from_secs(120),
-                "etcd does not serve: {error}"
-            );
-            sleep(Duration::from_millis(50)).await;
-        }
-        (process, client)
-    }
-
     async fn raft_index(&self) -> u64 {
         self.client.status().await.unwrap().raft_index
     }

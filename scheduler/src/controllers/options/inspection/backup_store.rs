@@ -9,15 +9,15 @@ use etcd_config::Options;
 
 use super::{Access, TIMEOUT};
 use crate::adapters::secrets::SecretReader;
-use crate::controllers::backups::config::store_url;
-use crate::controllers::backups::settings;
+use etcd_backup_service::read_credentials;
+use etcd_backup_service::store_url;
 
 /// The content of `backup.credentials`. `None` without that option, or if it cannot be read in time.
 async fn credentials(
     options: &Options,
     secrets: &SecretReader,
 ) -> Option<Vec<(String, String)>> {
-    let read = settings::read(secrets, Some(options.backup.credentials.as_deref()?));
+    let read = read_credentials(secrets, Some(options.backup.credentials.as_deref()?));
     tokio::time::timeout(TIMEOUT, read).await.ok()?.ok()
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn validate_key_is_kept(
 /// credentials.
 pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(), String> {
     let settings =
-        settings::read(access.secrets, options.backup.credentials.as_deref()).await?;
+        read_credentials(access.secrets, options.backup.credentials.as_deref()).await?;
     let url = store_url(&options.backup, &options.scheduler.state_dir);
     let explain = |error: etcd_backup::StoreError| {
         let sentences = [error.to_string()]

@@ -13,7 +13,6 @@ use etcd_planner::Model;
 use etcd_universe::{Package, release, render};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::sync::mpsc;
 
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::marathon::Marathon;
@@ -21,7 +20,7 @@ use crate::adapters::mesos::agents::AgentList;
 use crate::controllers::options::binaries;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::begin;
-use crate::http::tests::{Answer, Service, WRITE, healthy};
+use crate::http::tests::{Answer, Orders, Service, WRITE, healthy};
 use crate::simulation::world::{self, Faults, World};
 use crate::state::published::Published;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::Duration;
 
 use axum::Router;
@@ -49,7 +49,12 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler.configure(r#"{"node": {"count": 1}}"#)
     }),
     (Code::NoBackupSchedule, |scheduler| {
-        scheduler.state.backups.repository.set_schedule("")
+        let mut options = samples::options().backup;
+        options.schedule.clear();
+        let backups = &scheduler.state.backups;
+        scheduler
+            .runtime
+            .block_on(backups.reconfigure(&options, &Default::default()));
     }),
     (Code::DebugRequests, |scheduler| {
         scheduler.configure(r#"{"etcd": {"extra_flags": ["--log-level", "debug"]}}"#);
@@ -178,10 +183,9 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     // The workers for backups and keys.
     (Code::MigrationIncomplete, |scheduler| {
         let backups = &scheduler.state.backups;
-        backups
-            .context
-            .is_migration_incomplete
-            .store(true, Ordering::SeqCst);
+        scheduler
+            .runtime
+            .block_on(backups.set_migration_incomplete(true));
     }),
     (Code::DatabaseFillsUp, |scheduler| {
         let mut scenario = Scenario::healthy();
@@ -197,7 +201,10 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         // No member can be the source of a snapshot.
         published.probes.clear();
         scheduler.publish(published);
-        let round = scheduler.state.backups.comparison.run_round();
+        let round = scheduler
+            .state
+            .backups
+            .compare_members(vec![SlotName::of(0)]);
         scheduler.runtime.block_on(round).unwrap_err();
     }),
     (Code::PartialRestore, |scheduler| {
@@ -207,9 +214,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             ..PartialRestore::default()
         };
         store.put_partial_restore(failed).unwrap();
-        scheduler
-            .runtime
-            .block_on(backups.prefix_restore.resume_partial_restore(store));
+        backups.resume_prefix_restore(Ok(store.partial_restore().unwrap()));
     }),
 ];
 
@@ -239,7 +244,8 @@ pub(super) struct Scheduler {
 impl Scheduler {
     /// Shows this state to the API and to new workers.
     fn publish(&mut self, published: Published) {
-        self.state.backups = samples::backups(self.directory.path(), published.clone());
+        self.state.backups =
+            samples::backups(self.directory.path(), &self.state.store, published.clone());
         self.state.published = watch::channel(Arc::new(published)).1;
     }
 
@@ -318,6 +324,8 @@ impl Scheduler {
             unsubscribe: Default::default(),
             fetch_errors: watch::channel(Default::default()).1,
             etcd: EtcdAccess {
+                published: state.published.clone(),
+                backups: Arc::clone(&state.backups),
                 members: state.members.clone(),
                 readers: state.readers.clone(),
                 secrets: state.secrets.clone(),
@@ -333,6 +341,8 @@ impl Scheduler {
                 base_url: String::new(),
             },
             backups: Arc::clone(&state.backups),
+            verification: Arc::clone(&state.verification),
+            restore_sources: Arc::clone(&state.restore_sources),
             frame: samples::frame(),
             claims: framework::claims(&state.options.service),
             metrics: Arc::clone(&state.metrics),

@@ -1,0 +1,100 @@
+//! The `backup.*` options in effect. They change without a restart.
+
+use std::path::Path;
+
+use etcd_backup::Keep;
+use etcd_backup::catalog::{Policy, Trigger};
+use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
+
+/// The backups on the scheduler's own disk, in the state directory.
+pub(crate) const OWN_DIRECTORY: &str = "backups";
+
+#[derive(Clone)]
+pub(crate) struct Config {
+    pub(crate) options: BackupOptions,
+    pub(crate) url: String,
+    pub(crate) is_own_disk: bool,
+    pub(crate) credentials: Option<String>,
+    pub(crate) schedule: Option<Schedule>,
+    pub(crate) keep: Keep,
+    /// The retention counts of `keep`, in the form that messages print.
+    pub(crate) kept: KeepCounts,
+    /// Other clusters whose backups the retention applies to.
+    pub(crate) taken_over: Vec<String>,
+    /// Whether each new backup is verified.
+    pub(crate) verifies: bool,
+}
+
+/// The store on the scheduler's own disk.
+pub(crate) fn own_url(state_dir: &Path) -> String {
+    format!("file://{}", state_dir.join(OWN_DIRECTORY).display())
+}
+
+/// The URL of `backup.store`, or else of the default store in the state directory.
+#[must_use]
+pub fn store_url(backup: &BackupOptions, state_dir: &Path) -> String {
+    backup.store.clone().unwrap_or_else(|| own_url(state_dir))
+}
+
+impl Config {
+    pub(crate) fn policy(&self) -> Policy {
+        let window = humantime::parse_duration(&self.options.continuous_window).ok();
+        Policy {
+            keep: self.keep,
+            is_continuous: self.options.continuous,
+            // An option that cannot be read must not delete anything.
+            window_ms: window
+                .and_then(|window| window.as_millis().try_into().ok())
+                .unwrap_or(u64::MAX),
+            is_own_disk: self.is_own_disk,
+            taken_over: self.taken_over.clone(),
+        }
+    }
+
+    /// The trigger of scheduled backups. Cosmos fills in the default, so it is known by its value.
+    pub(crate) fn schedule_trigger(&self) -> Trigger {
+        if self.options.schedule == BackupOptions::default().schedule {
+            Trigger::DefaultSchedule
+        } else {
+            Trigger::Schedule
+        }
+    }
+
+    /// Whether both open the same store with the same credentials.
+    pub(crate) fn has_same_access(&self, other: &Config) -> bool {
+        self.url == other.url && self.credentials == other.credentials
+    }
+
+    /// Whether these options would change nothing.
+    pub(crate) fn is_from(&self, backup: &BackupOptions, given: &GivenOptions) -> bool {
+        self.options == *backup
+            && self.kept == backup.keep_counts(|name| given.contains(name))
+    }
+
+    pub(crate) fn new(
+        backup: &BackupOptions,
+        given: &GivenOptions,
+        state_dir: &Path,
+    ) -> Self {
+        let kept = backup.keep_counts(|name| given.contains(name));
+        let keep = Keep {
+            last: kept.last,
+            hourly: kept.hourly,
+            daily: kept.daily,
+            weekly: kept.weekly,
+            monthly: kept.monthly,
+        };
+        Config {
+            options: backup.clone(),
+            url: store_url(backup, state_dir),
+            is_own_disk: backup.store.is_none(),
+            credentials: backup.credentials.clone(),
+
+            schedule: Schedule::new(&backup.schedule).ok(),
+            keep,
+            taken_over: backup.take_over.clone(),
+            kept,
+            verifies: backup.verify,
+        }
+    }
+}

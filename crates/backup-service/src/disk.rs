@@ -1,0 +1,163 @@
+//! Checks for free space on the scheduler's disks.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use etcd_keys::Scratch;
+
+use crate::error::BackupError;
+
+/// Disk space that a backup leaves free, because the scheduler still writes its state store and its copies of the binaries.
+const RESERVED_BYTES: u64 = 128 << 20;
+
+/// The state directory and its limit.
+#[derive(Clone)]
+pub(crate) struct Disk {
+    /// Creates temporary files in the state directory.
+    pub(crate) scratch: Scratch,
+    /// `scheduler.disk` in bytes.
+    limit: Option<u64>,
+}
+
+impl Disk {
+    pub(crate) fn new(state_dir: PathBuf, limit: Option<u64>) -> Self {
+        let scratch = Scratch {
+            directory: state_dir,
+            stays_free: RESERVED_BYTES,
+        };
+        Disk { scratch, limit }
+    }
+
+    pub(crate) fn state_dir(&self) -> &Path {
+        &self.scratch.directory
+    }
+
+    /// Runs [`Self::check_space`] on another thread, since a store may be a network mount that hangs.
+    pub(crate) async fn check_store_space(
+        &self,
+        directory: &Path,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        let (disk, directory) = (self.clone(), directory.to_owned());
+        let checked =
+            tokio::task::spawn_blocking(move || disk.check_space(&directory, bytes));
+        checked.await.unwrap_or(Err(BackupError::Crashed))
+    }
+
+    /// Checks the free space, and within the state directory also `scheduler.disk`, beyond which the scheduler is killed.
+    pub(crate) fn check_space(
+        &self,
+        directory: &Path,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        if let Some(limit) = self.limit
+            && directory.starts_with(self.state_dir())
+        {
+            let needed = directory_bytes(self.state_dir()) + bytes + RESERVED_BYTES;
+            if needed > limit {
+                return Err(BackupError::DiskLimit {
+                    needed: megabytes(needed),
+                    limit: limit >> 20,
+                });
+            }
+        }
+        validate_free_space(directory, free_bytes(directory)?, bytes)
+    }
+}
+
+/// Rounds up, so that a message never understates what is needed.
+pub(crate) fn megabytes(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
+/// Counts as `du` does.
+fn directory_bytes(directory: &Path) -> u64 {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * 512,
+        Err(_) => 0,
+    });
+    sizes.sum()
+}
+
+/// Creates the directory if it is missing.
+fn free_bytes(directory: &Path) -> Result<u64, BackupError> {
+    let disk_error = |source| BackupError::Disk {
+        directory: directory.to_owned(),
+        source,
+    };
+    // A backup has all data of the members, so only we may read it. The parent directory belongs to a disk, and is not
+    // created here.
+    match DirBuilder::new().mode(0o700).create(directory) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            return Err(disk_error(error));
+        }
+        _ => {}
+    }
+    let statistics =
+        rustix::fs::statvfs(directory).map_err(|error| disk_error(error.into()))?;
+    Ok(statistics.f_bavail.saturating_mul(statistics.f_frsize))
+}
+
+/// This is asked before anything is read, since a disk that fills up takes the state store with it.
+fn validate_free_space(
+    directory: &Path,
+    free: u64,
+    database: u64,
+) -> Result<(), BackupError> {
+    let needed = database.saturating_add(RESERVED_BYTES);
+    if free >= needed {
+        return Ok(());
+    }
+    Err(BackupError::NoSpace {
+        directory: directory.to_owned(),
+        free: free >> 20,
+        needed: megabytes(needed),
+        database: megabytes(database),
+        stays: megabytes(RESERVED_BYTES),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_limit_applies_only_to_the_state_directory() {
+        let [state, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let disk = Disk::new(state.path().to_owned(), Some(130 << 20));
+        let own = state.path().join("backups");
+        disk.check_space(&own, 2 << 20).unwrap();
+        std::fs::write(own.join("archive"), vec![7; 100_000]).unwrap();
+        let error = disk.check_space(&own, 2 << 20).unwrap_err();
+        assert!(
+            matches!(
+                error,
+                BackupError::DiskLimit {
+                    needed: 131,
+                    limit: 130
+                }
+            ),
+            "{error}"
+        );
+        disk.check_space(elsewhere.path(), 3 << 20).unwrap();
+    }
+
+    #[test]
+    fn a_lack_of_space_is_reported_in_numbers() {
+        let validate = |free_mib: u64, database_mib: u64| {
+            let directory = Path::new("/state/backups");
+            validate_free_space(directory, free_mib << 20, database_mib << 20)
+                .map_err(|error| error.to_string())
+        };
+        assert_eq!(validate(628, 500), Ok(()));
+        assert_eq!(validate(128, 0), Ok(()));
+        assert_eq!(
+            validate(627, 500).unwrap_err(),
+            "/state/backups has 627 MB free, but a backup needs 628 MB: 500 MB for the database, and 128 MB that stay free"
+        );
+    }
+}

@@ -1,0 +1,206 @@
+//! What all workers share: the cluster, the host, the running jobs, and the state.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use etcd_api::What;
+use futures_util::future::join_all;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::cluster::{Cluster, ClusterView, Initiator, RequestLimits};
+use crate::config::Config;
+use crate::disk::Disk;
+use crate::error::LockNotHeld;
+use crate::host::{BackupEvent, Host, HostSettings};
+use crate::jobs::{Job, Jobs};
+use crate::state::{PersistedState, State};
+
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) struct Environment {
+    pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) service: String,
+    pub(crate) disk: Disk,
+    /// The name of this machine, if the next scheduler has to fetch the default store from this one's sandbox.
+    pub(crate) sandbox_machine: Option<String>,
+    pub(crate) jobs: Jobs,
+    /// The `backup.*` options in effect.
+    pub(crate) config: watch::Sender<Arc<Config>>,
+    state: Mutex<State>,
+    /// Wakes whoever waits for a change of the state.
+    changes: watch::Sender<()>,
+}
+
+impl Environment {
+    pub(crate) fn new(
+        settings: HostSettings,
+        config: Config,
+        saved: PersistedState,
+        cluster: Arc<dyn Cluster>,
+        host: Arc<dyn Host>,
+    ) -> Self {
+        let state = State::resume(saved, &config, &settings.state_dir, host.now_ms());
+        Environment {
+            cluster,
+            host,
+            service: settings.service,
+            disk: Disk::new(settings.state_dir, settings.disk_limit),
+            sandbox_machine: settings.sandbox_machine,
+            jobs: Jobs::default(),
+            config: watch::Sender::new(Arc::new(config)),
+            state: Mutex::new(state),
+            changes: watch::Sender::default(),
+        }
+    }
+
+    /// Locks the state. The lock is not reentrant, so a caller that holds the guard must not call a worker.
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    /// Locks the whole state, as [`Self::state`] does, and gives one part of it.
+    pub(crate) fn part<T>(
+        &self,
+        part: impl FnOnce(&mut State) -> &mut T,
+    ) -> MappedMutexGuard<'_, T> {
+        MutexGuard::map(self.state(), part)
+    }
+
+    /// Makes a change that somebody may wait for.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut self.state());
+        self.notify();
+        result
+    }
+
+    /// Wakes those who wait for the state, and the reader of the facts.
+    pub(crate) fn notify(&self) {
+        self.changes.send_replace(());
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Waits until `find` gives a value. Only [`Self::update`] and [`Self::notify`] make it look again.
+    pub(crate) async fn wait_for<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+        let mut changes = self.subscribe();
+        loop {
+            let found = find(&self.state());
+            if let Some(found) = found {
+                return found;
+            }
+            // This cannot fail, since `self` has the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    pub(crate) async fn wait_until(&self, holds: impl Fn(&State) -> bool) {
+        self.wait_for(|state| holds(state).then_some(())).await;
+    }
+
+    /// Waits until the state is saved for the next scheduler, or that has timed out.
+    pub(crate) async fn persist(&self) {
+        self.host.save_state(&|| self.to_persisted()).await;
+    }
+
+    pub(crate) fn to_persisted(&self) -> PersistedState {
+        let state = self.state();
+        state.to_persisted(
+            &self.config(),
+            self.disk.state_dir(),
+            self.sandbox_machine.as_deref(),
+        )
+    }
+
+    pub(crate) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.config.borrow())
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.host.now_ms()
+    }
+
+    pub(crate) fn view(&self) -> Arc<ClusterView> {
+        self.cluster.view()
+    }
+
+    pub(crate) async fn wait_for_view(
+        &self,
+        holds: impl Fn(&ClusterView) -> bool,
+    ) -> Arc<ClusterView> {
+        loop {
+            let view = self.view();
+            if holds(&view) {
+                return view;
+            }
+            self.cluster.changed(&view).await;
+        }
+    }
+
+    /// The ID of the cluster as manifests have it. It is empty before there is a cluster.
+    pub(crate) fn cluster_id(&self) -> String {
+        self.view().id.map(|id| id.to_string()).unwrap_or_default()
+    }
+
+    /// The highest revision that a member reports.
+    pub(crate) async fn current_revision(&self) -> Option<i64> {
+        let view = self.view();
+        let asked = view.members.running_urls.iter().map(async |url| {
+            let member = self
+                .cluster
+                .connect(url, RequestLimits::Default)
+                .await
+                .ok()?;
+            Some(member.status().await.ok()?.revision)
+        });
+        join_all(asked).await.into_iter().max()?
+    }
+
+    /// The parent of the jobs for a command that an operator gave at this calendar time. A time in the future counts as
+    /// equally far in the past.
+    pub(crate) fn operator_request(&self, asked_at_ms: u64) -> Job {
+        let age_ms = self.now_ms().abs_diff(asked_at_ms);
+        Job::root(Initiator::Operator(
+            self.host.monotonic_ms().saturating_sub(age_ms),
+        ))
+    }
+
+    pub(crate) fn announce(&self, what: What, why: Option<String>) {
+        self.host.announce(BackupEvent {
+            what,
+            why,
+            asked_by: None,
+        });
+    }
+
+    /// Returns when this scheduler holds the lock. Meanwhile its host reports why it does not.
+    pub(crate) async fn wait_for_lock(&self) {
+        while !self.host.holds_lock() {
+            sleep(LOCK_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Cancels the work when the lock is in doubt. The check precedes every poll, so that a process that resumes after a
+    /// pause takes no further step.
+    pub(crate) fn while_locked<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, LockNotHeld>> {
+        let mut work = Box::pin(work);
+        let mut timer = interval(LOCK_POLL_INTERVAL);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        poll_fn(move |context| {
+            if !self.host.holds_lock() {
+                return Poll::Ready(Err(LockNotHeld));
+            }
+            while timer.poll_tick(context).is_ready() {}
+            work.as_mut().poll(context).map(Ok)
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! All that the service has to report, as one value. Taking it is cheap; what needs the whole catalog is a method.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::backups::Backup;
+use etcd_api::keys::PartialRestore;
+use etcd_backup::catalog::{Catalog, View, Warning};
+use etcd_backup::manifest::Auth;
+use etcd_backup::sandbox::SANDBOX_SCHEME;
+use etcd_backup::store::ARCHIVE;
+use etcd_config::BackupOptions;
+
+use crate::cluster::ClusterView;
+use crate::config::Config;
+use crate::jobs::OverdueJob;
+use crate::recorder::{RecorderStatus, describe_due};
+use crate::schedule::Timetable;
+use crate::state::MovedStore;
+
+/// What the service knows at one moment, without asking a store or a member.
+///
+/// The catalog is that of the last listing, so it may show a backup that is gone. It must therefore never justify the
+/// deletion of other data.
+pub struct BackupFacts {
+    /// The backups and recovery points, with their defects.
+    pub catalog: Catalog,
+    /// The full backup that is in progress, or the last one if it has failed.
+    pub attempt: Option<Backup>,
+    /// The ID of the backup that is being verified.
+    pub being_verified: Option<String>,
+    /// What the recorder of the continuous backup is doing.
+    pub recorder: RecorderStatus,
+    /// The newest prefix restore.
+    pub prefix_restore: Option<PartialRestore>,
+    /// The background jobs that make no progress.
+    pub overdue_jobs: Vec<OverdueJob>,
+    /// The store says that an earlier installation's newer backups are elsewhere.
+    pub moved: Option<MovedStore>,
+    /// Why the current `backup.credentials` are unusable, so that the previous ones stay in force.
+    pub credentials_error: Option<String>,
+    /// Why the last comparison of the members' data has failed.
+    pub comparison_error: Option<String>,
+    /// Whether `migrate` has said within the last seconds that it runs.
+    pub is_migration_running: bool,
+    /// Whether a migration has begun, and has neither succeeded nor been dismissed.
+    pub is_migration_incomplete: bool,
+    pub(crate) config: Arc<Config>,
+    pub(crate) cluster: Arc<ClusterView>,
+    pub(crate) timetable: Timetable,
+    /// The backup whose verification failed last, and how.
+    pub(crate) not_verified: Option<(String, String)>,
+    /// How long the continuous backup has been on for this store and cluster.
+    pub(crate) recording_for: Option<Duration>,
+    /// The cluster's users and roles, while a watch runs.
+    pub(crate) auth: Option<Auth>,
+    /// The warnings that follow from the workers' failures, and not from the catalog.
+    pub(crate) worker_warnings: Vec<Warning>,
+}
+
+impl BackupFacts {
+    /// The `backup.*` options in effect.
+    #[must_use]
+    pub fn options(&self) -> &BackupOptions {
+        &self.config.options
+    }
+
+    /// What operators should know about their backups.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<Warning> {
+        let failure = self
+            .attempt
+            .as_ref()
+            .and_then(|attempt| attempt.error.clone());
+        let mut warnings = Vec::from_iter(failure.map(Warning::Failed));
+        let next_ms = self.timetable.next_ms(&self.catalog);
+        warnings.extend(self.catalog.warnings(next_ms, self.not_verified.as_ref()));
+        if self.cluster.supports_continuous_backup() {
+            warnings.extend(self.lag_warning());
+        }
+        warnings.extend_from_slice(&self.worker_warnings);
+        warnings
+    }
+
+    fn lag_warning(&self) -> Option<Warning> {
+        let lag = self.catalog.excessive_lag(self.recording_for?)?;
+        let due = self
+            .auth
+            .and_then(|auth| self.catalog.full_backup_due(auth));
+        let why = match (&self.recorder, due) {
+            (RecorderStatus::Blocked(why) | RecorderStatus::Stopped(Some(why)), _) => {
+                why.clone()
+            }
+            (_, Some(due)) => {
+                let (_, reason) = describe_due(due);
+                format!("it waits for a full backup, because {reason}")
+            }
+            _ => "it waits for the watch or the store".to_owned(),
+        };
+        Some(Warning::Behind {
+            seconds: lag.as_secs(),
+            why,
+        })
+    }
+
+    /// How far the continuous backup is behind the cluster. `None` if it is off.
+    #[must_use]
+    pub fn continuous_lag(&self) -> Option<Duration> {
+        Some(self.catalog.lag(self.recording_for?))
+    }
+
+    /// The last revision of the current cluster that the continuous backup has stored. `None` if it is off.
+    #[must_use]
+    pub fn recorded_revision(&self) -> Option<i64> {
+        if !self.options().continuous {
+            return None;
+        }
+        let cluster_id = self.cluster.id.map(|id| id.to_string()).unwrap_or_default();
+        let timeline = self.catalog.timeline(&cluster_id, View::Stored);
+        Some(timeline.end().map_or(0, |end| end.revision))
+    }
+
+    /// When the newest intact backup began, in milliseconds since 1970.
+    #[must_use]
+    pub fn newest_backup_at_ms(&self) -> Option<u64> {
+        Some(self.catalog.newest_intact_backup()?.begun_at_ms)
+    }
+
+    /// Whether a test could restore the newest backup. `None` if it has not been tested.
+    #[must_use]
+    pub fn is_newest_verified(&self) -> Option<bool> {
+        Some(
+            self.catalog
+                .newest_backup()?
+                .verified
+                .as_ref()?
+                .error
+                .is_none(),
+        )
+    }
+
+    /// Whether the stores are known to lack the archive with this path or URL.
+    #[must_use]
+    pub fn lacks_archive(&self, location: &str) -> bool {
+        let listing = self.catalog.listing();
+        let is_in_unreadable_store = listing.unreadable_stores.iter().any(|(url, _)| {
+            let path = url.strip_prefix("file://").unwrap_or(url);
+            url.starts_with(SANDBOX_SCHEME) || location.starts_with(path)
+        });
+        let folder = location.rsplit('/').nth(1);
+        listing.has_backups_listed
+            && !is_in_unreadable_store
+            && location.contains(ARCHIVE)
+            && folder.and_then(|id| self.catalog.get(id)).is_none()
+    }
+}

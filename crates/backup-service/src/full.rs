@@ -1,0 +1,50 @@
+//! Full backups, one at a time. `procedure` takes one from a member, `import` and `volume_upload` store an upload, and
+//! `attempt` follows each of them from its ID to its result.
+
+mod attempt;
+mod import;
+mod procedure;
+mod steps;
+mod upload_format;
+mod volume_upload;
+
+use std::sync::Arc;
+
+pub(crate) use self::import::Scanned;
+pub use self::import::Upload;
+pub(crate) use self::procedure::{BackupRequest, RetentionMode};
+pub use self::procedure::{RunningBackup, StoredBackup};
+pub use self::volume_upload::{VolumeData, VolumeUpload};
+use crate::environment::Environment;
+use crate::recorder::Recorder;
+use crate::repository::Repository;
+use crate::retention::Retention;
+use crate::verification::Verifier;
+
+pub(crate) struct FullBackups {
+    env: Arc<Environment>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    verifier: Arc<Verifier>,
+    pub(crate) retention: Arc<Retention>,
+}
+
+impl FullBackups {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        verifier: Arc<Verifier>,
+        retention: Arc<Retention>,
+    ) -> Self {
+        FullBackups {
+            env: Arc::clone(&repository.env),
+            repository,
+            recorder,
+            verifier,
+            retention,
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

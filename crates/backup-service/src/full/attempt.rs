@@ -1,0 +1,364 @@
+//! The backup in progress: its ID, its progress, its cancellation, and how it ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupState};
+use etcd_backup::catalog::{Catalog, Trigger};
+use etcd_backup::{Manifest, Store, Writing, order, store};
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::{BackupRequest, FullBackups};
+use crate::error::{BackupError, catch_panic};
+use crate::jobs::{Job, JobKind, RegisteredJob};
+use crate::state::{Attempt, Preemption};
+use parking_lot::MappedMutexGuard;
+
+/// How long a copy may go on when nobody wants it any more.
+const CANCELED_WITHIN: Duration = Duration::from_secs(20);
+/// How long the report of a failure waits for the removal of the backup's files, which then continues.
+const DISCARDED_WITHIN: Duration = Duration::from_secs(5);
+
+const INTERRUPTED: &str = "the scheduler restarted, or a standby took over";
+
+/// An ID, and the right to write a backup. Its job is registered, so the backup can be cancelled before it runs.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub(crate) backup: Backup,
+    job: RegisteredJob,
+}
+
+impl FullBackups {
+    fn state(&self) -> MappedMutexGuard<'_, Attempt> {
+        self.env.part(|state| &mut state.attempt)
+    }
+
+    fn change_attempt<T>(&self, change: impl FnOnce(&mut Attempt) -> T) -> T {
+        self.env.update(|state| change(&mut state.attempt))
+    }
+
+    /// The backup that is under way, or the last one if it failed.
+    pub(crate) fn attempt(&self) -> Option<Backup> {
+        self.state().backup.clone()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.attempt()
+            .is_some_and(|backup| backup.state == BackupState::Running)
+    }
+
+    /// # Errors
+    ///
+    /// If another backup is in progress.
+    pub(crate) fn reserve(
+        &self,
+        by: &str,
+        parent: &Job,
+    ) -> Result<Reservation, BackupError> {
+        self.reserve_for(&BackupRequest {
+            parent: parent.clone(),
+            ..BackupRequest::regular(by)
+        })
+    }
+
+    pub(super) fn reserve_for(
+        &self,
+        request: &BackupRequest,
+    ) -> Result<Reservation, BackupError> {
+        let (catalog, now_ms) = (self.repository.catalog(), self.env.now_ms());
+        // Nobody can read the ID before this closure has returned.
+        self.change_attempt(|attempt| {
+            let backup = attempt.enter(request, &catalog, now_ms)?;
+            let job = self
+                .env
+                .jobs
+                .register(JobKind::Backup(backup.id.clone()), &request.parent);
+            Ok(Reservation { backup, job })
+        })
+    }
+
+    /// Cancels a running backup of the default schedule, and waits for its end. That is no failure, and it is taken later.
+    pub(crate) async fn preempt(&self) {
+        let preempted = self.change_attempt(|attempt| {
+            let backup = attempt.backup.as_ref()?;
+            if backup.state != BackupState::Running
+                || attempt.preemption == Preemption::Never
+            {
+                return None;
+            }
+            attempt.preemption = Preemption::Requested;
+            Some(backup.id.clone())
+        });
+        if let Some(id) = preempted {
+            self.env.jobs.cancel(&JobKind::Backup(id.clone()));
+            let _ = timeout(CANCELED_WITHIN, self.copy_ended(&id)).await;
+        }
+    }
+
+    /// Calls `start` again whenever the backup that it was refused for has ended.
+    pub(crate) async fn when_idle<T>(
+        &self,
+        start: impl Fn() -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        loop {
+            match start() {
+                Err(BackupError::Busy(id)) => {
+                    info!(id, "waiting for the end of a backup");
+                    self.preempt().await;
+                    self.copy_ended(&id).await;
+                }
+                started => return started,
+            }
+        }
+    }
+
+    /// Runs `write` as the job of a reservation, and records how it has ended. A backup that does not succeed leaves no
+    /// manifest, or a later listing would show it as complete.
+    pub(crate) async fn supervise<F: Future<Output = Result<Manifest, BackupError>>>(
+        &self,
+        reservation: Reservation,
+        write: impl FnOnce(Backup, Job) -> F,
+    ) -> Result<Manifest, BackupError> {
+        let Reservation { backup, job } = reservation;
+        let id = backup.id.clone();
+        let unfinished = self.repository.begin_backup(&id);
+        self.env.persist().await;
+        let written = job.run(|job| {
+            self.env.while_locked(async move {
+                let manifest = write(backup, job.clone()).await?;
+                job.check_cancelled()?;
+                Ok(manifest)
+            })
+        });
+        let result = catch_panic(async { written.await?? }).await;
+        let committed = self.state().committed.take();
+        match &result {
+            Ok(manifest) => {
+                let (revision, bytes) = (manifest.revision, manifest.archive_bytes);
+                info!(id, revision, bytes, "the backup is complete");
+                drop(unfinished);
+                self.repository.add(manifest.clone());
+                self.forget(&id);
+                self.env.announce(What::BackupComplete { id }, None);
+            }
+            Err(why) => {
+                if let Some(manifest) = committed {
+                    self.discard(manifest).await;
+                }
+                drop(unfinished);
+                self.record_failure(id, why);
+            }
+        }
+        self.env.notify();
+        self.env.persist().await;
+        result
+    }
+
+    /// Completes the archive, and writes the manifest.
+    pub(super) async fn commit(
+        &self,
+        store: &Store,
+        writing: Writing,
+        manifest: Manifest,
+    ) -> Result<Manifest, BackupError> {
+        // A write that fails or is dropped may have reached the store all the same.
+        self.state().committed = Some(Manifest {
+            is_encrypted: !store.key_ids().is_empty(),
+            ..manifest.clone()
+        });
+        Ok(writing.finish(manifest).await?)
+    }
+
+    async fn discard(&self, manifest: Manifest) {
+        let retention = Arc::clone(&self.retention);
+        let discarded = self.env.jobs.spawn(async move {
+            let id = manifest.id.clone();
+            if let Err(error) = retention.discard_failed(manifest).await {
+                warn!(id, %error, "cannot delete the files of a failed backup");
+            }
+        });
+        let _ = timeout(DISCARDED_WITHIN, discarded).await;
+    }
+
+    /// Ends the attempt, and announces the failure unless the backup has only given way to another.
+    fn record_failure(&self, id: String, why: &BackupError) {
+        if self.state().preemption == Preemption::Requested {
+            info!(id, "the scheduled backup gives way to a request");
+            self.forget(&id);
+            return;
+        }
+        let error = if is_lack_of_space(why) {
+            format!("{why}. `backup delete ID` frees space, also that of a pinned backup")
+        } else {
+            why.to_string()
+        };
+        self.change_attempt(|attempt| {
+            if let Some(backup) = &mut attempt.backup {
+                backup.state = BackupState::Failed;
+                backup.error = Some(error);
+            }
+        });
+        self.announce_failure(id, why);
+    }
+
+    fn announce_failure(&self, id: String, why: &BackupError) {
+        warn!(id, %why, "the backup failed");
+        self.env
+            .announce(What::BackupFailed { id }, Some(why.to_string()));
+    }
+
+    /// Notes how much was copied.
+    pub(crate) fn note_progress(&self, copied: u64, length: u64, job: &Job) {
+        job.progress();
+        if let Some(backup) = &mut self.state().backup {
+            (backup.copied_bytes, backup.database_bytes) = (copied, length);
+        }
+    }
+
+    /// Forgets a backup that is complete, or has failed.
+    pub(crate) fn forget(&self, id: &str) {
+        self.change_attempt(|attempt| {
+            attempt.backup.take_if(|it| it.id == id);
+        });
+    }
+
+    /// Waits until nobody copies this backup any more. Returns what is left of it if it failed.
+    pub(crate) async fn copy_ended(&self, id: &str) -> Option<Backup> {
+        let ended = self.env.wait_for(|state| match &state.attempt.backup {
+            Some(backup) if backup.id != id => Some(None),
+            Some(backup) if backup.state == BackupState::Running => None,
+            failed => Some(failed.clone()),
+        });
+        ended.await
+    }
+
+    /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
+    pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, BackupError> {
+        if self.attempt().is_none_or(|attempt| attempt.id != id) {
+            return Ok(None);
+        }
+        let was_running = self.is_running();
+        self.env.jobs.cancel(&JobKind::Backup(id.to_owned()));
+        let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
+            .await
+            .map_err(|_| BackupError::Busy(id.to_owned()))?;
+        if was_running && failed.is_some() {
+            self.change_attempt(|attempt| attempt.cancelled = Some(id.to_owned()));
+        }
+        self.forget(id);
+        Ok(failed)
+    }
+
+    /// Adds the reason if a backup is unknown because it was cancelled or interrupted.
+    pub(crate) fn explain_cancelled(&self, error: BackupError) -> BackupError {
+        let BackupError::Unknown(id) = &error else {
+            return error;
+        };
+        let attempt = self.state();
+        let is_it = |backup: &&Backup| backup.id == *id;
+        let cause = if attempt.cancelled.as_ref() == Some(id) {
+            Some(BackupError::Canceled.to_string())
+        } else if attempt.interrupted.iter().any(|backup| is_it(&backup)) {
+            Some(INTERRUPTED.to_owned())
+        } else {
+            // The listing that did not find it may have settled it.
+            attempt
+                .backup
+                .iter()
+                .find(is_it)
+                .and_then(|backup| backup.error.clone())
+        };
+        match cause {
+            Some(cause) => BackupError::NotCovered(format!(
+                "there is no complete backup {id}: {cause}"
+            )),
+            None => error,
+        }
+    }
+
+    /// Reports the previous scheduler's attempt as failed, once the store is known to lack it.
+    pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
+        let interrupted = self
+            .state()
+            .interrupted
+            .take_if(|_| catalog.listing().has_backups_listed);
+        if let Some(backup) = interrupted
+            && catalog
+                .get(&backup.id)
+                .is_none_or(|entry| entry.manifest.is_placeholder())
+        {
+            let error = BackupError::Interrupted(INTERRUPTED.to_owned());
+            self.announce_failure(backup.id.clone(), &error);
+            // An attempt of this scheduler is more important.
+            self.change_attempt(|attempt| {
+                attempt.backup.get_or_insert(Backup {
+                    state: BackupState::Failed,
+                    error: Some(error.to_string()),
+                    ..backup
+                });
+            });
+        }
+    }
+}
+
+/// Only the advice depends on this, since no standard says how an object store reports it.
+fn is_lack_of_space(error: &BackupError) -> bool {
+    // The codes of MinIO and Ceph, HTTP's status 507, and the errors of a file system.
+    const SIGNS: [&str; 6] = [
+        "storagefull",
+        "quotaexceeded",
+        "insufficientcapacity",
+        "insufficient storage",
+        "no space left",
+        "quota exceeded",
+    ];
+    match error {
+        BackupError::NoSpace { .. } | BackupError::DiskLimit { .. } => true,
+        BackupError::Store(error) => {
+            let text = error.to_string().to_lowercase();
+            SIGNS.iter().any(|sign| text.contains(sign))
+        }
+        _ => false,
+    }
+}
+
+impl Attempt {
+    fn enter(
+        &mut self,
+        request: &BackupRequest,
+        catalog: &Catalog,
+        now_ms: u64,
+    ) -> Result<Backup, BackupError> {
+        if let Some(last) = &self.backup
+            && last.state == BackupState::Running
+        {
+            return Err(BackupError::Busy(last.id.clone()));
+        }
+        // IDs have whole seconds. The clock may have been ahead for the last one.
+        let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
+            now_ms
+        } else {
+            now_ms.max(self.begun_at_ms + 1000)
+        };
+        while catalog.get(&store::id(begun_at_ms)).is_some() {
+            begun_at_ms += 1000;
+        }
+        self.begun_at_ms = begun_at_ms;
+        self.preemption = match request.trigger {
+            Trigger::DefaultSchedule => Preemption::Allowed,
+            Trigger::Request | Trigger::Schedule => Preemption::Never,
+        };
+
+        let backup = Backup {
+            id: store::id(begun_at_ms),
+            by: request.by.clone(),
+            label: request.label.clone(),
+            is_scheduled: request.trigger.is_scheduled(),
+            begun_at_ms,
+            ..Backup::default()
+        };
+        Ok(self.backup.insert(backup).clone())
+    }
+}

@@ -1,0 +1,256 @@
+//! The one way to take a backup of the cluster: a [`BackupRequest`], and the steps that carry it out.
+
+use std::sync::Arc;
+
+use etcd_api::backups::Backup;
+use etcd_backup::catalog::{BackupKind, Trigger};
+use etcd_backup::manifest::FORMAT;
+use etcd_backup::{Manifest, Store, StoreError};
+use tokio::sync::oneshot;
+
+use super::attempt::Reservation;
+use super::{FullBackups, steps};
+use crate::cluster::Donors;
+use crate::decision::SpaceClaim;
+use crate::error::BackupError;
+use crate::jobs::Job;
+
+#[derive(Clone)]
+pub(crate) struct BackupRequest {
+    /// Who asks, as `backup list` shows it.
+    pub(crate) by: String,
+    /// The job that asks, or a root. It tells the breaker whether an operator has asked.
+    pub(crate) parent: Job,
+    pub(crate) kind: BackupKind,
+    pub(crate) trigger: Trigger,
+    pub(crate) label: Option<String>,
+    pub(crate) retention: RetentionMode,
+    /// Whether `backup.verify` applies to it.
+    pub(crate) verify: bool,
+}
+
+/// When a backup lets retention delete other ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RetentionMode {
+    Never,
+    /// Only if the store has no space for the backup.
+    WhenFull,
+    /// After the backup, and as with `WhenFull` before it.
+    Always,
+}
+
+impl BackupRequest {
+    /// A regular backup by the scheduler, which retention and a verification follow.
+    pub(crate) fn regular(by: &str) -> Self {
+        BackupRequest {
+            by: by.to_owned(),
+            parent: Job::default(),
+            kind: BackupKind::Regular,
+            trigger: Trigger::Request,
+            label: None,
+            retention: RetentionMode::Always,
+            verify: true,
+        }
+    }
+
+    /// Saves the current data before `restored` is restored.
+    pub(crate) fn safety(restored: &str, parent: &Job) -> Self {
+        BackupRequest {
+            by: format!("{} {restored}", BackupKind::SAFETY_PREFIX),
+            parent: parent.clone(),
+            kind: BackupKind::Safety,
+            trigger: Trigger::Request,
+            label: None,
+            retention: RetentionMode::WhenFull,
+            verify: false,
+        }
+    }
+}
+
+/// A backup that has an ID. It runs to its end also if this is dropped.
+pub struct RunningBackup {
+    /// The backup as it begins.
+    pub backup: Backup,
+    result: oneshot::Receiver<Result<StoredBackup, BackupError>>,
+}
+
+impl RunningBackup {
+    /// Waits for the backup, and for the retention after it.
+    pub async fn result(self) -> Result<StoredBackup, BackupError> {
+        self.result.await.unwrap_or(Err(BackupError::Crashed))
+    }
+}
+
+/// A complete backup.
+pub struct StoredBackup {
+    /// What the store says of it.
+    pub manifest: Manifest,
+    /// The path or URL of its archive.
+    pub location: String,
+}
+
+impl FullBackups {
+    /// Starts a backup in the background.
+    ///
+    /// # Errors
+    ///
+    /// If another one is in progress.
+    pub(crate) fn submit(
+        self: &Arc<Self>,
+        request: BackupRequest,
+    ) -> Result<RunningBackup, BackupError> {
+        let reservation = self.reserve_for(&request)?;
+        Ok(RunningBackup {
+            backup: reservation.backup.clone(),
+            result: self
+                .env
+                .jobs
+                .spawn(Arc::clone(self).run(request, reservation)),
+        })
+    }
+
+    /// Starts a backup as soon as no other one is in progress.
+    pub(crate) async fn submit_when_idle(
+        self: &Arc<Self>,
+        request: BackupRequest,
+    ) -> Result<RunningBackup, BackupError> {
+        let submitted = self.when_idle(|| self.submit(request.clone()));
+        request.parent.wait_for(submitted).await
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        request: BackupRequest,
+        reservation: Reservation,
+    ) -> Result<StoredBackup, BackupError> {
+        let (repository, env) = (&self.repository, &self.env);
+        let mut location = String::new();
+        let take = async |backup: Backup, job: Job| {
+            // 1. Open the store. One that cannot be read is found out before a member is asked for all its data.
+            let store = job.interruptible(self.open_listed_store(&job)).await?;
+
+            // 2. Ask a member for a snapshot.
+            let donors = match request.kind {
+                BackupKind::Safety => Donors::Left,
+                BackupKind::Regular | BackupKind::Import => Donors::Healthy,
+            };
+            let snapshot = job.interruptible(async {
+                env.cluster.wait_for_probes().await;
+                // Asked first: a change after it must cause another backup.
+                let auth = steps::auth(&self).await;
+                let snapshot = env.cluster.snapshot(donors, job.initiator()).await;
+                Ok((auth, snapshot.map_err(BackupError::NoSource)?))
+            });
+            let (auth, snapshot) = snapshot.await?;
+            let (source, _reading) = (snapshot.source, snapshot.reading);
+            let cluster_id = source.cluster_id.to_string();
+            let mut manifest = Manifest {
+                format: FORMAT,
+                id: backup.id,
+                service: env.service.clone(),
+                timeline: repository.catalog().info(&cluster_id).cloned(),
+                cluster_id,
+                pod: source.pod.to_string(),
+                etcd_version: snapshot.version.clone(),
+                revision: snapshot.revision,
+                by: backup.by,
+                begun_at_ms: backup.begun_at_ms,
+                database_bytes: snapshot.length,
+                auth,
+                kind: Some(request.kind),
+                trigger: Some(request.trigger),
+                label: backup.label,
+                ..Manifest::default()
+            };
+
+            // 3. Check that the store has space for it.
+            self.ensure_space(&store, snapshot.length, &request, &job)
+                .await?;
+
+            let mut writing = store.begin(
+                &manifest.cluster_id,
+                manifest.begun_at_ms,
+                snapshot.length,
+            )?;
+            let copied = job.interruptible(async {
+                // 4. Copy the snapshot, while the member counts its keys.
+                let (copied, content) = tokio::join!(
+                    steps::copy(
+                        &self,
+                        snapshot.pieces,
+                        snapshot.length,
+                        &mut writing,
+                        &job
+                    ),
+                    steps::content(&self, &source, manifest.revision)
+                );
+                copied?;
+                manifest.content = content;
+                manifest.ended_at_ms = env.now_ms();
+
+                // 5. Compare it with the earlier backups, which it must not displace if it lacks their data.
+                steps::assess_doubt(&self, &store, &mut manifest).await;
+                Ok(())
+            });
+            if let Err(error) = Box::pin(copied).await {
+                writing.abort().await;
+                return Err(error);
+            }
+
+            // 6. Complete the archive, and write the manifest.
+            let manifest = self.commit(&store, writing, manifest).await?;
+            location = store.location(&manifest);
+            Ok(manifest)
+        };
+
+        // 7. Record and report the result. After a failure or a cancellation, remove what step 6 has written.
+        let result = self.supervise(reservation, take).await;
+
+        // 8. Delete the backups that it displaces, or that were in its way.
+        // Only a directory shows its free space, so any refusal of another store may mean that it is full.
+        let is_refused = matches!(result, Err(BackupError::Store(StoreError::Store(_))));
+        if is_refused && request.retention != RetentionMode::Never {
+            self.retention
+                .delete_old(request.trigger, &request.parent)
+                .await;
+        }
+        let manifest = result?;
+        if request.retention == RetentionMode::Always {
+            self.retention
+                .delete_displaced_by(&manifest, &request.parent)
+                .await;
+        }
+
+        // 9. Have it verified.
+        if request.verify {
+            self.verifier.add_new_backup(&manifest);
+        }
+        Ok(StoredBackup { manifest, location })
+    }
+
+    async fn open_listed_store(&self, job: &Job) -> Result<Store, BackupError> {
+        if self.repository.listing_age().is_none() {
+            // Its error says more than that of a listing, which other callers may share.
+            self.repository.store().await?;
+            job.wait_for(self.repository.list()).await?;
+        }
+        let store = self.repository.store_for_data().await?;
+        // They only refine the doubt, and must not prevent a backup.
+        let _ = self.repository.know_segments().await;
+        Ok(store)
+    }
+
+    async fn ensure_space(
+        &self,
+        store: &Store,
+        bytes: u64,
+        request: &BackupRequest,
+        job: &Job,
+    ) -> Result<(), BackupError> {
+        if request.retention == RetentionMode::Never {
+            return self.retention.check_space(store, bytes).await;
+        }
+        let claim = SpaceClaim::Snapshot(request.trigger);
+        self.retention.make_space(store, bytes, claim, job).await
+    }
+}

@@ -1,0 +1,150 @@
+//! The steps of a backup that read from a member or from earlier backups. `procedure` calls them.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use etcd_backup::catalog::DeletionSearch;
+use etcd_backup::manifest::{Auth, Content};
+use etcd_backup::{Manifest, Store, Writing};
+use futures_util::StreamExt;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::FullBackups;
+use crate::cluster::{MemberEndpoint, RequestLimits};
+use crate::error::BackupError;
+use crate::jobs::Job;
+use crate::recorder::{FLUSHED_WITHIN, auth_of};
+use etcd_admin::EtcdError;
+use futures_util::stream::BoxStream;
+
+/// Sets the doubt of a new backup, and the revision before the loss that causes it.
+pub(super) async fn assess_doubt(
+    backups: &FullBackups,
+    store: &Store,
+    manifest: &mut Manifest,
+) {
+    let catalog = backups.repository.catalog();
+    manifest.doubt = catalog.doubt(manifest);
+    manifest.largest_before = Some(catalog.largest_backup(&manifest.cluster_id));
+    let is_explained = Box::pin(is_explained_by_leases(backups, manifest));
+    if timeout(SEARCH_TIMEOUT, is_explained).await == Ok(Some(true)) {
+        manifest.doubt = None;
+    }
+    let search = timeout(SEARCH_TIMEOUT, intact_revision(backups, store, manifest));
+    manifest.intact_revision = search.await.ok().flatten();
+}
+
+pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
+    for source in &backups.env.view().members.reachable {
+        let asked = async {
+            backups
+                .env
+                .cluster
+                .connect(&source.url, RequestLimits::Short)
+                .await?
+                .authentication()
+                .await
+        };
+        if let Ok(status) = Box::pin(asked).await {
+            return Some(auth_of(status));
+        }
+    }
+    None
+}
+
+/// All keys of a member, to compare them with those of the backup. Those of a large database are only
+/// counted, since a member serves no client while it hashes.
+pub(super) async fn content(
+    backups: &FullBackups,
+    source: &MemberEndpoint,
+    revision: i64,
+) -> Option<Content> {
+    let url = &source.url;
+    let found = Box::pin(async {
+        let member = backups
+            .env
+            .cluster
+            .connect(url, RequestLimits::Default)
+            .await?;
+        if backups.env.view().members.can_hash_keys {
+            member.content(revision).await
+        } else {
+            member.count_keys(revision).await.map(Content::without_hash)
+        }
+    })
+    .await;
+    found
+        .inspect_err(|why| warn!(%why, "the keys of the backup are not counted"))
+        .ok()
+}
+
+/// Copies all of a snapshot. The end comes only when the checksum is right.
+pub(super) async fn copy(
+    backups: &FullBackups,
+    mut pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
+    length: u64,
+    writing: &mut Writing,
+    job: &Job,
+) -> Result<(), BackupError> {
+    let mut copied = 0;
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|why| BackupError::Interrupted(why.to_string()))?;
+        writing.put(&piece).await?;
+        copied += piece.len() as u64;
+        backups.note_progress(copied, length, job);
+    }
+    Ok(())
+}
+
+/// The backup is not complete until the search has ended.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Whether a doubted backup has enough keys if those of the earlier one that had leases do not count.
+async fn is_explained_by_leases(
+    backups: &FullBackups,
+    doubted: &Manifest,
+) -> Option<bool> {
+    let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
+    let keys = doubted.content?.keys;
+    let earlier = backups
+        .repository
+        .catalog()
+        .get(&doubt.better)?
+        .manifest
+        .clone();
+    let counts = backups.repository.count_keys(&earlier).await.ok()?;
+    Some(!etcd_backup::doubt::has_too_few_keys(
+        keys,
+        counts.keys - counts.leased_keys,
+    ))
+}
+
+/// The last revision before a doubted backup lost its keys, if the segments show it.
+async fn intact_revision(
+    backups: &FullBackups,
+    store: &Store,
+    doubted: &Manifest,
+) -> Option<i64> {
+    let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
+    backups.recorder.flush_changes(FLUSHED_WITHIN).await;
+    let catalog = backups.repository.catalog();
+    let Some((mut reached, segments)) = catalog.segments_with_loss(doubted) else {
+        return catalog.intact_revision(&doubt.better);
+    };
+    let mut search = DeletionSearch::default();
+    let mut batches = pin!(backups.repository.batches(
+        store,
+        &doubted.cluster_id,
+        segments
+    ));
+    while let Some((_, batch)) = batches.next().await {
+        for change in batch.ok()?.changes {
+            if change.revision == reached + 1 && reached < doubted.revision {
+                search.add(change.revision, change.key_delta());
+                reached = change.revision;
+            }
+        }
+    }
+    search.intact_revision
+}

@@ -1,0 +1,58 @@
+//! Compares members whose databases are too large for `HashKV`, which would stall them. Their snapshots are streamed one at
+//! a time, and the service hashes the keys.
+
+use std::collections::BTreeMap;
+
+use etcd_keys::Wanted;
+use etcd_launch::{MemberId, SlotName};
+
+use super::{KeyReader, spawn_thread};
+use crate::jobs::{Job, JobKind};
+
+/// The hashes of the members' keys at one revision.
+#[derive(Debug, Default)]
+pub struct MemberHashes {
+    /// The revision at which the keys were hashed.
+    pub revision: i64,
+    /// The member that has answered for each pod, and the hash of its keys.
+    pub hashes: BTreeMap<SlotName, (MemberId, u32)>,
+}
+
+impl KeyReader {
+    pub(crate) async fn compare_members(
+        &self,
+        pods: Vec<SlotName>,
+    ) -> Result<MemberHashes, String> {
+        let compare = |job| self.hash_members(pods, job);
+        let result = self
+            .env
+            .jobs
+            .run(JobKind::Comparison, &Job::default(), compare)
+            .await;
+        result.unwrap_or_else(|error| Err(error.to_string()))
+    }
+
+    async fn hash_members(
+        &self,
+        pods: Vec<SlotName>,
+        job: Job,
+    ) -> Result<MemberHashes, String> {
+        let mut round = MemberHashes::default();
+        for pod in pods {
+            let read = self.keys_from(Some(pod), &Wanted::default(), &job).await;
+            let (database, source) = read.map_err(|why| why.to_string())?;
+            if round.hashes.is_empty() {
+                round.revision = database.revision;
+            }
+            // Each snapshot follows a linearizable read, so one with a lower revision has diverged.
+            let revision = round.revision.min(database.revision);
+            let digest = spawn_thread(move || Ok(database.digest(revision)?)).await;
+            let digest = digest.map_err(|why| why.to_string())?;
+            let digest = digest.ok_or_else(|| {
+                format!("{pod} has compacted revision {revision} meanwhile")
+            })?;
+            round.hashes.insert(pod, (source.member_id, digest as u32));
+        }
+        Ok(round)
+    }
+}

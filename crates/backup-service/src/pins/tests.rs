@@ -1,0 +1,212 @@
+use std::sync::Arc;
+
+use etcd_api::backups::{BackupList, BackupOverview};
+use etcd_backup::Doubt;
+use etcd_backup::catalog::Trigger;
+
+use super::*;
+use crate::decision::decide;
+use crate::decision::tests::{
+    HOUR_MS, backup, catalog, deleted, retention, three_backups,
+};
+
+/// A scheduler, and a store that takes every file.
+#[derive(Default)]
+struct Installation {
+    backups: Vec<Manifest>,
+    files: BTreeSet<PinFile>,
+    held: HeldPins,
+    facts: PinFacts,
+    is_default_store: bool,
+}
+
+impl Installation {
+    fn with(backups: &[Manifest]) -> Self {
+        Installation {
+            backups: backups.to_vec(),
+            ..Installation::default()
+        }
+    }
+
+    fn catalog(&self, now_ms: u64) -> Catalog {
+        catalog(&self.backups, now_ms).with(|listing, _, policy| {
+            listing.pins = Arc::new(self.files.clone());
+            policy.is_own_disk = self.is_default_store;
+        })
+    }
+
+    /// Brings the files up to date, and returns what retention would delete with one backup to keep.
+    fn expired(&mut self, now_ms: u64) -> String {
+        self.held.update(&self.catalog(now_ms), &self.facts);
+        for pin in self.held.unwritten() {
+            self.files
+                .insert(PinFile::new(pin.clone(), TimelineId::new("c1")));
+        }
+        for file in self.held.obsolete_files(&self.catalog(now_ms), &self.facts) {
+            self.files.remove(&file);
+        }
+        let catalog = self.catalog(now_ms);
+        self.held.update(&catalog, &self.facts);
+        assert_eq!(self.held.unwritten().count(), 0);
+        let pins = Pins::new(catalog.listing(), &self.held, now_ms);
+        deleted(&decide(&catalog, &retention(), &pins))
+    }
+
+    fn lose_state(&mut self, now_ms: u64) {
+        self.held = HeldPins::default();
+        self.facts = PinFacts {
+            adopted_at_ms: Some(now_ms),
+            ..PinFacts::default()
+        };
+    }
+}
+
+fn safety(id: &str, revision: i64) -> Manifest {
+    Manifest {
+        kind: Some(BackupKind::Safety),
+        ..backup(id, revision)
+    }
+}
+
+#[test]
+fn a_safety_backup_stays_for_two_weeks_however_many_follow_it() {
+    let backups =
+        [1, 2, 3, 4, 5].map(|number| safety(&format!("s{number}"), number * 10));
+    for (is_default_store, now_ms, expected) in [
+        (false, TWO_WEEKS_MS, ""),
+        (false, TWO_WEEKS_MS + HOUR_MS, "s1"),
+        (true, TWO_WEEKS_MS, ""),
+        (true, TWO_WEEKS_MS + HOUR_MS, "s1"),
+    ] {
+        let mut installation = Installation {
+            is_default_store,
+            ..Installation::with(&backups)
+        };
+        // The last one is of a prefix restore.
+        for backup in &backups[..4] {
+            installation.held.add(safety_backup(backup));
+        }
+        let expired = installation.expired(now_ms);
+        assert_eq!(expired.trim_end_matches("11 16 21 26").trim(), expected);
+    }
+}
+
+#[test]
+fn the_backup_before_each_upgrade_stays_for_two_weeks() {
+    let backups = three_backups();
+    for (target, now_ms, expected) in [
+        ("t2", DAY_MS, ""),
+        // The same update has repeated its backup.
+        ("t1", DAY_MS, "a "),
+        ("t2", TWO_WEEKS_MS + HOUR_MS, "a "),
+        ("t2", TWO_WEEKS_MS + 2 * HOUR_MS, "a b "),
+    ] {
+        let mut installation = Installation::with(&backups);
+        installation.held.add(before_upgrade(&backups[0], "t1"));
+        installation.expired(DAY_MS);
+        installation.held.add(before_upgrade(&backups[1], target));
+        assert_eq!(
+            installation.expired(now_ms),
+            format!("{expected}11 16 21 26"),
+            "{target} at {now_ms}"
+        );
+    }
+}
+
+#[test]
+fn the_pin_of_a_volume_ends_only_if_this_state_has_seen_the_volume_go() {
+    for (is_state_lost, expected) in [(false, "a b"), (true, "b")] {
+        let mut installation = Installation::with(&three_backups());
+        installation.facts.volume_backups.insert("a".to_owned());
+        assert_eq!(installation.expired(1000 * DAY_MS), "b 11 16 21 26");
+        installation.facts.volume_backups.clear();
+        if is_state_lost {
+            installation.lose_state(0);
+        }
+        assert_eq!(
+            installation.expired(1000 * DAY_MS),
+            format!("{expected} 11 16 21 26")
+        );
+    }
+}
+
+#[test]
+fn the_pin_of_another_installation_holds_and_ends_but_is_never_removed() {
+    let mut installation = Installation::with(&three_backups());
+    let foreign = PinFile::new(restore_source("a", 0).unwrap(), TimelineId::new("drill"));
+    installation.files.insert(foreign.clone());
+    assert_eq!(installation.expired(DAY_MS - 1), "b 11 16 21 26");
+    assert_eq!(installation.expired(DAY_MS), "a b 11 16 21 26");
+    assert_eq!(installation.files, [foreign].into());
+}
+
+#[test]
+fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
+    let of_volume = |id, revision| Manifest {
+        by: "the retained volume on agent-1".to_owned(),
+        ..safety(id, revision)
+    };
+    let mut installation = Installation::with(&[
+        backup("a", 10),
+        of_volume("v", 10),
+        backup("b", 20),
+        backup("c", 30),
+        of_volume("w", 30),
+        backup("d", 40),
+        of_volume("x", 40),
+    ]);
+    let adopted_at_ms = 2 * HOUR_MS + 1;
+    installation.lose_state(adopted_at_ms);
+    assert_eq!(installation.expired(DAY_MS), "c w");
+    let catalog = installation.catalog(DAY_MS);
+    let pins = Pins::new(catalog.listing(), &installation.held, DAY_MS).listed(&catalog);
+    assert_eq!(
+        BackupOverview::new(BackupList::default(), pins)
+            .describe_pins(|at_ms| format!("hour {}", at_ms / HOUR_MS)),
+        [
+            "v is pinned until you unpin or delete it: it has the data of a retained volume, from before the scheduler \
+             lost its state.",
+            "2 backups from a to b are pinned until hour 338: they are from before the scheduler lost its state."
+        ]
+    );
+
+    // An operator unpins one.
+    installation.files.retain(|file| file.pin.backup != "b");
+    assert_eq!(
+        installation.expired(adopted_at_ms + TWO_WEEKS_MS - 1),
+        "b c w"
+    );
+    assert_eq!(
+        installation.expired(adopted_at_ms + TWO_WEEKS_MS),
+        "a b c w 11 16 21 26"
+    );
+}
+
+#[test]
+fn an_adoption_guesses_no_pin_where_pins_are_files() {
+    let mut installation = Installation::with(&three_backups());
+    installation.backups[2].trigger = Some(Trigger::Request);
+    installation.lose_state(DAY_MS);
+    assert_eq!(installation.expired(DAY_MS), "a b 11 16 21 26");
+}
+
+#[test]
+fn the_point_before_a_key_loss_stays_for_at_least_a_day_after_the_warning() {
+    let doubted = Manifest {
+        doubt: Some(Doubt {
+            better: "a".to_owned(),
+            why: String::new(),
+            begins_anew: false,
+        }),
+        intact_revision: Some(18),
+        ..backup("b", 30)
+    };
+    let mut installation = Installation::with(&[backup("a", 10), doubted]);
+    for now_ms in [100 * DAY_MS, 101 * DAY_MS, 200 * DAY_MS - 1] {
+        assert_eq!(installation.expired(now_ms), "21 26");
+        assert_eq!(installation.files.len(), 1);
+    }
+    installation.backups.push(backup("c", 40));
+    assert_eq!(installation.expired(201 * DAY_MS - 1), "21 26");
+    assert_eq!(installation.expired(201 * DAY_MS), "a 11 16 21 26");
+}

@@ -1,0 +1,151 @@
+//! What it costs a member to serve a watch that is behind. For each batch, etcd copies all later revisions
+//! into memory and holds back writes meanwhile (etcd: `syncWatchers`).
+
+use etcd_admin::counters::WriteCounters;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{Stream, StreamExt, future};
+
+use super::Recorder;
+use std::sync::Arc;
+
+/// Raft entries may take half of a member's memory, and etcd holds up to three copies of a backlog: the
+/// events, their encoding, and the garbage of the previous batch.
+const MEMORY_SHARE: u64 = 16;
+/// The time to catch up is quadratic in the number of revisions.
+const MAX_REVISIONS: i64 = 200_000;
+
+/// Why a watch must not catch up.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum OverBudget {
+    #[error("the watch was more than {MAX_REVISIONS} revisions behind")]
+    Revisions,
+    #[error("the watch was up to {} MB behind, and catching up may take {} MB of a member's memory", .bytes >> 20, .budget >> 20)]
+    Memory { bytes: u64, budget: u64 },
+}
+
+impl Recorder {
+    pub(super) fn backlog_budget(&self) -> u64 {
+        self.env.view().members.memory_bytes / MEMORY_SHARE
+    }
+
+    fn read_counters(&self) -> impl Stream<Item = (String, WriteCounters)> + use<> {
+        let sources = self.env.view().members.reachable.clone();
+        let readings = sources.into_iter().map(|source| {
+            let cluster = Arc::clone(&self.env.cluster);
+            async move {
+                let counters = cluster.write_counters(&source.url).await?;
+                Some((source.url, counters))
+            }
+        });
+        FuturesUnordered::from_iter(readings).filter_map(future::ready)
+    }
+
+    /// `heads` are the last revision that is stored, and the last that is received.
+    pub(super) async fn update_baselines(&self, heads: [i64; 2]) {
+        let readings: Vec<_> = self.read_counters().collect().await;
+        if !readings.is_empty() {
+            self.state().progress.baselines.update(readings, heads);
+        }
+    }
+
+    /// An upper bound in bytes for the changes after `head`, in a database with `used_bytes` at `revision`.
+    pub(super) async fn check_backlog(
+        &self,
+        head: i64,
+        revision: i64,
+        used_bytes: u64,
+    ) -> Result<u64, OverBudget> {
+        match revision - head {
+            0 => return Ok(0),
+            1..=MAX_REVISIONS => {}
+            _ => return Err(OverBudget::Revisions),
+        }
+        let budget = self.backlog_budget();
+        let mut bytes = used_bytes;
+        let mut readings = self.read_counters();
+        // All members apply the same writes, so any of them can tell.
+        while bytes > budget {
+            let (url, reading) = readings
+                .next()
+                .await
+                .ok_or(OverBudget::Memory { bytes, budget })?;
+            let counted = self
+                .state()
+                .progress
+                .baselines
+                .bytes_after(head, &url, &reading);
+            if let Some(counted) = counted
+                && reading.revision >= revision
+            {
+                bytes = bytes.min(counted);
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::state::recording::Baselines;
+    use crate::tests::samples;
+
+    /// Each revision has 1,000 bytes.
+    fn reading(started_ms: u64, revision: i64) -> WriteCounters {
+        serde_json::from_value(json!({
+            "started_ms": started_ms, "revision": revision, "put_bytes": revision * 1000,
+            "puts": 0, "deletes": 0, "keys": 0, "snapshots_received": 0,
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn the_baseline_of_the_stored_head_outlasts_a_store_outage() {
+        let mut baselines = Baselines::default();
+        for revision in (10..=100).step_by(10) {
+            baselines.update(
+                vec![("a".to_owned(), reading(1, revision))],
+                [25, revision - 5],
+            );
+        }
+        let kept = serde_json::to_value(&baselines).unwrap();
+        assert_eq!(kept["a"].as_array().unwrap().len(), 3);
+        for (head, started_ms, expected) in [
+            (25, 1, Some(90_000)),
+            (95, 1, Some(20_000)),
+            (19, 1, None),
+            (95, 2, None),
+        ] {
+            assert_eq!(
+                baselines.bytes_after(head, "a", &reading(started_ms, 110)),
+                expected
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn without_counters_the_whole_database_counts() {
+        let state = tempfile::tempdir().unwrap();
+        let mut view = samples::unhealthy_view();
+        view.members.memory_bytes = 256 << 20;
+        let backups = samples::backups(state.path(), view);
+        let budget = 16 << 20;
+        let bytes = budget + 1;
+        for (behind, used_bytes, expected) in [
+            (0, bytes, Ok(0)),
+            (1, budget, Ok(budget)),
+            (1, bytes, Err(OverBudget::Memory { bytes, budget })),
+            (200_001, 1, Err(OverBudget::Revisions)),
+        ] {
+            assert_eq!(
+                backups
+                    .recorder
+                    .check_backlog(5, 5 + behind, used_bytes)
+                    .await,
+                expected
+            );
+        }
+    }
+}

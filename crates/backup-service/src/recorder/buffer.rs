@@ -1,0 +1,258 @@
+//! Collects the changes of one watch into segments. It does no I/O, and times are arguments.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use etcd_admin::counters::EVENT_BYTES;
+use etcd_admin::watching::Revision;
+use etcd_backup::store::Segment;
+use etcd_backup::timeline::Head;
+use etcd_keys::changes::{Batch, Change, FORMAT};
+use etcd_launch::LogPosition;
+
+use crate::state::recording::Ttls;
+
+pub(super) const SEGMENT_BYTES: usize = 8 << 20;
+const SEGMENT_MS: u64 = 10_000;
+/// A change that may be older than this when it is seen has only a time range.
+const LATE_AFTER_MS: u64 = 2_000;
+
+/// The result of a linearizable read: no later revision was acknowledged before its time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Checkpoint {
+    /// When the read was sent.
+    pub(super) at_ms: u64,
+    pub(super) revision: i64,
+    /// A Raft entry that the member had applied before.
+    pub(super) applied: LogPosition,
+}
+
+/// The watch has skipped a revision.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Skipped;
+
+/// A segment in memory.
+pub(super) struct PendingSegment {
+    pub(super) segment: Segment,
+    opened_ms: u64,
+    pub(super) encoded: Vec<u8>,
+    pub(super) leases: Ttls,
+}
+
+impl PendingSegment {
+    /// What follows the encoded changes.
+    pub(super) fn trailer(&self) -> Vec<u8> {
+        let ttls = self.leases.iter();
+        let ttls = ttls.filter_map(|(id, ttl)| Some((*id, ttl.filter(|it| *it > 0)?)));
+        let (mut encoded, leases) = (Vec::new(), ttls.collect());
+        let batch = Batch {
+            format: FORMAT,
+            leases,
+            ..Batch::default()
+        };
+        batch.append_to(&mut encoded);
+        encoded
+    }
+}
+
+pub(super) struct SegmentBuffer {
+    /// How far the watch has got, stored or not.
+    pub(super) head: Head,
+    /// The changes up to here happened before the watch started.
+    late_until: i64,
+    /// The newest checkpoint that the watch has reached, and those that it has not.
+    reached: Option<Checkpoint>,
+    ahead: VecDeque<Checkpoint>,
+    pub(super) open: Option<PendingSegment>,
+    /// Whether a full segment is being compressed, which takes the memory of two.
+    pub(super) is_packing: bool,
+    /// No more changes will come.
+    pub(super) has_ended: bool,
+    /// What all changes so far would take of a member's memory.
+    pub(super) received_bytes: u64,
+}
+
+impl SegmentBuffer {
+    pub(super) fn new(head: Head, first: Checkpoint) -> Self {
+        let mut buffer = SegmentBuffer::for_history(head, first.revision);
+        buffer.note(first);
+        buffer
+    }
+
+    /// For changes up to a revision that have happened already.
+    pub(super) fn for_history(head: Head, late_until: i64) -> Self {
+        SegmentBuffer {
+            head,
+            late_until,
+            reached: None,
+            ahead: VecDeque::new(),
+            open: None,
+            is_packing: false,
+            has_ended: false,
+            received_bytes: 0,
+        }
+    }
+
+    /// Whether it has yet to reach the last checkpoint.
+    pub(super) fn is_behind(&self) -> bool {
+        !self.ahead.is_empty()
+    }
+
+    pub(super) fn note(&mut self, checkpoint: Checkpoint) {
+        self.ahead.push_back(checkpoint);
+        self.pass_checkpoints();
+    }
+
+    fn pass_checkpoints(&mut self) {
+        let revision = self.head.revision;
+        while let Some(it) = self.ahead.pop_front_if(|it| it.revision <= revision) {
+            (self.head.until_ms, self.reached) = (it.at_ms, Some(it));
+        }
+    }
+
+    /// Adds a whole revision. One that it has already is ignored.
+    pub(super) fn add(
+        &mut self,
+        (revision, records): Revision,
+        now_ms: u64,
+    ) -> Result<(), Skipped> {
+        match revision - self.head.revision {
+            ..=0 => return Ok(()),
+            1 => {}
+            _ => return Err(Skipped),
+        }
+        self.received_bytes += records
+            .iter()
+            .map(|record| record.len() as u64 + EVENT_BYTES)
+            .sum::<u64>();
+        let after_ms = self.head.until_ms;
+        let change = Change {
+            revision,
+            after_ms,
+            seen_ms: now_ms,
+            is_late: revision <= self.late_until
+                || now_ms.saturating_sub(after_ms) > LATE_AFTER_MS,
+            records,
+        };
+        let open = self.open.get_or_insert_with(|| PendingSegment {
+            segment: Segment {
+                first: revision,
+                from_ms: after_ms,
+                ..Segment::default()
+            },
+            opened_ms: now_ms,
+            encoded: Segment::buffer(),
+            leases: BTreeMap::new(),
+        });
+        (open.segment.last, open.segment.until_ms) = (revision, now_ms);
+        for lease in change.leases() {
+            open.leases.entry(lease).or_default();
+        }
+        let batch = Batch {
+            changes: vec![change],
+            ..Batch::default()
+        };
+        batch.append_to(&mut open.encoded);
+        self.head.revision = revision;
+        self.pass_checkpoints();
+        Ok(())
+    }
+
+    /// Whether the watch has to wait before it adds more.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_packing
+            || (self.open.as_ref()).is_some_and(|it| it.encoded.len() >= SEGMENT_BYTES)
+    }
+
+    /// Whether the open segment has to be stored now.
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        let is_old = |it: &PendingSegment| it.opened_ms.abs_diff(now_ms) >= SEGMENT_MS;
+        self.has_ended || self.is_full() || self.open.as_ref().is_some_and(is_old)
+    }
+
+    /// Ends the open segment.
+    pub(super) fn seal(&mut self) -> Option<PendingSegment> {
+        self.is_packing = self.is_full();
+        let mut sealed = self.open.take()?;
+        if let Some(reached) = self.reached {
+            // Each revision since then took a Raft entry of its own.
+            let since = self.head.revision.abs_diff(reached.revision);
+            let batch = Batch {
+                raft_term: reached.applied.term,
+                raft_index: reached.applied.index + since,
+                ..Batch::default()
+            };
+            batch.append_to(&mut sealed.encoded);
+        }
+        Some(sealed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checkpoint(at_ms: u64, revision: i64) -> Checkpoint {
+        let applied = LogPosition { term: 2, index: 50 };
+        Checkpoint {
+            at_ms,
+            revision,
+            applied,
+        }
+    }
+
+    /// It resumes after revision 4, while the cluster is at 6.
+    fn resumed() -> SegmentBuffer {
+        let head = Head {
+            revision: 4,
+            until_ms: 900,
+        };
+        SegmentBuffer::new(head, checkpoint(1_000, 6))
+    }
+
+    #[test]
+    fn changes_have_a_time_range_if_the_watch_was_interrupted_or_behind() {
+        let mut buffer = resumed();
+        for (revision, now_ms) in [(4, 1_010), (5, 1_010), (6, 1_010), (7, 1_020)] {
+            buffer.add((revision, Vec::new()), now_ms).unwrap();
+        }
+        buffer.note(checkpoint(1_500, 8));
+        buffer.note(checkpoint(4_000, 8));
+        assert_eq!(buffer.head.until_ms, 1_000);
+        buffer.add((8, Vec::new()), 4_100).unwrap();
+        buffer.add((9, Vec::new()), 4_200).unwrap();
+        assert_eq!(buffer.add((11, Vec::new()), 4_300), Err(Skipped));
+        let sealed = buffer.seal().unwrap();
+        assert_eq!(sealed.segment.name(), "0000000000000000005-9-900-4200-0.gz");
+        let encoded = [sealed.encoded.clone(), sealed.trailer()].concat();
+        let batch = Batch::read(&encoded, 5, 9).unwrap();
+        let times = batch.changes.iter().map(|it| (it.after_ms, it.is_late));
+        let expected = [
+            (900, true),
+            (900, true),
+            (1_000, false),
+            (1_000, true),
+            (4_000, false),
+        ];
+        assert_eq!(times.collect::<Vec<_>>(), expected);
+        assert_eq!((batch.raft_term, batch.raft_index), (2, 51));
+    }
+
+    #[test]
+    fn a_segment_is_due_after_10_s_or_8_mb_and_never_while_nothing_changes() {
+        for (bytes, now_ms, expected) in [
+            (None, 99_000, false),
+            (Some(1), 10_999, false),
+            (Some(1), 11_000, true),
+            (Some(SEGMENT_BYTES - 100), 1_000, false),
+            (Some(SEGMENT_BYTES), 1_000, true),
+        ] {
+            let mut buffer = resumed();
+            if let Some(bytes) = bytes {
+                buffer.add((5, vec![vec![0; bytes]]), 1_000).unwrap();
+            }
+            assert_eq!(buffer.is_due(now_ms), expected, "{bytes:?} at {now_ms}");
+            buffer.seal();
+            assert_eq!(buffer.is_full(), bytes == Some(SEGMENT_BYTES));
+        }
+    }
+}

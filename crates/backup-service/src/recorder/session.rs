@@ -1,0 +1,381 @@
+//! One watch of all keys. Memory holds at most two segments: if the store is slower, the watch is closed.
+//! It resumes from etcd's history if a member can afford that, and otherwise at the current revision.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_admin::EtcdError;
+use etcd_admin::watching::{Watch, WatchError};
+use etcd_backup::catalog::View;
+use etcd_backup::timeline::Head;
+use etcd_launch::{LogPosition, SlotName};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::info;
+
+use super::backfill::ATTEMPTS;
+use super::backlog::OverBudget;
+use super::buffer::{Checkpoint, SegmentBuffer, Skipped};
+use super::{Recorder, auth_of};
+use crate::cluster::{ClusterView, Member, RequestLimits};
+use crate::config::Config;
+use crate::error::{BackupError, catch_panic};
+use crate::state::recording::Skip;
+use futures_util::future::BoxFuture;
+
+pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
+/// A member keeps in memory what a watch does not take.
+const BLOCKED_FOR: Duration = Duration::from_secs(5);
+const BASELINE_EVERY: Duration = Duration::from_secs(10);
+/// A timer that is this late means that the process did not run.
+const PAUSED_AFTER: Duration = Duration::from_secs(2);
+
+/// Why a watch has ended.
+#[derive(Debug, thiserror::Error)]
+enum WatchEnd {
+    #[error("the backup options have changed")]
+    Reconfigured,
+    #[error("the store takes changes more slowly than clients make them")]
+    Blocked,
+    #[error("etcd has compacted changes before they were recorded")]
+    Overtaken,
+    #[error(transparent)]
+    TooFarBehind(#[from] OverBudget),
+    #[error("{0}")]
+    Suspended(String),
+    #[error("the scheduler was paused")]
+    Paused,
+    #[error(transparent)]
+    Member(EtcdError),
+    #[error("{}", WatchError::TooLarge)]
+    TooLarge,
+}
+
+impl From<WatchError> for WatchEnd {
+    fn from(why: WatchError) -> Self {
+        match why {
+            WatchError::TooLarge => WatchEnd::TooLarge,
+            WatchError::Member(why) => why.into(),
+        }
+    }
+}
+
+impl From<EtcdError> for WatchEnd {
+    fn from(why: EtcdError) -> Self {
+        match why {
+            EtcdError::Compacted => WatchEnd::Overtaken,
+            EtcdError::NotSent { reason } => WatchEnd::Suspended(reason),
+            why => WatchEnd::Member(why),
+        }
+    }
+}
+
+/// A watch on one member.
+pub(super) struct Session<'a> {
+    pub(super) recorder: &'a Recorder,
+    pub(super) config: Arc<Config>,
+    pub(super) cluster_id: String,
+    pub(super) client: Box<dyn Member>,
+}
+
+impl Recorder {
+    /// Records all changes while `backup.continuous` is on. It does not return.
+    pub(crate) async fn record_changes(&self) {
+        let (mut config, mut last_pod) = (self.repository.watch_config(), None);
+        loop {
+            self.env
+                .wait_for_view(ClusterView::supports_continuous_backup)
+                .await;
+            let _ = config.wait_for(|it| it.options.continuous).await;
+            let recording = self.env.while_locked(self.record(&mut last_pod));
+            let Err(why) = catch_panic(async { recording.await? }).await;
+            let is_of_store = !matches!(why, BackupError::NoSource(_));
+            let why = why.to_string();
+            {
+                let mut state = self.state();
+                (state.is_recording, state.auth) = (false, None);
+                if state.failure.replace(why.clone()).as_ref() != Some(&why) {
+                    info!(why, "the continuous backup is interrupted");
+                }
+            }
+            sleep(if is_of_store {
+                RETRY_STORE_AFTER
+            } else {
+                RETRY_AFTER
+            })
+            .await;
+        }
+    }
+
+    /// Watches the best member but the last one, until that fails and all that it sent is stored.
+    async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, BackupError> {
+        let config = self.repository.config();
+        // The watch continues where the segments end.
+        self.repository.wait_for_fetch().await;
+        self.repository.ensure_listed().await?;
+        let sources = self.env.view().members.reachable.clone();
+        let source = sources
+            .into_iter()
+            .min_by_key(|it| Some(it.pod) == *last_pod);
+        let source =
+            source.ok_or_else(|| BackupError::NoSource("no member is healthy".into()))?;
+        let pod = *last_pod.insert(source.pod);
+        let Err(ended) = async {
+            let session = Session {
+                recorder: self,
+                config,
+                cluster_id: source.cluster_id.to_string(),
+                client: self
+                    .env
+                    .cluster
+                    .connect(&source.url, RequestLimits::Short)
+                    .await?,
+            };
+            session.run().await
+        }
+        .await;
+        Err(BackupError::NoSource(format!(
+            "the watch on {pod} has ended: {ended}"
+        )))
+    }
+}
+
+impl Session<'_> {
+    async fn run(&self) -> Result<!, WatchEnd> {
+        let Err(mut ended) = Box::pin(self.catch_up()).await;
+        while let WatchEnd::Overtaken
+        | WatchEnd::TooFarBehind(_)
+        | WatchEnd::TooLarge
+        | WatchEnd::Suspended(_) = ended
+        {
+            sleep(RETRY_AFTER).await;
+            let first = self.skip_to_present(&ended).await?;
+            Err(ended) = Box::pin(self.resume(start_at(first), first, 0)).await;
+        }
+        Err(ended)
+    }
+
+    /// The last revision that is stored or was skipped.
+    fn stored_head(&self) -> Option<Head> {
+        let catalog = self.recorder.repository.catalog();
+        let timeline = catalog.timeline(&self.cluster_id, View::Stored);
+        let skip = self.recorder.state().progress.skip.clone();
+        let skipped = skip
+            .filter(|skip| skip.cluster_id == self.cluster_id)
+            .map(|skip| skip.until);
+        timeline.head.or_else(|| {
+            timeline
+                .end()
+                .into_iter()
+                .chain(skipped)
+                .max_by_key(|head| head.revision)
+        })
+    }
+
+    async fn catch_up(&self) -> Result<!, WatchEnd> {
+        let first = self.checkpoint().await?;
+        let head = self.stored_head().unwrap_or_else(|| start_at(first));
+        let bytes = self.check_backlog(head.revision, first.revision).await?;
+        Box::pin(self.resume(head, first, bytes)).await
+    }
+
+    async fn check_backlog(&self, head: i64, revision: i64) -> Result<u64, WatchEnd> {
+        let used_bytes = self.client.status().await?.db_size_in_use;
+        Ok(self
+            .recorder
+            .check_backlog(head, revision, used_bytes)
+            .await?)
+    }
+
+    /// Leaves all changes so far to the next full backup.
+    async fn skip_to_present(&self, cause: &WatchEnd) -> Result<Checkpoint, WatchEnd> {
+        let stored = self.stored_head();
+        self.recorder.update_baselines([i64::MAX; 2]).await;
+        let checkpoint = self.checkpoint().await?;
+        let until = start_at(checkpoint);
+        let is_compacted = matches!(cause, WatchEnd::Overtaken);
+        let mut pending = None;
+        let mut state = self.recorder.state();
+        if self.recorder.repository.config().url == self.config.url {
+            pending = state.progress.skip.take().filter(|skip| {
+                skip.attempts_left > 0 && skip.cluster_id == self.cluster_id
+            });
+            let after = pending
+                .as_ref()
+                .map(|skip| skip.after)
+                .or(stored)
+                .unwrap_or(until);
+            state.progress.skip = Some(Skip {
+                cluster_id: self.cluster_id.clone(),
+                after,
+                until,
+                attempts_left: if is_compacted { 0 } else { ATTEMPTS },
+            });
+        }
+        drop(state);
+        if pending.is_none() || is_compacted {
+            self.recorder.announce_gap(&cause.to_string());
+        }
+        Ok(checkpoint)
+    }
+
+    async fn resume(
+        &self,
+        head: Head,
+        first: Checkpoint,
+        backlog_bytes: u64,
+    ) -> Result<!, WatchEnd> {
+        let max_bytes = self.recorder.max_change_bytes();
+        let (watch, caught_up) = self
+            .client
+            .watch(head.revision + 1, backlog_bytes, max_bytes)
+            .await?;
+        let buffer = watch::Sender::new(SegmentBuffer::new(head, first));
+        self.recorder.state().is_recording = true;
+        let watching = async {
+            let ended = tokio::select! {
+                biased;
+                ended = detect_pause() => ended,
+                ended = self.keep_checking(&buffer) => ended,
+                ended = self.keep_baselines(&buffer) => ended,
+                ended = self.receive(&buffer, first.revision, watch, caught_up) => ended,
+            };
+            buffer.send_modify(|it| it.has_ended = true);
+            ended
+        };
+        self.note_head(head);
+        tokio::join!(watching, self.store_all(&buffer)).0
+    }
+
+    /// `caught_up` is awaited once the changes up to `current` have arrived.
+    async fn receive(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+        current: i64,
+        mut watch: Watch,
+        caught_up: BoxFuture<'static, ()>,
+    ) -> Result<!, WatchEnd> {
+        let (mut changes, mut caught_up) = (buffer.subscribe(), Some(caught_up));
+        let mut head = buffer.borrow().head.revision;
+        loop {
+            let revisions = watch.next().await?;
+            if head < current {
+                // Before 3.5.16, a compaction drops the deletions of its own revision silently.
+                self.client.check_retained(head).await?;
+            }
+            let now_ms = self.recorder.env.now_ms();
+            let mut added = Ok(());
+            let is_full = buffer.send_if_modified(|buffer| {
+                added = revisions
+                    .into_iter()
+                    .try_for_each(|next| buffer.add(next, now_ms));
+                head = buffer.head.revision;
+                buffer.is_full()
+            });
+            added.map_err(|Skipped| WatchEnd::Overtaken)?;
+            if head >= current
+                && let Some(caught_up) = caught_up.take()
+            {
+                caught_up.await;
+            }
+            if is_full {
+                let sealed =
+                    timeout(BLOCKED_FOR, changes.wait_for(|buffer| !buffer.is_full()))
+                        .await;
+                sealed.map(drop).map_err(|_| WatchEnd::Blocked)?;
+            }
+        }
+    }
+
+    /// Reads the members' counters, unless the whole database is well within the budget.
+    async fn keep_baselines(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+    ) -> Result<!, WatchEnd> {
+        let mut last: Option<(Instant, u64)> = None;
+        loop {
+            let budget = self.recorder.backlog_budget();
+            let head = buffer.borrow().head.revision;
+            let received = buffer.borrow().received_bytes;
+            let is_due = last.is_none_or(|(at, before)| {
+                at.elapsed() >= BASELINE_EVERY || received - before >= budget / 4
+            });
+            if is_due && self.recorder.env.view().members.used_bytes > budget / 2 {
+                let stored = self.stored_head().map_or(head, |stored| stored.revision);
+                self.recorder.update_baselines([stored, head]).await;
+                last = Some((Instant::now(), received));
+            }
+            sleep(CHECKPOINT_EVERY).await;
+        }
+    }
+
+    async fn checkpoint(&self) -> Result<Checkpoint, WatchEnd> {
+        let status = self.client.status().await?;
+        let at_ms = self.recorder.env.now_ms();
+        Ok(Checkpoint {
+            at_ms,
+            revision: self.client.linearizable_read().await?,
+            applied: LogPosition {
+                term: status.raft_term,
+                index: status.raft_applied_index,
+            },
+        })
+    }
+
+    /// A silent watch looks the same on an idle member and on one that is cut off.
+    async fn keep_checking(
+        &self,
+        buffer: &watch::Sender<SegmentBuffer>,
+    ) -> Result<!, WatchEnd> {
+        let mut auth_asked: Option<Instant> = None;
+        while self.is_configured() {
+            if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
+                let auth = auth_of(self.client.authentication().await?);
+                self.recorder.state().auth = Some(auth);
+                auth_asked = Some(Instant::now());
+            }
+            let checkpoint = self.checkpoint().await?;
+            buffer.send_modify(|it| it.note(checkpoint));
+            sleep(CHECKPOINT_EVERY).await;
+            // A running watch that falls behind costs the member as much as one that starts behind.
+            if buffer.borrow().is_behind() {
+                let head = buffer.borrow().head.revision;
+                self.check_backlog(head, checkpoint.revision).await?;
+            }
+        }
+        Err(WatchEnd::Reconfigured)
+    }
+
+    pub(super) fn is_configured(&self) -> bool {
+        Arc::ptr_eq(&self.config, &self.recorder.repository.config())
+            && self.config.options.continuous
+    }
+
+    pub(super) fn note_head(&self, head: Head) {
+        self.recorder
+            .repository
+            .set_head(&self.config.url, &self.cluster_id, head);
+        self.recorder.stored_ms.send_replace(head.until_ms);
+    }
+}
+
+fn start_at(checkpoint: Checkpoint) -> Head {
+    Head {
+        revision: checkpoint.revision,
+        until_ms: checkpoint.at_ms,
+    }
+}
+
+/// After a pause, reading on would make the member load all that was written meanwhile.
+async fn detect_pause() -> Result<!, WatchEnd> {
+    loop {
+        let started = Instant::now();
+        sleep(CHECKPOINT_EVERY).await;
+        if started.elapsed() > CHECKPOINT_EVERY + PAUSED_AFTER {
+            return Err(WatchEnd::Paused);
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! Access to the stores, and what is known about them.
+
+mod archives;
+mod deletion;
+mod editing;
+mod encryption;
+mod fetching;
+mod forwarding;
+mod listing;
+mod pinning;
+mod sandbox_copy;
+mod segments;
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use etcd_api::backup_id::{self, LATEST};
+use etcd_backup::catalog::{
+    Catalog, Listing, Location, Origin, Policy, Service, TimelineId,
+};
+use etcd_backup::store::{Half, SILENT_FOR};
+use etcd_backup::{Known, Manifest, Store, StoreError, catalog};
+use etcd_config::{BackupOptions, GivenOptions};
+use parking_lot::{MappedMutexGuard, MutexGuard};
+use tokio::sync::{Notify, watch};
+
+pub(crate) use self::archives::{PageScan, page_damage};
+pub(crate) use self::forwarding::LEAVE_WITHIN;
+use crate::cluster::{ClusterOrigin, ClusterView};
+use crate::config::Config;
+use crate::credentials;
+use crate::environment::Environment;
+use crate::error::{BackupError, LockNotHeld};
+use crate::keyed_lock::KeyedLock;
+use crate::state::State;
+use crate::state::inventory::{Edit, Input, Sequence};
+use crate::state::stores::{StoreContent, Stores};
+
+/// In the state directory: all manifests, so that a scheduler after this one need not read them again.
+const MANIFEST_CACHE_FILE: &str = "backup-manifests.json";
+
+/// In the state directory: snapshots that were built from backups.
+const CACHE_DIRECTORY: &str = "derived";
+
+/// Older timelines are known from their manifests.
+const HISTORY_LENGTH: usize = 100;
+
+/// What a task can wait for its turn at.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Turn {
+    ListBackups,
+    ListSegments,
+    ChangePinFiles,
+    /// Writing or deleting the files of the backup with this ID, so that an earlier write cannot overtake a later one.
+    ChangeBackup(String),
+}
+
+pub(crate) struct Repository {
+    pub(crate) env: Arc<Environment>,
+    /// The cache of the manifests that have been read.
+    manifests: Arc<Known>,
+    turns: KeyedLock<Turn>,
+    pin_added: Notify,
+}
+
+impl Repository {
+    pub(crate) fn new(env: Arc<Environment>) -> Self {
+        let cache = std::fs::read(env.disk.state_dir().join(MANIFEST_CACHE_FILE));
+        Repository {
+            manifests: Arc::new(Known::read(&cache.unwrap_or_default())),
+            turns: KeyedLock::default(),
+            pin_added: Notify::new(),
+            env,
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.env.state()
+    }
+
+    fn apply(&self, input: Input) -> Sequence {
+        let now_ms = self.env.now_ms();
+        self.state().inventory.apply(input, now_ms)
+    }
+
+    fn stores(&self) -> MappedMutexGuard<'_, Stores> {
+        self.env.part(|state| &mut state.stores)
+    }
+
+    pub(crate) fn config(&self) -> Arc<Config> {
+        self.env.config()
+    }
+
+    pub(crate) fn watch_config(&self) -> watch::Receiver<Arc<Config>> {
+        self.env.config.subscribe()
+    }
+
+    /// Puts other options into effect, and forgets what was true only of the former store.
+    pub(crate) fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
+        let (mut state, now_ms) = (self.state(), self.env.now_ms());
+        let old = self.config();
+        if old.is_from(options, given) {
+            return;
+        }
+        let new = Config::new(options, given, self.env.disk.state_dir());
+        if !new.has_same_access(&old) {
+            state.credentials = Default::default();
+        }
+        if old.url != new.url {
+            let backups = &state.inventory.listing().backups;
+            if backups
+                .iter()
+                .any(|entry| entry.location == Location::Current)
+            {
+                state.stores.note(&old.url, StoreContent::Backups, now_ms);
+            }
+            state
+                .inventory
+                .apply(Input::StoreChanged(new.url.clone()), now_ms);
+            state.moved = None;
+            state.expected = Default::default();
+            state.recorder = Default::default();
+            state.verification.comparison = None;
+        }
+        state.last_listing = None;
+        self.env.config.send_replace(Arc::new(new));
+    }
+
+    /// The catalog of what is known without asking the stores.
+    pub(crate) fn catalog(&self) -> Catalog {
+        let view = self.env.view();
+        let (listing, service, policy) = self.catalog_inputs(&self.state(), &view);
+        // This goes through all backups and segments, so the state is no longer locked.
+        Catalog::new(listing, service, policy, self.env.now_ms())
+    }
+
+    fn catalog_inputs(
+        &self,
+        state: &State,
+        view: &ClusterView,
+    ) -> (Listing, Service, Policy) {
+        let listing = state.inventory.listing().clone();
+        let service = Service {
+            cluster: current_cluster(view, &listing),
+            is_adopted: view.adopted_at_ms.is_some(),
+            is_serving: view.members.is_any_healthy,
+            history: state.history.clone(),
+            keys: state.keys.clone(),
+            etcd_version: view
+                .etcd
+                .version
+                .map(|version| version.to_string())
+                .unwrap_or_default(),
+        };
+        (listing, service, self.config().policy())
+    }
+
+    /// Asks the catalog on another thread. With many files, some answers take long enough to stall the probes.
+    pub(crate) async fn query<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&Catalog) -> T + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let catalog = self.catalog();
+        tokio::task::spawn_blocking(move || ask(&catalog))
+            .await
+            .map_err(|_| BackupError::Crashed)
+    }
+
+    /// Appends a new cluster to the history. The planner knows its origin only while it is being restored.
+    pub(crate) fn record_timeline(&self) {
+        let id = self.env.cluster_id();
+        let is_recorded =
+            |state: &State| state.history.last().is_some_and(|last| *last.id == id);
+        if is_recorded(&self.state()) {
+            return;
+        }
+        let new = self.catalog().unrecorded().cloned();
+        let mut state = self.state();
+        if !is_recorded(&state) {
+            state.history.extend(new);
+            let excess = state.history.len().saturating_sub(HISTORY_LENGTH);
+            state.history.drain(..excess);
+        }
+    }
+
+    pub(crate) fn cache_directory(&self) -> PathBuf {
+        self.env.disk.state_dir().join(CACHE_DIRECTORY)
+    }
+
+    pub(crate) fn cache_url(&self) -> String {
+        format!("file://{}", self.cache_directory().display())
+    }
+
+    /// Opened for each use, so that changed credentials need no restart.
+    pub(crate) async fn store(&self) -> Result<Store, BackupError> {
+        self.store_with(self.settings().await?).await
+    }
+
+    async fn store_with(
+        &self,
+        settings: Vec<(String, String)>,
+    ) -> Result<Store, BackupError> {
+        let open = |url: &str| self.open_fenced(url, settings.clone());
+        let mut store = open(&self.config().url)?.knowing(&self.manifests);
+        self.state().keys = store.key_ids();
+        let (has_backups, earlier) = {
+            let stores = self.stores();
+            (
+                stores.has(&self.config().url),
+                stores.earlier(&self.config().url),
+            )
+        };
+        if let Some(directory) = store.directory().filter(|_| self.config().is_own_disk) {
+            let made = DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(directory);
+            made.map_err(|source| BackupError::Disk {
+                directory: directory.to_owned(),
+                source,
+            })?;
+        }
+        store.look_for_directory(has_backups, SILENT_FOR).await?;
+        for url in earlier {
+            store = store.beside(&url, open(&url));
+        }
+        store = self.with_sandboxes(store, &settings);
+        // Its directory exists only while a snapshot is in it.
+        Ok(Store::open(&self.cache_url(), settings, &self.env.service)
+            .into_iter()
+            .fold(store, Store::with_cache))
+    }
+
+    fn open_fenced(
+        &self,
+        url: &str,
+        settings: Vec<(String, String)>,
+    ) -> Result<Store, StoreError> {
+        let host = Arc::clone(&self.env.host);
+        let store = host.wrap_store(Store::open(url, settings, &self.env.service)?);
+        Ok(store.fenced(move || {
+            if host.holds_lock() {
+                return Ok(());
+            }
+            Err(StoreError::Store(LockNotHeld.to_string()))
+        }))
+    }
+
+    /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
+    async fn settings(&self) -> Result<Vec<(String, String)>, BackupError> {
+        let (config, from) = (self.config(), self.source_of_settings());
+        let read =
+            credentials::read(self.env.host.secrets(), config.credentials.as_deref())
+                .await;
+        let opened = read.map_err(StoreError::Setting).and_then(|settings| {
+            let store = Store::open(&config.url, settings.clone(), &self.env.service)?;
+            Ok((encryption::lacks_key(&store, &settings), settings))
+        });
+
+        let mut state = self.state();
+        // If the options have changed during the read, its result says nothing of the current credentials.
+        let mut outdated = Default::default();
+        let known = if config.has_same_access(&self.config()) {
+            &mut state.credentials
+        } else {
+            &mut outdated
+        };
+        let had_key = known
+            .last_good
+            .iter()
+            .flatten()
+            .any(|(name, _)| name == "AGE_SECRET_KEY");
+        let (read, failure) = match opened {
+            Ok((true, _)) if had_key => {
+                let error = StoreError::Setting(encryption::missing_key());
+                (Err(format!("{from}: {error}")), Some(error))
+            }
+            Ok((_, settings)) => (Ok(settings), None),
+            Err(error) => (Err(format!("{from}: {error}")), Some(error)),
+        };
+        match (known.update(read), failure) {
+            (Ok(settings), _) => Ok(settings),
+            (Err(_), Some(StoreError::Setting(why))) | (Err(why), None) => {
+                Err(BackupError::Settings { from, why })
+            }
+            (Err(_), Some(error)) => Err(error.into()),
+        }
+    }
+
+    /// Reads the credentials if they are a file. Other places may count requests.
+    pub(crate) async fn reload_credentials(&self) {
+        let config = self.config();
+        if config
+            .credentials
+            .as_ref()
+            .is_some_and(|place| place.starts_with('/'))
+        {
+            // The state has the result.
+            let _ = self.settings().await;
+        }
+    }
+
+    /// A URL may have a password, so it is not repeated.
+    fn source_of_settings(&self) -> String {
+        match self.config().credentials.as_deref() {
+            Some(url) if url.contains("://") => "backup.credentials".to_owned(),
+            Some(place) => format!("backup.credentials ({place})"),
+            None => "the variables of the scheduler's environment".to_owned(),
+        }
+    }
+
+    /// A full backup as the store has it now. `latest` may have a defect that is repairable.
+    pub(crate) async fn find_full(
+        self: &Arc<Self>,
+        store: &Store,
+        id: &str,
+    ) -> Result<Manifest, BackupError> {
+        if let Some(known) = self.catalog().get(id)
+            && let Some(found) = store.read_again(&known.manifest).await?
+        {
+            return Ok(self.state().inventory.with_unwritten_edits(found));
+        }
+        self.list_for_client().await?;
+        if id == LATEST {
+            let latest = self.query(Catalog::latest).await??;
+            let obstacle = catalog::Latest::obstacle(&latest.skipped);
+            return Ok(obstacle
+                .map_or(&latest.point, |(point, _)| point)
+                .base
+                .clone());
+        }
+        let found = self.catalog().get(id).map(|entry| entry.manifest.clone());
+        found.ok_or_else(|| self.explain_unknown(BackupError::Unknown(id.to_owned())))
+    }
+
+    /// Records a backup that has just been written.
+    pub(crate) fn add(&self, manifest: Manifest) {
+        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.add_to_inventory(manifest);
+    }
+
+    fn add_to_inventory(&self, manifest: Manifest) {
+        let id = manifest.id.clone();
+        self.apply(Input::Edited(Edit::Added(Box::new(manifest))));
+        self.state().expected.add(&id);
+        self.stores()
+            .note(&self.config().url, StoreContent::Backups, self.env.now_ms());
+    }
+
+    pub(crate) fn take_halves(&self) -> Vec<Half> {
+        std::mem::take(&mut self.state().halves)
+    }
+}
+
+fn current_cluster(view: &ClusterView, listing: &Listing) -> Option<catalog::Cluster> {
+    let origin = match &view.origin {
+        ClusterOrigin::Empty => Origin::Empty,
+        ClusterOrigin::Backup(id) => {
+            let (id, _) = backup_id::split(id);
+            let source = listing.backups.iter().find(|entry| *entry.id == *id);
+            Origin::Restored(source.and_then(|entry| entry.timeline.clone()))
+        }
+        ClusterOrigin::Cluster(id) => Origin::Restored(Some(TimelineId::new(id))),
+        ClusterOrigin::Unknown => Origin::Restored(None),
+    };
+    Some(catalog::Cluster {
+        id: TimelineId::new(view.id?),
+        started_ms: view.started_at_ms?,
+        origin,
+    })
+}
+
+#[cfg(test)]
+mod tests;

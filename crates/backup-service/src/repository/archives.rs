@@ -1,0 +1,414 @@
+//! Reads archives, and records what that shows in their manifests.
+
+use std::fs::File;
+use std::io::Write;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use etcd_admin::pages::{Contents, Pages};
+use etcd_admin::snapshot::SnapshotSum;
+use etcd_api::What;
+use etcd_api::backups::{Backup, BackupContent, BackupState, BackupVerified, PinReason};
+use etcd_backup::catalog::{BackupKind, Catalog, RecoveryPoint, Trigger};
+use etcd_backup::unpacking::Unpacker;
+use etcd_backup::{Manifest, Store, StoreError, manifest};
+use etcd_keys::report::KeyCounts;
+use etcd_keys::{Database, KeysError, Wanted};
+use futures_util::TryStreamExt;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+use super::Repository;
+use crate::error::BackupError;
+use crate::error::KeyspaceError;
+use crate::jobs::Job;
+use crate::keyspace::{spawn_parser, spawn_thread};
+use crate::state::inventory::Edit;
+use etcd_launch::LogPosition;
+use std::pin::pin;
+
+/// What is in a database, or why its pages cannot be followed. Only etcd's own verdict marks a backup for that.
+pub(crate) type PageScan = Result<Contents, KeysError>;
+
+/// A file that does not even begin like a database may have a format that only etcd knows, and is left to it.
+pub(crate) fn page_damage(scan: &PageScan) -> Option<String> {
+    match scan {
+        Err(damage @ KeysError::Damaged { .. }) => Some(damage.to_string()),
+        _ => None,
+    }
+}
+
+impl Repository {
+    /// A backup as the API shows it.
+    pub(crate) fn describe(&self, manifest: Manifest, store: &Store) -> Backup {
+        Backup {
+            pins: self.pins().of(&manifest),
+            ..shown(manifest, store, &self.catalog())
+        }
+    }
+
+    pub(crate) fn describe_all(catalog: &Catalog, store: &Store) -> Vec<Backup> {
+        catalog
+            .listing()
+            .backups
+            .iter()
+            .map(|entry| shown(entry.manifest.clone(), store, catalog))
+            .collect()
+    }
+
+    /// Whether the snapshot in the archive with the manifest's checksum has passed its own checksum: in a verification, or
+    /// while this scheduler wrote it.
+    pub(crate) fn is_proven(&self, manifest: &Manifest) -> bool {
+        manifest.is_verified()
+            || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
+    }
+
+    /// Checks an archive that has just been written. Its snapshot was hashed on the way in, so the archive's checksum
+    /// proves it.
+    pub(crate) async fn read_back(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<(), BackupError> {
+        self.state().last_written = Some(manifest.archive_sha256.clone());
+        self.check(manifest, job).await.map(drop)
+    }
+
+    /// Compares all checksums of an archive, and marks it if it is damaged.
+    pub(crate) async fn check(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<PageScan, BackupError> {
+        self.check_into(manifest, None, job).await
+    }
+
+    /// [`Self::check`], which also reads the keys in the same pass.
+    pub(crate) async fn check_with_keys(
+        &self,
+        manifest: &Manifest,
+        job: &Job,
+    ) -> Result<(PageScan, Result<Database, KeyspaceError>), BackupError> {
+        let (parser, database) = spawn_parser(
+            format!("backup {}", manifest.id),
+            false,
+            Wanted::default(),
+            self.env.disk.scratch.clone(),
+        );
+        let scan = self.check_into(manifest, Some(parser), job).await?;
+        Ok((scan, job.wait_for(database).await))
+    }
+
+    async fn check_into(
+        &self,
+        manifest: &Manifest,
+        parser: Option<mpsc::Sender<Bytes>>,
+        job: &Job,
+    ) -> Result<PageScan, BackupError> {
+        let manifest = &self.fetched_copy(manifest);
+        let is_proven = self.is_proven(manifest);
+        let checked = check(&self.store().await?, manifest, is_proven, parser, job).await;
+        if let Err(BackupError::Damaged { why, .. }) = &checked {
+            self.note_verified(manifest.clone(), Some(why.clone()))
+                .await;
+        }
+        checked
+    }
+
+    /// The archive from this byte on. Whoever finds it damaged marks the backup.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        from: u64,
+    ) -> Result<BoxStream<'static, Result<Bytes, StoreError>>, BackupError> {
+        let manifest = &self.fetched_copy(manifest);
+        let (repository, marked) = (Arc::clone(self), manifest.clone());
+        let opened = self.store().await?.read(manifest, from).await;
+        let mut pieces = stream::iter([opened])
+            .try_flatten()
+            .try_filter(|piece| std::future::ready(!piece.is_empty()))
+            .or_else(move |error| {
+                let (repository, manifest) = (Arc::clone(&repository), marked.clone());
+                async move {
+                    if let StoreError::Damaged(why) = &error {
+                        repository.note_verified(manifest, Some(why.clone())).await;
+                    }
+                    Err(error)
+                }
+            })
+            .boxed();
+        // Until the first piece, a client can still get a proper error.
+        match pieces.try_next().await {
+            Ok(first) => Ok(stream::iter(first.map(Ok)).chain(pieces).boxed()),
+            Err(StoreError::Damaged(why)) => Err(BackupError::Damaged {
+                id: manifest.id.clone(),
+                why,
+            }),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn count_keys(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+    ) -> Result<KeyCounts, KeyspaceError> {
+        let mut pieces = self.read(manifest, 0).await?;
+        let (parser, database) = spawn_parser(
+            manifest.id.clone(),
+            true,
+            Wanted::default(),
+            self.env.disk.scratch.clone(),
+        );
+        while let Some(piece) = pieces.try_next().await.map_err(BackupError::from)? {
+            // A parser that has ended says why.
+            let _ = parser.send(piece).await;
+        }
+        drop(parser);
+        let database = database.await?;
+        spawn_thread(move || Ok(etcd_keys::looks::counts(&database)?)).await
+    }
+
+    pub(crate) async fn is_damaged(&self, manifest: &Manifest, job: &Job) -> bool {
+        matches!(
+            self.check(manifest, job).await,
+            Err(BackupError::Damaged { .. })
+        )
+    }
+
+    /// Reports whether a backup can be restored, and writes that into its manifest.
+    pub(crate) async fn note_verified(&self, manifest: Manifest, error: Option<String>) {
+        let id = manifest.id.clone();
+        let what = if let Some(error) = &error {
+            warn!(id, why = error, "THE BACKUP CANNOT BE RESTORED");
+            What::BackupNotVerified { id: id.clone() }
+        } else {
+            info!(id, "the backup was restored and is good");
+            What::BackupVerified { id: id.clone() }
+        };
+        self.env.announce(what, error.clone());
+        self.state().not_verified = error
+            .as_ref()
+            .map(|error| (id.clone(), format!("cannot be restored: {error}")));
+        let result = manifest::Verified {
+            at_ms: self.env.now_ms(),
+            error,
+        };
+        if let Err(error) = self
+            .edit_manifest(manifest, Edit::Verified { id, result })
+            .await
+        {
+            warn!(%error, "cannot record the result of a verification");
+        }
+    }
+
+    /// Records a verification that has ended without a result.
+    pub(crate) fn note_unverified(&self, id: &str, why: &str) {
+        warn!(id, why, "the backup was not verified");
+        self.state().not_verified =
+            Some((id.to_owned(), format!("was not verified: {why}")));
+    }
+
+    /// Clears the doubt about a backup, and about all that lack the same data.
+    pub(crate) async fn accept(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, BackupError> {
+        let store = self.store().await?;
+        let mut accepted = self.find_full(&store, id).await?;
+        if let Some(doubt) = accepted.doubt.take() {
+            let doubted: Vec<_> = self
+                .catalog()
+                .doubted_against(&doubt.better)
+                .cloned()
+                .collect();
+            for manifest in doubted {
+                let edit = Edit::Accepted(manifest.id.clone());
+                self.edit_manifest(manifest, edit).await?;
+            }
+            let ended = self.remove_pins(|pin| pin.reason == PinReason::BeforeKeyLoss);
+            if let Err(error) = ended.await {
+                warn!(%error, "cannot remove a pin, which ends within two days");
+            }
+        }
+        Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
+    }
+
+    /// Reads every file of a recovery point, and returns a lower bound of its last Raft entry.
+    pub(crate) async fn raft_position(
+        &self,
+        point: RecoveryPoint,
+        job: Job,
+    ) -> Result<Option<LogPosition>, BackupError> {
+        let store = self.store().await?;
+        let (mut term, mut index) = (0, 0);
+        let mut batches =
+            pin!(self.batches(&store, &point.base.cluster_id, point.segments));
+        while let Some((_, batch)) = batches.next().await {
+            let batch = batch?;
+            job.progress();
+            term = batch.raft_term.max(term);
+            index = batch.raft_index.max(index);
+        }
+        let contents = self.check(&point.base, &job).await?;
+        Ok(contents.ok().map(|contents| LogPosition {
+            term: contents.applied_term.max(term),
+            index: contents.applied_index.max(index),
+        }))
+    }
+
+    /// The database of a full backup, in an unnamed temporary file. Blocks.
+    pub(crate) async fn unpack_to_scratch(
+        &self,
+        backup: &Manifest,
+        job: &Job,
+    ) -> Result<File, BackupError> {
+        let backup = &self.fetched_copy(backup);
+        self.env
+            .disk
+            .check_space(self.env.disk.state_dir(), backup.database_bytes)?;
+        let mut file = self.env.disk.scratch.file().map_err(StoreError::from)?;
+        let Err(why) = unpack(&self.store().await?, backup, &mut file, job).await else {
+            return Ok(file);
+        };
+        if self.is_damaged(backup, job).await {
+            return Err(BackupError::Damaged {
+                id: backup.id.clone(),
+                why: why.to_string(),
+            });
+        }
+        Err(why.into())
+    }
+}
+
+async fn unpack(
+    store: &Store,
+    manifest: &Manifest,
+    file: &mut File,
+    job: &Job,
+) -> Result<(), StoreError> {
+    let (mut pieces, mut unpacker) =
+        (store.read(manifest, 0).await?, Unpacker::default());
+    while let Some(piece) = pieces.try_next().await? {
+        job.progress();
+        file.write_all(&unpacker.unpack(&piece)?)?;
+    }
+    Ok(file.write_all(&unpacker.finish()?)?)
+}
+
+/// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
+///
+/// The snapshot's own checksum costs most of the time, and is left out if it [is proven](Repository::is_proven).
+/// `parser` gets the unpacked snapshot.
+async fn check(
+    store: &Store,
+    manifest: &Manifest,
+    is_proven: bool,
+    parser: Option<mpsc::Sender<Bytes>>,
+    job: &Job,
+) -> Result<PageScan, BackupError> {
+    let damaged = |why: String| BackupError::Damaged {
+        id: manifest.id.clone(),
+        why,
+    };
+    let not_read = |why: StoreError| match why {
+        StoreError::Damaged(why) => damaged(why),
+        why => why.into(),
+    };
+    let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
+    let mut unpacker = Unpacker::for_agents();
+    // This takes about as long as decompression, so it gets a thread of its own.
+    let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
+    let inspected = spawn_blocking(move || {
+        let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
+        while let Some(data) = receiver.blocking_recv() {
+            if !is_proven {
+                snapshot.feed(&data);
+            }
+            pages.feed(&data);
+        }
+        (snapshot, pages)
+    });
+    loop {
+        let piece = pieces.try_next().await.map_err(not_read)?;
+        job.progress();
+        let data = match &piece {
+            Some(piece) => unpacker.unpack(piece),
+            None => unpacker.finish(),
+        };
+        let data = Bytes::from(data.map_err(|why| damaged(why.to_string()))?);
+        if let Some(parser) = &parser {
+            // A parser that has ended says why.
+            let _ = parser.send(data.clone()).await;
+        }
+        // Fails only if the thread has panicked, which its result reports.
+        let _ = sender.send(data).await;
+        if piece.is_none() {
+            break;
+        }
+    }
+    drop(sender);
+    let (snapshot, pages) = inspected
+        .await
+        .map_err(|error| StoreError::from(std::io::Error::from(error)))?;
+    if !is_proven {
+        snapshot.finish().map_err(damaged)?;
+    }
+    let contents = pages.finish();
+    if let Err(why) = &contents {
+        warn!(id = manifest.id, %why, "cannot look into the backup");
+    }
+    Ok(contents)
+}
+
+fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
+    if manifest.is_placeholder() {
+        return Backup {
+            is_import: BackupKind::of(&manifest) == BackupKind::Import,
+            unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
+            state: BackupState::Failed,
+            error: manifest.verification_error().map(str::to_owned),
+            by: "unknown".to_owned(),
+            begun_at_ms: manifest.begun_at_ms,
+            earlier_store: manifest.earlier_store,
+            id: manifest.id,
+            ..Backup::default()
+        };
+    }
+    let location = store.location(&manifest);
+    Backup {
+        is_import: BackupKind::of(&manifest) == BackupKind::Import,
+        unrestorable: catalog.defect(&manifest).map(|defect| defect.to_string()),
+        is_scheduled: Trigger::of(&manifest).is_scheduled(),
+        id: manifest.id,
+        label: manifest.label,
+        state: BackupState::Complete,
+        by: manifest.by,
+        begun_at_ms: manifest.begun_at_ms,
+        copied_bytes: manifest.database_bytes,
+        database_bytes: manifest.database_bytes,
+
+        doubt: manifest.doubt.map(|it| it.why),
+        earlier_store: manifest.earlier_store,
+        verified: manifest.verified.map(|it| BackupVerified {
+            at_ms: it.at_ms,
+            error: it.error,
+        }),
+        content: Some(BackupContent {
+            cluster_id: manifest.cluster_id,
+            pod: manifest.pod,
+            etcd_version: manifest.etcd_version,
+            revision: manifest.revision,
+            keys: manifest.content.map(|it| it.keys),
+            hash: manifest.content.and_then(|it| it.known_hash()),
+            keys_with_unknown_ttl: Some(manifest.keys_with_unknown_ttl)
+                .filter(|keys| *keys > 0),
+            location,
+            ended_at_ms: manifest.ended_at_ms,
+            archive_bytes: manifest.archive_bytes,
+            archive_sha256: manifest.archive_sha256,
+        }),
+        ..Backup::default()
+    }
+}

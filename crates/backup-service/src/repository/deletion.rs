@@ -1,0 +1,226 @@
+//! Asks [`decide`] with the current pins and readers, and deletes what it permits.
+
+use std::sync::Arc;
+
+use etcd_api::backup_id;
+use etcd_backup::catalog::{BackupKind, Catalog, Trigger};
+
+use etcd_backup::{Keep, Store};
+use etcd_config::{BackupOptions, GivenOptions};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{Repository, Turn};
+use crate::config::Config;
+use crate::credentials;
+use crate::decision::{
+    BackupPermit, Decision, DeleteRequest, InUse, Requests, SegmentPermit, decide,
+};
+use crate::error::BackupError;
+use crate::jobs::Job;
+use crate::pins::{HeldPins, Pins};
+use crate::state::inventory::{Edit, Input, SegmentChange};
+use etcd_launch::EtcdVersion;
+
+const SEGMENTS_DELETED_AT_ONCE: usize = 8;
+
+/// Protects a backup and its timeline's segments from deletion, also by an operator, until it is dropped.
+pub(crate) type Hold = Arc<str>;
+
+/// The inputs of a later retention run, which changes nothing. Today's readers will have ended by then.
+pub(crate) struct DryRun {
+    keep: Keep,
+    pins: HeldPins,
+}
+
+impl DryRun {
+    /// What would be deleted after a backup with this trigger.
+    pub(crate) fn decide(&self, catalog: &Catalog, trigger: Trigger) -> Decision {
+        let requests = Requests {
+            delete: Some(DeleteRequest::Expired {
+                keep: self.keep,
+                trigger,
+            }),
+            ..Requests::default()
+        };
+        let pins = Pins::new(catalog.listing(), &self.pins, catalog.now_ms());
+        decide(catalog, &requests, &pins)
+    }
+}
+
+impl Repository {
+    pub(crate) fn decide(&self, mut requests: Requests) -> Decision {
+        // What has expired can be told only from all backups.
+        if self.is_fetching() {
+            requests.delete.take_if(|request| {
+                matches!(
+                    request,
+                    DeleteRequest::Expired { .. } | DeleteRequest::ForSpace { .. }
+                )
+            });
+        }
+        if requests.delete.is_none() {
+            return decide(&self.catalog(), &requests, &Pins::default());
+        }
+        let catalog = self.update_pins();
+        decide(&catalog, &requests, &self.pins())
+    }
+
+    pub(crate) fn dry_run(&self, keep: Keep) -> DryRun {
+        self.update_pins();
+        DryRun {
+            keep,
+            pins: self.held_pins().clone(),
+        }
+    }
+
+    pub(crate) fn hold(&self, id: &str) -> Hold {
+        let hold = Hold::from(backup_id::split(id).0);
+        let holds = &mut self.state().holds;
+        holds.retain(|hold| hold.strong_count() > 0);
+        holds.push(Arc::downgrade(&hold));
+        hold
+    }
+
+    /// The backups that restores and the verification are reading now.
+    pub(crate) fn in_use(&self) -> InUse {
+        let (view, state) = (self.env.view(), self.state());
+        let holds = state
+            .holds
+            .iter()
+            .filter_map(|hold| Some(hold.upgrade()?.to_string()));
+        let source = view
+            .restore
+            .source
+            .iter()
+            .map(|id| backup_id::split(id).0.to_owned());
+        InUse {
+            is_any_needed: view.restore.is_checking,
+            restored: holds.chain(source).collect(),
+            verified: state.verification.running.clone(),
+        }
+    }
+
+    /// What other options would make unrestorable, as a sentence.
+    pub(crate) async fn change_cost(
+        &self,
+        options: &BackupOptions,
+        given: &GivenOptions,
+        version: Option<EtcdVersion>,
+    ) -> Option<String> {
+        let old = self.config();
+        let new = Config::new(options, given, self.env.disk.state_dir());
+        let mut keys = None;
+        if new.credentials != old.credentials
+            && let Ok(settings) =
+                credentials::read(self.env.host.secrets(), new.credentials.as_deref())
+                    .await
+        {
+            keys = Store::open(&new.url, settings, &self.env.service)
+                .ok()
+                .map(|store| store.key_ids());
+        }
+        let catalog = self.catalog();
+        let changed = catalog.with(|listing, service, policy| {
+            if new.url != old.url {
+                listing.change_store(&old.url, &new.url);
+            }
+            if let Some(keys) = keys {
+                service.keys = keys;
+            }
+            if let Some(version) = version {
+                service.etcd_version = version.to_string();
+            }
+            *policy = new.policy();
+        });
+        let (before, after) = (self.dry_run(old.keep), self.dry_run(new.keep));
+        let cost = move |catalog: &Catalog| {
+            let changed = after
+                .decide(&changed, Trigger::Request)
+                .applied_to(&changed);
+            before
+                .decide(catalog, Trigger::Request)
+                .applied_to(catalog)
+                .lost_in(&changed)
+        };
+        let cost = self.query(cost).await.ok()??;
+        Some(format!(
+            "With these options, the following will no longer be restorable: {cost}"
+        ))
+    }
+
+    /// Whether this scheduler has deleted the safety backup with this ID, or has begun to.
+    pub(crate) fn has_deleted_safety_backup(&self, id: &str) -> bool {
+        self.state().deleted_safety_backups.contains(id)
+    }
+
+    /// Returns false if the backup stays, because it was pinned while this waited for its turn.
+    #[expect(clippy::disallowed_methods, reason = "it has the permit")]
+    pub(crate) async fn delete_backup(
+        &self,
+        store: &Store,
+        permit: BackupPermit,
+    ) -> Result<bool, BackupError> {
+        let _turn = self
+            .turns
+            .lock(Turn::ChangeBackup(permit.manifest().id.clone()))
+            .await;
+        if permit.is_pinned(&self.pins()) {
+            return Ok(false);
+        }
+        let manifest = &self.fetched_copy(permit.manifest());
+        if manifest.kind == Some(BackupKind::Safety) {
+            self.state()
+                .deleted_safety_backups
+                .insert(manifest.id.clone());
+        }
+        if !manifest.is_in_sandbox() {
+            self.state().expected.begin_deletion(&manifest.id);
+            let mut pins = Vec::new();
+            for file in self.state().inventory.listing().pins.iter() {
+                if file.pin.backup == manifest.id {
+                    pins.push(file.clone());
+                }
+            }
+            store.delete_with_pins(manifest, &pins).await?;
+        }
+        self.change_sandboxes(|sandboxes| sandboxes.exclude(&manifest.id));
+        self.apply(Input::Edited(Edit::Deleted(manifest.id.clone())));
+        self.held_pins().remove(|pin| pin.backup == manifest.id);
+        self.env.notify();
+        Ok(true)
+    }
+
+    /// Deletes segments, unless `backup.store` is no longer the `url` for which they were permitted.
+    #[expect(clippy::disallowed_methods, reason = "it has the permit")]
+    pub(crate) async fn delete_segments(
+        &self,
+        url: &str,
+        permit: SegmentPermit,
+        job: &Job,
+    ) -> Result<(), BackupError> {
+        let store = &self.store().await?;
+        if self.config().url != url {
+            return Ok(());
+        }
+        let (catalog, in_use) = (self.catalog(), self.in_use());
+        let Some(permit) = permit.revalidate(&catalog, &self.pins(), &in_use) else {
+            return Ok(());
+        };
+        // They leave the catalog first, so that no restore begins with them.
+        let (timeline, segments) = (permit.timeline(), permit.segments().to_vec());
+        let _write = self.begin_write(Edit::Segments {
+            store: url.to_owned(),
+            timeline: timeline.clone(),
+            change: SegmentChange::Deleted(segments.clone()),
+        });
+        let deletions = stream::iter(segments).map(|segment| async move {
+            store.delete_segment(timeline, &segment).await?;
+            job.progress();
+            Ok(())
+        });
+        deletions
+            .buffer_unordered(store.concurrency(SEGMENTS_DELETED_AT_ONCE))
+            .try_collect()
+            .await
+    }
+}

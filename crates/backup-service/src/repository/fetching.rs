@@ -1,0 +1,330 @@
+//! Fetches the backups and segments of earlier sandboxes into the current store.
+//!
+//! Until a backup has arrived, its sandbox is listed and read as an earlier store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::{What, backup_id};
+use etcd_backoff::Backoff;
+use etcd_backup::catalog::{Catalog, Location, Warning};
+use etcd_backup::sandbox::SandboxFiles;
+
+use etcd_backup::{Manifest, Store, StoreError};
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::Repository;
+use super::sandbox_copy::{FAILURE_PATIENCE, FailedFiles, SandboxCopy, copy_failure};
+
+use crate::error::{BackupError, catch_panic};
+use crate::host::SandboxError;
+use crate::jobs::{Job, JobKind};
+use crate::state::sandboxes::{SandboxStore, Sandboxes};
+use parking_lot::MappedMutexGuard;
+
+const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
+
+/// How long a listing waits for the agents' first answers, and a client for the segments. Clients time out after 30 s.
+const CLIENT_PATIENCE: Duration = Duration::from_secs(10);
+
+pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
+    catalog.get(id).is_some_and(|entry| {
+        entry.location == Location::Current && !entry.manifest.is_archive_incomplete
+    })
+}
+
+impl Repository {
+    pub(super) fn sandboxes(&self) -> MappedMutexGuard<'_, Sandboxes> {
+        self.env.part(|state| &mut state.sandboxes)
+    }
+
+    pub(super) fn change_sandboxes(&self, change: impl FnOnce(&mut Sandboxes)) {
+        self.env.update(|state| change(&mut state.sandboxes));
+    }
+
+    /// Runs as long as the scheduler.
+    pub(crate) async fn fetch_sandboxes(self: Arc<Self>) {
+        let mut rounds = 0;
+        while !self.sandboxes().sources.is_empty() {
+            sleep(RETRY_BACKOFF.delay(rounds)).await;
+            self.env.wait_for_lock().await;
+            self.fetch_once().await;
+            rounds += 1;
+        }
+        // The supervisor would start a task again that has ended.
+        std::future::pending().await
+    }
+
+    /// Tries each sandbox once.
+    pub(crate) async fn fetch_once(&self) {
+        let sandboxes = self.sandboxes().stores();
+        let opened =
+            join_all(sandboxes.iter().map(|sandbox| self.open_sandbox(sandbox))).await;
+        for (sandbox, files) in sandboxes.iter().zip(opened) {
+            let Some(files) = files else { continue };
+            let fetch = |job| catch_panic(Box::pin(self.fetch(sandbox, files, job)));
+            let result = self
+                .env
+                .jobs
+                .run(JobKind::Fetch, &Job::default(), fetch)
+                .await
+                .flatten();
+            self.end_fetch(sandbox, result);
+        }
+        self.give_up_sandboxes();
+        // Its error is a warning.
+        let _ = self.list().await;
+        self.env.persist().await;
+    }
+
+    /// Forgets a sandbox only if all that it had has arrived. An agent lists whatever is left during a garbage collection, and
+    /// nothing if it cannot read the directory (Mesos: `src/files/files.cpp`), so a complete listing proves nothing.
+    fn end_fetch(
+        &self,
+        sandbox: &SandboxStore,
+        result: Result<FailedFiles, BackupError>,
+    ) {
+        let (url, host, catalog) = (sandbox.url(), &sandbox.host, self.catalog());
+        let failure = match result {
+            Ok(failed) => failed.describe(),
+            Err(error) => Some(error.to_string()),
+        };
+        self.change_sandboxes(|sandboxes| {
+            let Some(store) = sandboxes.get_mut(&url).map(|source| source.store.clone())
+            else {
+                return;
+            };
+            let missing = sandboxes.missing(&store, |id| is_stored(&catalog, id));
+            let (failure, absent_at_ms) = match failure {
+                Some(failure) => (copy_failure(host, &failure), None),
+                None if !missing.is_empty() => (
+                    format!("Agent {host} lists that sandbox without them"),
+                    Some(catalog.now_ms()),
+                ),
+                None => {
+                    info!(agent = host, "fetched the backups of an earlier sandbox");
+                    sandboxes.sources.retain(|source| source.store.url() != url);
+                    return;
+                }
+            };
+            if let Some(source) = sandboxes.get_mut(&url) {
+                source.fail(failure, absent_at_ms);
+            }
+        });
+    }
+
+    async fn open_sandbox(&self, sandbox: &SandboxStore) -> Option<SandboxFiles> {
+        let opened = self
+            .env
+            .host
+            .open_sandbox(&sandbox.host, &sandbox.directory)
+            .await;
+        let (url, now_ms) = (sandbox.url(), self.env.now_ms());
+        let mut listed = None;
+        self.change_sandboxes(|sandboxes| match opened {
+            Ok(files) => {
+                if let Some(source) = sandboxes.get_mut(&url) {
+                    source.begin_fetch(files);
+                    listed.clone_from(&source.files);
+                }
+            }
+            Err(error) => {
+                let failure = format!("Agent {} {error}", sandbox.host);
+                sandboxes.fail_to_open(
+                    &url,
+                    failure,
+                    error == SandboxError::Gone,
+                    now_ms,
+                );
+            }
+        });
+        listed
+    }
+
+    /// Copies what it can. Fails only if it cannot begin.
+    async fn fetch(
+        &self,
+        sandbox: &SandboxStore,
+        mut files: SandboxFiles,
+        job: Job,
+    ) -> Result<FailedFiles, BackupError> {
+        job.wait_for(self.list()).await?;
+        let settings = self.settings().await?;
+        let open = |files: &SandboxFiles| {
+            Store::open_sandbox(
+                &sandbox.url(),
+                files.clone(),
+                settings.clone(),
+                &self.env.service,
+            )
+        };
+        let mut failed = FailedFiles::default();
+        let listed = match open(&files)?.look().await {
+            Ok(listed) => listed,
+            Err(_) => {
+                for (path, error) in
+                    files.remove_unreadable_backups(FAILURE_PATIENCE).await
+                {
+                    failed.add(path, &error);
+                }
+                open(&files)?.look().await?
+            }
+        };
+        // From one sandbox to the next, plaintext stays as private as it was. Any other store follows the rule for new backups.
+        let plaintext_refusal = if self.config().is_own_disk {
+            None
+        } else {
+            self.store_for_data()
+                .await
+                .err()
+                .map(|error| error.to_string())
+        };
+        let mut copy = SandboxCopy {
+            from: open(&files)?,
+            to: self.store().await?,
+            repository: self,
+            sandbox,
+            job,
+            plaintext_refusal,
+            failed,
+            time_lost: Duration::ZERO,
+        };
+        copy.users().await;
+        copy.backups(listed).await;
+        // These come last, since retention would delete segments whose full backup has not arrived.
+        copy.segments().await?;
+        Ok(copy.failed)
+    }
+
+    fn give_up_sandboxes(&self) {
+        let catalog = self.catalog();
+        let mut hopeless = Vec::new();
+        self.change_sandboxes(|sandboxes| {
+            hopeless.extend(
+                sandboxes
+                    .sources
+                    .extract_if(.., |source| source.is_hopeless(catalog.now_ms())),
+            );
+        });
+        for source in hopeless {
+            let ids = self
+                .sandboxes()
+                .missing(&source.store, |id| is_stored(&catalog, id));
+            self.announce_loss(ids, &source.failure.unwrap_or_default());
+        }
+    }
+
+    pub(super) fn announce_loss(&self, ids: Vec<String>, why: &str) {
+        if !ids.is_empty() {
+            warn!(?ids, why, "backups of an earlier sandbox are lost");
+            self.env
+                .announce(What::BackupsLost { ids }, Some(why.to_owned()));
+        }
+    }
+
+    /// Adds the sandboxes to a store, as earlier ones.
+    pub(super) fn with_sandboxes(
+        &self,
+        mut store: Store,
+        settings: &[(String, String)],
+    ) -> Store {
+        for source in &self.sandboxes().sources {
+            let url = source.store.url();
+            let opened = match &source.files {
+                Some(files) => Store::open_sandbox(
+                    &url,
+                    files.clone(),
+                    settings.to_vec(),
+                    &self.env.service,
+                ),
+                None => Err(StoreError::Store(
+                    source
+                        .failure
+                        .clone()
+                        .unwrap_or("its agent has not answered yet".to_owned()),
+                )),
+            };
+            store = store.beside(&url, opened);
+        }
+        store
+    }
+
+    /// Keeps the first listing from showing an empty store.
+    pub(super) async fn wait_for_sandbox_listings(&self) {
+        let tried = self.env.wait_until(|state| state.sandboxes.are_all_tried());
+        let _ = timeout(CLIENT_PATIENCE, tried).await;
+    }
+
+    /// Whether files are about to arrive. Until then, the store seems to lack backups that it will have.
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.sandboxes().is_fetching()
+    }
+
+    pub(crate) async fn wait_for_fetch(&self) {
+        self.env
+            .wait_until(|state| !state.sandboxes.is_fetching())
+            .await;
+    }
+
+    /// Waits for a client that asks for a recovery point, since only the current store's segments count.
+    pub(crate) async fn wait_for_segments(&self) -> Result<(), BackupError> {
+        if !self.config().options.continuous {
+            return Ok(());
+        }
+        timeout(CLIENT_PATIENCE, self.wait_for_fetch())
+            .await
+            .map_err(|_| BackupError::StillFetching)
+    }
+
+    /// Has a backup fetched before the others, and waits for it. A recovery point, and `latest`, wait for all files. After
+    /// a failure, the backup is read from the agent if that still shows it.
+    pub(crate) async fn fetch_first(&self, id: &str) {
+        if !self.is_fetching() {
+            return;
+        }
+        let mut changes = self.env.subscribe();
+        self.change_sandboxes(|sandboxes| {
+            sandboxes.wanted.insert(backup_id::split(id).0.to_owned());
+        });
+        while self.is_fetching() && !is_stored(&self.catalog(), id) {
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// A backup as it is now, if it has been fetched since the caller got its manifest. Its file may have another name.
+    pub(super) fn fetched_copy(&self, manifest: &Manifest) -> Manifest {
+        if manifest.is_in_sandbox()
+            && let Some(entry) = self.catalog().get(&manifest.id)
+        {
+            return entry.manifest.clone();
+        }
+        manifest.clone()
+    }
+
+    /// Whether a backup is due at once, since those of an earlier sandbox may be lost.
+    pub(crate) fn needs_backup_after_sandbox(&self, catalog: &Catalog) -> bool {
+        let needed_after_ms = self.sandboxes().backup_needed_after_ms;
+        let newest_ms = catalog.newest_backup().map(|backup| backup.begun_at_ms);
+        catalog.listing().has_backups_listed && newest_ms < needed_after_ms
+    }
+
+    pub(crate) fn forget_backup_after_sandbox(&self) {
+        self.change_sandboxes(|sandboxes| sandboxes.backup_needed_after_ms = None);
+    }
+
+    pub(crate) fn sandbox_warning(&self, catalog: &Catalog) -> Option<Warning> {
+        self.sandboxes().warning(|id| is_stored(catalog, id))
+    }
+
+    /// Adds the cause to "no such backup", if it may be in a sandbox that cannot be listed.
+    pub(crate) fn explain_unknown(&self, error: BackupError) -> BackupError {
+        match (&error, self.sandbox_warning(&self.catalog())) {
+            (BackupError::Unknown(id), Some(warning)) => BackupError::NotCovered(
+                format!("the store has no backup {id}. {warning}"),
+            ),
+            _ => error,
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! One attempt to copy the files of an earlier sandbox.
+//!
+//! Mesos may delete the sandbox at any moment. So the most valuable files come first, and one file's failure stops no other's
+//! transfer.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+
+use etcd_api::What;
+use etcd_backup::store::{Listed, PinFile, Segment};
+use etcd_backup::{Manifest, Store, StoreError};
+use tokio::time::Instant;
+
+use super::fetching::is_stored;
+use super::{Repository, Turn};
+use crate::error::BackupError;
+use crate::jobs::Job;
+use crate::state::inventory::{Edit, Input, SegmentChange};
+use crate::state::sandboxes::{SandboxStore, Source};
+
+/// A wrong checksum may be the network's fault.
+const ATTEMPTS_PER_FILE: usize = 2;
+/// Backups and restores wait for the copy. Once failed transfers have taken this long, they stop waiting, and the copy goes on.
+pub(super) const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The files that have not arrived in one attempt.
+#[derive(Default)]
+pub(super) struct FailedFiles {
+    /// The name and the error of the first one, which is the most valuable.
+    first: Option<String>,
+    count: usize,
+}
+
+impl FailedFiles {
+    pub(super) fn add(&mut self, file: impl Display, error: &dyn Display) {
+        self.first.get_or_insert_with(|| format!("{file}: {error}"));
+        self.count += 1;
+    }
+
+    /// `None` if no file has failed.
+    pub(super) fn describe(&self) -> Option<String> {
+        let first = self.first.as_ref()?;
+        if self.count == 1 {
+            return Some(first.clone());
+        }
+        Some(format!("{first} (the first of {} failures)", self.count))
+    }
+}
+
+pub(super) fn copy_failure(host: &str, failure: &str) -> String {
+    format!("The copy from agent {host} has failed: {failure}")
+}
+
+pub(super) struct SandboxCopy<'a> {
+    pub(super) repository: &'a Repository,
+    pub(super) sandbox: &'a SandboxStore,
+    pub(super) from: Store,
+    pub(super) to: Store,
+    pub(super) job: Job,
+    /// Why `to` must not get a file that is not encrypted.
+    pub(super) plaintext_refusal: Option<String>,
+    pub(super) failed: FailedFiles,
+    /// How long the failed transfers have taken.
+    pub(super) time_lost: Duration,
+}
+
+impl SandboxCopy<'_> {
+    fn change_source(&self, change: impl FnOnce(&mut Source)) {
+        self.repository.change_sandboxes(|sandboxes| {
+            if let Some(source) = sandboxes.get_mut(&self.sandbox.url()) {
+                change(source);
+            }
+        });
+    }
+
+    /// Records how the transfer of a file, which began at `started`, has ended.
+    fn record(
+        &mut self,
+        file: impl Display,
+        started: Instant,
+        result: Result<(), BackupError>,
+    ) {
+        self.job.progress();
+        let Err(error) = result else { return };
+        self.failed.add(file, &error);
+        self.time_lost += started.elapsed();
+        if self.time_lost >= FAILURE_PATIENCE
+            && let Some(failure) = self.failed.describe()
+        {
+            self.change_source(|source| {
+                source.fail(copy_failure(&self.sandbox.host, &failure), None)
+            });
+        }
+    }
+
+    fn validate_encryption(&self, is_encrypted: bool) -> Result<(), BackupError> {
+        match &self.plaintext_refusal {
+            Some(why) if !is_encrypted => Err(StoreError::Store(why.clone()).into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Copies the users that a running restore keeps.
+    pub(super) async fn users(&mut self) {
+        // Without a key, only plaintext could be read, and it would be written as such.
+        if self.plaintext_refusal.is_none() {
+            let started = Instant::now();
+            let result = self.to.copy_users(&self.from).await;
+            self.record(
+                "the users of a restore",
+                started,
+                result.map_err(BackupError::from),
+            );
+        }
+    }
+
+    /// Copies the backups that restores wait for, then the pinned ones, and then the others, each time the newest first.
+    pub(super) async fn backups(&mut self, listed: Listed) {
+        let (unreadable, mut backups): (Vec<_>, Vec<_>) = listed
+            .manifests
+            .into_iter()
+            .partition(Manifest::is_placeholder);
+        let pins = self.repository.pins();
+        let with_pin_file: BTreeSet<&str> = listed
+            .pins
+            .iter()
+            .map(|file| file.pin.backup.as_str())
+            .collect();
+        backups.sort_by_key(|backup| {
+            pins.has_backup(&backup.id) || with_pin_file.contains(backup.id.as_str())
+        });
+        while !backups.is_empty() {
+            let wanted = self.repository.sandboxes().wanted.clone();
+            let first = backups
+                .iter()
+                .position(|backup| wanted.contains(&backup.id));
+            let backup = backups.remove(first.unwrap_or(backups.len() - 1));
+            let started = Instant::now();
+            let result = self.backup(&backup, &listed.pins).await;
+            self.record(self.from.location(&backup), started, result);
+            // A restore may wait for this backup.
+            self.change_source(|_| {});
+        }
+        let catalog = self.repository.catalog();
+        let mut lost: Vec<String> =
+            unreadable.into_iter().map(|manifest| manifest.id).collect();
+        lost.retain(|id| !is_stored(&catalog, id));
+        let SandboxStore {
+            host, directory, ..
+        } = self.sandbox;
+        let why = format!(
+            "their manifests are missing or damaged. Until Mesos deletes it, {directory} on agent {host} has the rest"
+        );
+        self.write_off(lost, &why);
+    }
+
+    fn write_off(&self, ids: Vec<String>, why: &str) {
+        self.change_source(|source| ids.iter().for_each(|id| source.write_off(id)));
+        self.repository.announce_loss(ids, why);
+    }
+
+    async fn backup(
+        &self,
+        backup: &Manifest,
+        pins: &BTreeSet<PinFile>,
+    ) -> Result<(), BackupError> {
+        let repository = self.repository;
+        let _turn = repository
+            .turns
+            .lock(Turn::ChangeBackup(backup.id.clone()))
+            .await;
+        if repository.sandboxes().is_excluded(&backup.id) {
+            return Ok(());
+        }
+        let has_arrived = is_stored(&repository.catalog(), &backup.id);
+        if !has_arrived {
+            self.validate_encryption(backup.is_encrypted)?;
+        }
+        // The pins come first, so that retention never sees the backup without them.
+        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
+            self.to.put_pin(backup, file).await?;
+            repository.apply(Input::Edited(Edit::Pinned(file.clone())));
+        }
+        if has_arrived {
+            return Ok(());
+        }
+        if let Some(directory) = self.to.directory() {
+            repository
+                .env
+                .disk
+                .check_store_space(directory, backup.archive_bytes)
+                .await?;
+        }
+        let copy = || {
+            self.to
+                .copy_backup(&self.from, backup, || self.job.progress())
+        };
+        match retry_if_damaged(copy).await {
+            Ok(copied) => repository.add_to_inventory(copied),
+            Err(StoreError::Damaged(why)) => {
+                let why =
+                    format!("its copy on agent {} is damaged: {why}", self.sandbox.host);
+                self.write_off(vec![backup.id.clone()], &why);
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Fails only if one of the stores cannot be listed.
+    pub(super) async fn segments(&mut self) -> Result<(), BackupError> {
+        let timelines = self.from.segments().await?;
+        if timelines.is_empty() {
+            return Ok(());
+        }
+        let (url, stored) = (
+            self.repository.config().url.clone(),
+            self.to.segments().await?,
+        );
+        let mut damaged = BTreeSet::new();
+        self.change_source(|source| damaged.clone_from(&source.damaged_segments));
+        // The rest of a name changes with the key.
+        let revisions = |segment: &Segment| (segment.first, segment.last);
+        for (cluster_id, mut segments) in timelines {
+            let intact = stored
+                .get(&cluster_id)
+                .into_iter()
+                .flatten()
+                .filter(|segment| !segment.is_damaged);
+            let stored: BTreeSet<_> = intact.map(revisions).collect();
+            segments.retain(|segment| {
+                !stored.contains(&revisions(segment))
+                    && !damaged.contains(&segment.name())
+            });
+            if let Err(error) = self.check_space_for(&segments).await {
+                self.failed
+                    .add(format_args!("the segments of cluster {cluster_id}"), &error);
+                continue;
+            }
+            for segment in segments {
+                let started = Instant::now();
+                let result = self.segment(&url, &cluster_id, segment).await;
+                self.record(format_args!("segment {}", segment.name()), started, result);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_space_for(&self, segments: &[Segment]) -> Result<(), BackupError> {
+        match self.to.segment_directory() {
+            Some(directory) if !segments.is_empty() => {
+                let bytes = segments.iter().map(|segment| segment.bytes).sum();
+                self.repository
+                    .env
+                    .disk
+                    .check_store_space(&directory, bytes)
+                    .await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// `url` is that of the store for which the copy began.
+    async fn segment(
+        &self,
+        url: &str,
+        cluster_id: &str,
+        segment: Segment,
+    ) -> Result<(), BackupError> {
+        self.validate_encryption(segment.is_encrypted)?;
+        match retry_if_damaged(|| self.to.copy_segment(&self.from, cluster_id, segment))
+            .await
+        {
+            Ok(copied) => self.repository.note_segment(
+                url,
+                cluster_id,
+                SegmentChange::Stored(copied),
+            ),
+            Err(StoreError::Damaged(why)) => {
+                let name = segment.name();
+                let why = format!(
+                    "segment {name} on agent {} is damaged: {why}",
+                    self.sandbox.host
+                );
+                self.repository.env.announce(What::BackupGap, Some(why));
+                self.change_source(|source| {
+                    source.damaged_segments.insert(name);
+                });
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+}
+
+async fn retry_if_damaged<T, F: Future<Output = Result<T, StoreError>>>(
+    copy: impl Fn() -> F,
+) -> Result<T, StoreError> {
+    let mut attempts = 1..ATTEMPTS_PER_FILE;
+    loop {
+        match Box::pin(copy()).await {
+            Err(StoreError::Damaged(_)) if attempts.next().is_some() => {}
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Reads and writes segments.
+
+use std::pin::pin;
+
+use etcd_backup::catalog::TimelineId;
+use etcd_backup::store::{PackedSegment, Segment};
+use etcd_backup::timeline::Head;
+use etcd_backup::{Store, StoreError};
+use etcd_keys::changes::Batch;
+use futures_util::{Stream, StreamExt};
+use tracing::warn;
+
+use super::Repository;
+use crate::error::BackupError;
+use crate::state::inventory::{Edit, Input, SegmentChange};
+
+impl Repository {
+    pub(super) fn note_segment(
+        &self,
+        url: &str,
+        cluster_id: &str,
+        change: SegmentChange,
+    ) {
+        self.apply(Input::Edited(Edit::Segments {
+            store: url.to_owned(),
+            timeline: TimelineId::new(cluster_id),
+            change,
+        }));
+    }
+
+    pub(crate) fn set_head(&self, url: &str, cluster_id: &str, head: Head) {
+        self.apply(Input::HeadMoved(
+            url.to_owned(),
+            TimelineId::new(cluster_id),
+            head,
+        ));
+    }
+
+    pub(crate) async fn put_segment(
+        &self,
+        cluster_id: &str,
+        packed: &PackedSegment,
+    ) -> Result<(), BackupError> {
+        let config = self.config();
+        let store = self.store().await?;
+        if let Some(directory) = store.segment_directory() {
+            self.env
+                .disk
+                .check_store_space(&directory, packed.segment.bytes)
+                .await?;
+        }
+        store.put_segment(cluster_id, packed).await?;
+        self.note_segment(
+            &config.url,
+            cluster_id,
+            SegmentChange::Stored(packed.segment),
+        );
+        Ok(())
+    }
+
+    /// Reads segments in order. Damaged ones are marked, so that the next attempt avoids or names them.
+    pub(crate) fn batches<'a>(
+        &'a self,
+        store: &'a Store,
+        cluster_id: &'a str,
+        segments: Vec<Segment>,
+    ) -> impl Stream<Item = (Segment, Result<Batch, BackupError>)> + 'a {
+        let url = self.config().url.clone();
+        store
+            .read_segments(cluster_id, segments)
+            .map(move |(segment, content)| {
+                let mark = |is_damaged| {
+                    self.note_segment(
+                        &url,
+                        cluster_id,
+                        SegmentChange::Read {
+                            segment,
+                            is_damaged,
+                        },
+                    );
+                };
+                let batch = content.and_then(|it| {
+                    Batch::read(&it, segment.first, segment.last)
+                        .map_err(StoreError::Damaged)
+                });
+                let batch = batch.map_err(|why| match why {
+                    StoreError::Damaged(why) => {
+                        let name = segment.name();
+                        warn!(name, why, "a segment is missing or damaged");
+                        mark(true);
+                        BackupError::DamagedSegment { name, why }
+                    }
+                    why => why.into(),
+                });
+                if segment.is_damaged && batch.is_ok() {
+                    mark(false);
+                }
+                (segment, batch)
+            })
+    }
+
+    /// Finds the segments that an operator has repaired.
+    pub(crate) async fn reread_damaged_segments(&self) {
+        let Ok(store) = self.store().await else {
+            return;
+        };
+        for (cluster_id, segments) in self.catalog().listing().segments.iter() {
+            let damaged = segments
+                .iter()
+                .filter(|segment| segment.is_damaged)
+                .copied()
+                .collect();
+            self.batches(&store, cluster_id, damaged).count().await;
+        }
+    }
+
+    pub(crate) async fn batch(
+        &self,
+        store: &Store,
+        cluster_id: &str,
+        segment: Segment,
+    ) -> Result<Batch, BackupError> {
+        let read = pin!(self.batches(store, cluster_id, vec![segment]))
+            .next()
+            .await;
+        read.map_or(Err(BackupError::Crashed), |(_, batch)| batch)
+    }
+}

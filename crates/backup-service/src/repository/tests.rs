@@ -1,0 +1,204 @@
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::*;
+use crate::BackupService;
+use crate::full::tests::write;
+use crate::jobs::Job;
+use crate::state::inventory::{ListingResult, Scope};
+use crate::tests::samples;
+use crate::tests::samples::backups;
+
+impl Repository {
+    pub(crate) fn edit_config(&self, edit: impl FnOnce(&mut Config)) {
+        let url = self.config().url.clone();
+        self.env.config.send_modify(|it| edit(Arc::make_mut(it)));
+        if self.config().url != url {
+            self.apply(Input::StoreChanged(self.config().url.clone()));
+        }
+    }
+
+    pub(crate) fn set_schedule(&self, schedule: &str) {
+        self.edit_config(|config| {
+            config.options.schedule = schedule.to_owned();
+            config.schedule = etcd_config::Schedule::new(schedule).ok();
+        });
+    }
+
+    pub(crate) async fn manifests(&self) -> Vec<Manifest> {
+        Repository::list(self).await.unwrap();
+        self.state()
+            .inventory
+            .listing()
+            .backups
+            .iter()
+            .map(|entry| entry.manifest.clone())
+            .collect()
+    }
+}
+
+/// Runs an edit to its end while a listing is in progress, which then returns the manifests from before the edit.
+async fn during_listing<T>(
+    repository: &Repository,
+    stale: Vec<Manifest>,
+    edit: impl Future<Output = T>,
+) -> T {
+    let _turn = repository.turns.lock(Turn::ListBackups).await;
+    let began = repository.apply(Input::ListingBegan(Scope::Backups));
+    let output = timeout(Duration::from_secs(5), edit)
+        .await
+        .expect("the edit waits for the listing");
+    let result = ListingResult::Backups {
+        manifests: stale,
+        pins: Default::default(),
+        unreadable_stores: Vec::new(),
+    };
+    repository.apply(Input::ListingEnded(began, result));
+    output
+}
+
+/// The look has passed its folder before its manifest was there.
+#[tokio::test]
+async fn a_backup_that_ends_during_a_look_is_listed() {
+    let state = tempfile::tempdir().unwrap();
+    let view = samples::healthy_view();
+    let backups = backups(state.path(), view);
+    let begun = backups
+        .full
+        .reserve("alice", &Job::default())
+        .unwrap()
+        .backup;
+    let look = backups.repository.turns.lock(Turn::ListBackups).await;
+    let ends = async {
+        backups.full.forget(&begun.id);
+        drop(look);
+    };
+    let (list, ()) = tokio::join!(biased; backups.backup_list(), ends);
+    assert_eq!(list.unwrap().backups, [begun]);
+}
+
+#[tokio::test]
+async fn an_earlier_listing_does_not_undo_an_acceptance() {
+    let state = tempfile::tempdir().unwrap();
+    let view = samples::healthy_view();
+    let backups = backups(state.path(), view);
+    let repository = &backups.repository;
+    let store = repository.store().await.unwrap();
+    let manifest = Manifest {
+        cluster_id: repository.env.cluster_id(),
+        ..Manifest::default()
+    };
+    write(&store, 0, manifest.clone()).await;
+    let doubt = Some(etcd_backup::doubt::Doubt {
+        better: repository.manifests().await.remove(0).id,
+        why: "it has no keys".to_owned(),
+        begins_anew: false,
+    });
+    write(&store, 1, Manifest { doubt, ..manifest }).await;
+    let stale = repository.manifests().await;
+    let id = stale[1].id.clone();
+    let is_doubted = || {
+        repository
+            .catalog()
+            .get(&id)
+            .unwrap()
+            .manifest
+            .doubt
+            .is_some()
+    };
+    assert!(is_doubted());
+
+    during_listing(repository, stale, Box::pin(repository.accept(&id)))
+        .await
+        .unwrap();
+    assert!(!is_doubted());
+}
+
+#[tokio::test]
+async fn an_earlier_listing_does_not_undo_a_verification() {
+    for error in [None, Some("its keys differ".to_owned())] {
+        let state = tempfile::tempdir().unwrap();
+        let view = samples::healthy_view();
+        let backups = backups(state.path(), view);
+        let repository = &backups.repository;
+        let manifest = Manifest {
+            cluster_id: repository.env.cluster_id(),
+            ..Manifest::default()
+        };
+        write(&repository.store().await.unwrap(), 0, manifest).await;
+        let stale = repository.manifests().await;
+        let verification = repository.note_verified(stale[0].clone(), error.clone());
+        during_listing(repository, stale, verification).await;
+        assert_eq!(
+            repository.catalog().last_verification(),
+            Some(error.is_none())
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_late_verification_does_not_bring_back_a_deleted_backup() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::healthy_view());
+    let repository = &backups.repository;
+    write(&repository.store().await.unwrap(), 0, Manifest::default()).await;
+    let manifest = repository.manifests().await.remove(0);
+    backups.delete(&manifest.id).await.unwrap();
+    repository
+        .note_verified(manifest, Some("it has no archive".to_owned()))
+        .await;
+    assert_eq!(repository.manifests().await, []);
+}
+
+/// A scheduler after this one reads them from its own disk.
+#[tokio::test]
+async fn manifests_are_read_once() {
+    let state = tempfile::tempdir().unwrap();
+    let view = samples::healthy_view();
+    let first = backups(state.path(), view.clone());
+    let store = first.repository.store().await.unwrap();
+    for second in 0..3 {
+        write(&store, second, Manifest::default()).await;
+    }
+    let looks_at = async |backups: &BackupService| {
+        let before = backups.repository.manifests.heard();
+        assert_eq!(backups.repository.manifests().await.len(), 3);
+        backups.repository.manifests.heard() - before
+    };
+    // Each backup has two files, and the content of one is read.
+    assert_eq!(looks_at(&first).await, 3 * 2 + 3);
+    assert_eq!(looks_at(&first).await, 3 * 2);
+    assert_eq!(looks_at(&backups(state.path(), view)).await, 3 * 2);
+}
+
+/// A listing takes most of the time if the store has thousands of backups.
+#[tokio::test]
+async fn the_check_of_a_restore_lists_the_store_once() {
+    let state = tempfile::tempdir().unwrap();
+    let backups = backups(state.path(), samples::healthy_view());
+    let mut snapshot = etcd_admin::pages::sample::database(9, 0, false);
+    snapshot.extend(<sha2::Sha256 as sha2::Digest>::digest(&snapshot));
+    let store = backups.repository.store().await.unwrap();
+    let (cluster_id, begun_at_ms) = (backups.env.cluster_id(), samples::NOW_MS);
+    let length = snapshot.len() as u64;
+    let mut writing = store.begin(&cluster_id, begun_at_ms, length).unwrap();
+    writing.put(&snapshot).await.unwrap();
+    let manifest = Manifest {
+        id: etcd_backup::store::id(begun_at_ms),
+        cluster_id,
+        begun_at_ms,
+        ..Manifest::default()
+    };
+    writing.finish(manifest).await.unwrap();
+    backups.repository.ensure_listed().await.unwrap();
+
+    let before = backups.repository.manifests.heard();
+    backups
+        .restore
+        .check_stored("latest", Default::default())
+        .await
+        .unwrap();
+    // The backup has two files.
+    assert_eq!(backups.repository.manifests.heard() - before, 2);
+}

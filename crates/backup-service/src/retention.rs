@@ -1,0 +1,262 @@
+//! Deletes what has expired and what an operator names, as far as the decision permits it.
+
+mod space;
+
+use std::sync::Arc;
+
+use etcd_api::What;
+use etcd_api::backups::Backup;
+use etcd_backup::catalog::{Location, Trigger, Warning};
+use etcd_backup::{Manifest, Store};
+use futures_util::{StreamExt, stream};
+
+use tracing::{info, warn};
+
+use crate::decision::{BackupPermit, Decision, DeleteRequest, Requests};
+use crate::keyed_lock::KeyedLock;
+use crate::repository::Repository;
+
+use crate::error::{BackupError, catch_panic};
+use crate::jobs::{Job, JobKind};
+use crate::state::RetentionState;
+use parking_lot::MappedMutexGuard;
+
+const DELETED_AT_ONCE: usize = 8;
+
+pub(crate) struct Retention {
+    repository: Arc<Repository>,
+    /// A run holds the lock for its store's URL.
+    runs: KeyedLock<String>,
+}
+
+impl Retention {
+    pub(crate) fn new(repository: Arc<Repository>) -> Self {
+        Retention {
+            repository,
+            runs: KeyedLock::default(),
+        }
+    }
+
+    fn state(&self) -> MappedMutexGuard<'_, RetentionState> {
+        self.repository.env.part(|state| &mut state.retention)
+    }
+
+    fn decide(&self, request: DeleteRequest) -> Decision {
+        self.repository.decide(Requests {
+            delete: Some(request),
+            in_use: self.repository.in_use(),
+            ..Requests::default()
+        })
+    }
+
+    fn decide_expired(&self, trigger: Trigger) -> Decision {
+        let keep = self.repository.config().keep;
+        self.decide(DeleteRequest::Expired { keep, trigger })
+    }
+
+    /// Runs after a new backup. The newest verified one stays until that is verified too, so another run follows then.
+    pub(crate) async fn delete_displaced_by(&self, backup: &Manifest, parent: &Job) {
+        self.delete_old(Trigger::of(backup), parent).await;
+        self.state().awaited_backup = Some(backup.id.clone());
+    }
+
+    /// Starts the run that [`Self::delete_displaced_by`] has left for later, if it is due and would delete anything.
+    pub(crate) fn follow_verification(self: &Arc<Self>) {
+        let Some(id) = self.state().awaited_backup.clone() else {
+            return;
+        };
+        let catalog = self.repository.catalog();
+        let Some(backup) = catalog.get(&id).map(|entry| &entry.manifest) else {
+            return;
+        };
+        if backup.verified.is_none() {
+            return;
+        }
+        self.state().awaited_backup.take_if(|other| *other == id);
+        let trigger = Trigger::of(backup);
+        if !self.decide_expired(trigger).deletes_nothing() {
+            let retention = Arc::clone(self);
+            let run = async move { retention.delete_old(trigger, &Job::default()).await };
+            self.repository.env.jobs.spawn(run);
+        }
+    }
+
+    /// Deletes what has expired, as far as a backup with this trigger may displace it.
+    pub(crate) async fn delete_old(&self, trigger: Trigger, parent: &Job) {
+        let deletion = |job| catch_panic(self.try_delete_old(trigger, job));
+        match self
+            .repository
+            .env
+            .jobs
+            .run(JobKind::Retention, parent, deletion)
+            .await
+            .flatten()
+        {
+            Ok(errors) => {
+                let warning = errors.first().map(|error| Warning::NotDeleted {
+                    count: errors.len(),
+                    why: error.to_string(),
+                });
+                let warning = warning.inspect(|warning| warn!("{warning}"));
+                self.state().warning = warning;
+            }
+            Err(error) => warn!(%error, "cannot look for old backups"),
+        }
+        self.repository.env.notify();
+    }
+
+    /// Returns the errors of single deletions.
+    async fn try_delete_old(
+        &self,
+        trigger: Trigger,
+        job: Job,
+    ) -> Result<Vec<BackupError>, BackupError> {
+        let job = &job;
+        let url = self.repository.config().url.clone();
+        let has_left_store = || self.repository.config().url != url;
+        let _turn = job.wait_for(self.runs.lock(url.clone())).await;
+        let config = self.repository.config();
+        let store = &self.repository.store().await?;
+        job.wait_for(self.repository.list()).await?;
+        self.repository.know_segments().await?;
+        let catalog = self.repository.catalog();
+        let decision = self.decide_expired(trigger);
+        if has_left_store() {
+            return Ok(Vec::new());
+        }
+        let reason = &format!("the retention keeps {}", config.kept);
+        let deletions =
+            stream::iter(decision.backups_to_delete).map(|permit| async move {
+                let in_use = self.repository.in_use();
+                let permit = permit.revalidate(&self.repository.pins(), &in_use);
+                // A backup that is needed by now expires in a later run.
+                if let Some(permit) = permit
+                    && !has_left_store()
+                {
+                    self.delete_backup(store, permit, reason).await?;
+                }
+                job.progress();
+                Ok(())
+            });
+        let mut results: Vec<_> = deletions
+            .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
+            .collect()
+            .await;
+
+        if has_left_store() {
+            return Ok(Vec::new());
+        }
+        let mut halves_seen = self.state().halves_seen.clone();
+        let mut halves = self.repository.take_halves();
+        halves.retain(|half| catalog.manages(half.cluster_id()));
+        for deleted in store
+            .delete_halves(&halves, self.repository.env.now_ms(), &mut halves_seen)
+            .await
+        {
+            match deleted {
+                Ok(_) => self
+                    .report("(incomplete)", "its upload broke off more than a day ago"),
+                Err(error) => results.push(Err(error.into())),
+            }
+        }
+        self.state().halves_seen = halves_seen;
+        for permit in decision.segments_to_delete {
+            results.push(
+                self.repository
+                    .delete_segments(&config.url, permit, job)
+                    .await,
+            );
+        }
+        self.remove_empty_folders(store, &url).await;
+        Ok(results.into_iter().filter_map(Result::err).collect())
+    }
+
+    async fn remove_empty_folders(&self, store: &Store, url: &str) {
+        if self.state().tidied_store.as_deref() == Some(url) {
+            return;
+        }
+        match store
+            .remove_empty_folders(self.repository.env.now_ms())
+            .await
+        {
+            Ok(true) => {}
+            Ok(false) => self.state().tidied_store = Some(url.to_owned()),
+            Err(error) => {
+                warn!(%error, "cannot remove the empty folders of deleted backups")
+            }
+        }
+    }
+
+    pub(crate) async fn delete(&self, id: &str) -> Result<Backup, BackupError> {
+        let store = self.repository.store().await?;
+        let manifest = self.repository.find_full(&store, id).await?;
+        let deletion_cost = self
+            .repository
+            .catalog()
+            .deletion_cost(&manifest.id)
+            .map(|cost| cost.to_string());
+        let mut decision =
+            self.decide(DeleteRequest::ByOperator(Box::new(manifest.clone())));
+        let Some(permit) = decision.backups_to_delete.pop() else {
+            return Err(BackupError::InUse(manifest.id));
+        };
+        self.delete_backup(&store, permit, "`backup delete` was run")
+            .await?;
+        Ok(Backup {
+            deletion_cost,
+            ..self.repository.describe(manifest, &store)
+        })
+    }
+
+    /// Deletes the files of a backup that has failed or was cancelled.
+    pub(crate) async fn discard_failed(
+        &self,
+        manifest: Manifest,
+    ) -> Result<(), BackupError> {
+        let store = self.repository.store().await?;
+        let decision = self.decide(DeleteRequest::Failed(Box::new(manifest)));
+        for permit in decision.backups_to_delete {
+            self.repository.delete_backup(&store, permit).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes an upload whose data has been stored again, unless it is pinned, in use, or in an earlier store.
+    pub(crate) async fn discard_duplicate(&self, id: &str) -> Result<(), BackupError> {
+        let store = self.repository.store().await?;
+        let catalog = self.repository.catalog();
+        let Some(entry) = catalog
+            .get(id)
+            .filter(|entry| entry.location == Location::Current)
+        else {
+            return Ok(());
+        };
+        let request = DeleteRequest::Duplicate(Box::new(entry.manifest.clone()));
+        for permit in self.decide(request).backups_to_delete {
+            let reason = "it could not be read back, and its data has been stored again";
+            self.delete_backup(&store, permit, reason).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_backup(
+        &self,
+        store: &Store,
+        permit: BackupPermit,
+        reason: &str,
+    ) -> Result<(), BackupError> {
+        let id = permit.manifest().id.clone();
+        info!(id, reason, "deleting a backup");
+        if self.repository.delete_backup(store, permit).await? {
+            self.report(&id, reason);
+        }
+        Ok(())
+    }
+
+    fn report(&self, id: &str, reason: &str) {
+        self.repository.env.announce(
+            What::BackupDeleted { id: id.to_owned() },
+            Some(reason.to_owned()),
+        );
+    }
+}

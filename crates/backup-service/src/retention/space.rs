@@ -1,0 +1,148 @@
+//! Makes space for a backup in a full store. No pin ever ends for that.
+
+use etcd_api::backup_id;
+use etcd_backup::Store;
+
+use super::Retention;
+use crate::decision::{DeleteRequest, InUse, Requests, SpaceClaim, advise_deletion};
+use crate::error::BackupError;
+use crate::jobs::Job;
+
+const REASON: &str = "the store has no space for a new backup";
+
+impl Retention {
+    /// Checks that the store has space for `bytes`. If it has not, this deletes what may give way to `claim`, until there
+    /// is enough.
+    pub(crate) async fn make_space(
+        &self,
+        store: &Store,
+        bytes: u64,
+        claim: SpaceClaim,
+        job: &Job,
+    ) -> Result<(), BackupError> {
+        if self.check_space(store, bytes).await.is_ok() {
+            return Ok(());
+        }
+        self.delete_old(claim.trigger(), job).await;
+        let Err(mut full) = self.check_space(store, bytes).await else {
+            return Ok(());
+        };
+        let Some(request) = self.request_for(&full, claim) else {
+            return Err(full);
+        };
+
+        let url = self.repository.config().url.clone();
+        let _turn = job.wait_for(self.runs.lock(url.clone())).await;
+        // The backups that are to stay may have been removed by hand, so an earlier listing will not do.
+        job.wait_for(self.repository.list()).await?;
+        for permit in self.decide(request).backups_to_delete {
+            if let Some(permit) =
+                permit.revalidate(&self.repository.pins(), &self.repository.in_use())
+            {
+                self.delete_backup(store, permit, REASON).await?;
+            }
+            match self.check_space(store, bytes).await {
+                Ok(()) => return Ok(()),
+                Err(error) => full = error,
+            }
+        }
+        Err(full)
+    }
+
+    /// Checks that [`Self::make_space`] would succeed while `source` is being restored, and deletes nothing.
+    pub(crate) async fn check_can_make_space(
+        &self,
+        store: &Store,
+        bytes: u64,
+        claim: SpaceClaim,
+        source: Option<&str>,
+    ) -> Result<(), BackupError> {
+        let Err(full) = self.check_space(store, bytes).await else {
+            return Ok(());
+        };
+        if self.repository.ensure_listed().await.is_err() {
+            return Err(full);
+        }
+        let decision = self.repository.decide(Requests {
+            delete: self.request_for(&full, claim),
+            in_use: needed_by_restore(source),
+            ..Requests::default()
+        });
+        if decision.deletes_nothing() {
+            return Err(full);
+        }
+        Ok(())
+    }
+
+    /// Names the backups to delete if `error` is a lack of space that their deletion would end. Any other error stays as it is.
+    pub(crate) fn advise_deletion(
+        &self,
+        error: BackupError,
+        source: Option<&str>,
+    ) -> BackupError {
+        let missing_megabytes = match &error {
+            BackupError::NoSpace { needed, free, .. } => needed.saturating_sub(*free),
+            BackupError::DiskLimit { needed, limit } => needed.saturating_sub(*limit),
+            _ => return error,
+        };
+        let advice = advise_deletion(
+            &self.repository.update_pins(),
+            self.repository.config().keep,
+            missing_megabytes << 20,
+            &self.repository.pins(),
+            &needed_by_restore(source),
+        );
+        match advice {
+            Some(advice) => BackupError::NoSpaceForSafetyBackup {
+                cause: error.to_string(),
+                advice: advice.to_string(),
+            },
+            None => error,
+        }
+    }
+
+    /// Only a directory tells how much space it has.
+    pub(crate) async fn check_space(
+        &self,
+        store: &Store,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        match store.directory() {
+            Some(directory) => {
+                self.repository
+                    .env
+                    .disk
+                    .check_store_space(directory, bytes)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// `None` unless the error is a lack of space. Its numbers are rounded to megabytes, so less may be missing.
+    fn request_for(
+        &self,
+        error: &BackupError,
+        claim: SpaceClaim,
+    ) -> Option<DeleteRequest> {
+        let megabytes = match error {
+            BackupError::NoSpace { needed, free, .. } => needed.saturating_sub(free + 2),
+            BackupError::DiskLimit { needed, limit } => needed.saturating_sub(limit + 1),
+            _ => return None,
+        };
+        Some(DeleteRequest::ForSpace {
+            keep: self.repository.config().keep,
+            claim,
+            missing_bytes: megabytes.saturating_mul(1 << 20),
+        })
+    }
+}
+
+/// Only the source counts: a restore that asks for space needs the other backups only until its check has ended.
+fn needed_by_restore(source: Option<&str>) -> InUse {
+    let mut in_use = InUse::default();
+    in_use
+        .restored
+        .extend(source.map(|id| backup_id::split(id).0.to_owned()));
+    in_use
+}

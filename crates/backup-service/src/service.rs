@@ -1,0 +1,319 @@
+//! The service as its users see it. This file builds the workers and has the life cycle; the files in `service/` have the
+//! commands, each of which goes to one worker.
+
+mod backups;
+mod keys;
+mod restores;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::backups::BackupState;
+use etcd_backup::catalog::Warning;
+use etcd_config::{BackupOptions, GivenOptions};
+use etcd_launch::EtcdVersion;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::environment::Environment;
+use crate::error::BackupError;
+use crate::facts::BackupFacts;
+use crate::full::FullBackups;
+use crate::host::{Host, HostSettings};
+use crate::keyspace::{KeyReader, UsageMeter};
+use crate::overview::Overview;
+use crate::prefix_restore::PrefixRestore;
+use crate::recorder::Recorder;
+use crate::repository::Repository;
+use crate::restore_check::RestoreChecker;
+use crate::retention::Retention;
+use crate::schedule::BackupSchedule;
+use crate::snapshots::Snapshots;
+use crate::state::PersistedState;
+use crate::verification::Verifier;
+
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The backup service of one cluster.
+pub struct BackupService {
+    pub(crate) env: Arc<Environment>,
+    pub(crate) keys: Arc<KeyReader>,
+    pub(crate) usage: Arc<UsageMeter>,
+    pub(crate) repository: Arc<Repository>,
+    pub(crate) recorder: Arc<Recorder>,
+    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) verifier: Arc<Verifier>,
+    pub(crate) retention: Arc<Retention>,
+    pub(crate) full: Arc<FullBackups>,
+    pub(crate) schedule: Arc<BackupSchedule>,
+    pub(crate) overview: Overview,
+    pub(crate) restore: RestoreChecker,
+    pub(crate) prefix_restore: Arc<PrefixRestore>,
+    /// This is held while the options change.
+    reconfiguring: tokio::sync::Mutex<()>,
+}
+
+/// Work that has no end. The host runs each of these tasks, and starts one again if it panics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackgroundTask {
+    /// Records each new cluster in the history, and saves the state.
+    State,
+    /// Keeps the listing of the store current.
+    Listing,
+    /// Writes and removes the files of pins.
+    Pins,
+    /// Fetches the default stores of earlier sandboxes.
+    Fetch,
+    /// Starts the backups and verifications that are due.
+    Schedule,
+    /// Records the continuous backup.
+    Recorder,
+    /// Closes the gaps of the continuous backup.
+    Backfill,
+    /// Names the users of a cluster that has started from an unread snapshot.
+    RestoredUsers,
+}
+
+impl BackgroundTask {
+    /// Every task with the name by which operators know it.
+    pub const ALL: [(&'static str, Self); 8] = [
+        ("backup-state", Self::State),
+        ("backup-listing", Self::Listing),
+        ("backup-pins", Self::Pins),
+        ("backup-fetch", Self::Fetch),
+        ("backup-schedule", Self::Schedule),
+        ("continuous-backup", Self::Recorder),
+        ("backfill", Self::Backfill),
+        ("restored-users", Self::RestoredUsers),
+    ];
+}
+
+impl BackupService {
+    /// Continues from the `saved` state. It connects to nothing until its tasks run, or it gets a command.
+    pub fn new(
+        settings: HostSettings,
+        options: &BackupOptions,
+        given: &GivenOptions,
+        saved: PersistedState,
+        cluster: Arc<dyn Cluster>,
+        host: Arc<dyn Host>,
+    ) -> Arc<Self> {
+        let config = Config::new(options, given, &settings.state_dir);
+        let env = Arc::new(Environment::new(settings, config, saved, cluster, host));
+        let keys = Arc::new(KeyReader::new(env.clone()));
+        let repository = Arc::new(Repository::new(env.clone()));
+        let recorder = Arc::new(Recorder::new(repository.clone()));
+        let snapshots = Arc::new(Snapshots::new(
+            repository.clone(),
+            recorder.clone(),
+            keys.clone(),
+        ));
+        let verifier = Arc::new(Verifier::new(
+            repository.clone(),
+            recorder.clone(),
+            keys.clone(),
+            snapshots.clone(),
+        ));
+        let retention = Arc::new(Retention::new(repository.clone()));
+        let full = Arc::new(FullBackups::new(
+            repository.clone(),
+            recorder.clone(),
+            verifier.clone(),
+            retention.clone(),
+        ));
+        let schedule = Arc::new(BackupSchedule::new(
+            repository.clone(),
+            recorder.clone(),
+            snapshots.clone(),
+            verifier.clone(),
+            full.clone(),
+        ));
+        Arc::new(BackupService {
+            overview: Overview {
+                repository: repository.clone(),
+                snapshots: snapshots.clone(),
+                verifier: verifier.clone(),
+                full: full.clone(),
+                schedule: schedule.clone(),
+            },
+            restore: RestoreChecker::new(
+                repository.clone(),
+                snapshots.clone(),
+                full.clone(),
+            ),
+            prefix_restore: Arc::new(PrefixRestore::new(
+                repository.clone(),
+                keys.clone(),
+                snapshots.clone(),
+                full.clone(),
+            )),
+            usage: Arc::new(UsageMeter::new(keys.clone())),
+            reconfiguring: tokio::sync::Mutex::default(),
+            env,
+            keys,
+            repository,
+            recorder,
+            snapshots,
+            verifier,
+            retention,
+            full,
+            schedule,
+        })
+    }
+
+    /// Runs one of the tasks. It does not return.
+    pub async fn run(self: Arc<Self>, task: BackgroundTask) {
+        let (repository, recorder, schedule) = (
+            self.repository.clone(),
+            self.recorder.clone(),
+            self.schedule.clone(),
+        );
+        match task {
+            BackgroundTask::State => {
+                tokio::join!(self.follow_timelines(), self.keep_persisted());
+            }
+            BackgroundTask::Listing => Box::pin(schedule.keep_listed()).await,
+            BackgroundTask::Pins => Box::pin(repository.keep_pin_files()).await,
+            BackgroundTask::Fetch => Box::pin(repository.fetch_sandboxes()).await,
+            BackgroundTask::Schedule => schedule.run().await,
+            BackgroundTask::Recorder => Box::pin(recorder.record_changes()).await,
+            BackgroundTask::Backfill => Box::pin(recorder.backfill_gaps()).await,
+            BackgroundTask::RestoredUsers => {
+                self.restore.users.watch_unread_sources().await
+            }
+        }
+    }
+
+    async fn follow_timelines(&self) {
+        loop {
+            let view = self.env.view();
+            self.repository.record_timeline();
+            self.env.cluster.changed(&view).await;
+        }
+    }
+
+    async fn keep_persisted(&self) {
+        loop {
+            sleep(SAVE_INTERVAL).await;
+            self.env.persist().await;
+        }
+    }
+
+    /// Returns all that the service has to report.
+    pub fn facts(&self) -> BackupFacts {
+        let (catalog, config) = (self.repository.catalog(), self.env.config());
+        self.full.settle_interrupted(&catalog);
+        let sandbox_warning = self.repository.sandbox_warning(&catalog);
+        let (recorder, recording_for) =
+            (self.recorder.status(), self.recorder.enabled_for());
+        let (timetable, prefix_restore) = (
+            self.schedule.timetable(),
+            self.prefix_restore.partial_restore().ok(),
+        );
+        let is_migration_running = self.restore.users.is_migration_running();
+
+        let state = self.env.state();
+        let mut worker_warnings = Vec::new();
+        if config.options.continuous
+            && let Some((_, comparison)) = &state.verification.comparison
+        {
+            worker_warnings
+                .extend(comparison.error.clone().map(Warning::ContinuousNotVerified));
+        }
+        worker_warnings.extend(state.retention.warning.clone());
+        worker_warnings.extend(state.expected.warning());
+        worker_warnings.extend(sandbox_warning);
+        BackupFacts {
+            catalog,
+            attempt: state.attempt.backup.clone(),
+            being_verified: state.verification.running.clone(),
+            recorder,
+            prefix_restore,
+            overdue_jobs: self.env.jobs.overdue(),
+            moved: state.moved.clone(),
+            credentials_error: state.credentials.error.clone(),
+            comparison_error: state.comparison_error.clone(),
+            is_migration_running,
+            is_migration_incomplete: state.restore.is_migration_incomplete,
+            config,
+            cluster: self.env.view(),
+            timetable,
+            not_verified: state.not_verified.clone(),
+            recording_for,
+            auth: state.recorder.auth,
+            worker_warnings,
+        }
+    }
+
+    /// Returns a receiver that is told when a job has changed the facts. Facts also change with time, and it is not told of that.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.env.subscribe()
+    }
+
+    /// Refuses another store while a backup is being written to the current one.
+    pub async fn validate_options(
+        &self,
+        options: &BackupOptions,
+    ) -> Result<(), BackupError> {
+        if options.store == self.env.config().options.store {
+            return Ok(());
+        }
+        self.full.preempt().await;
+        match self.full.attempt() {
+            Some(backup) if backup.state == BackupState::Running => {
+                Err(BackupError::Busy(backup.id))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Says in a sentence what these options and this etcd version would make unrestorable, if anything.
+    pub async fn change_cost(
+        &self,
+        options: &BackupOptions,
+        given: &GivenOptions,
+        version: Option<EtcdVersion>,
+    ) -> Option<String> {
+        self.repository.change_cost(options, given, version).await
+    }
+
+    /// Puts other options into effect. A store that is left gets the pending changes, and a note of where the backups go.
+    pub async fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
+        let _turn = self.reconfiguring.lock().await;
+        let old = self.env.config();
+        if old.is_from(options, given) {
+            return;
+        }
+        if old.options.store != options.store {
+            tokio::join!(
+                self.recorder.flush_before_leaving(),
+                self.repository.forward_to(options)
+            );
+        }
+        self.repository.reconfigure(options, given);
+        self.env.jobs.cancel_overdue();
+    }
+
+    /// Reads `backup.credentials` again if it is a file, so that the facts show an unusable one before a backup is due.
+    pub async fn reload_credentials(&self) {
+        self.repository.reload_credentials().await;
+    }
+
+    /// Waits until the continuous backup has stored every acknowledged write, or this time is up.
+    pub async fn flush_changes(&self, within: Duration) {
+        self.recorder.flush_changes(within).await;
+    }
+
+    /// Waits until the state is saved for the next scheduler, or that has timed out.
+    pub async fn persist(&self) {
+        self.env.persist().await;
+    }
+
+    /// Stores the pending changes and the state, before the process ends.
+    pub async fn shut_down(&self) {
+        self.recorder.flush_before_leaving().await;
+        self.env.persist().await;
+    }
+}

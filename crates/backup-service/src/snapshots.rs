@@ -1,0 +1,304 @@
+//! Snapshots that are built from a backup. Their id says how, so any scheduler can build the same one again.
+//! The newest few are cached on the scheduler's disk, encrypted like backups.
+
+mod history;
+pub(crate) mod resolution;
+mod saved_users;
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aws_lc_rs::digest;
+use aws_lc_rs::digest::SHA256;
+use bytes::Bytes;
+use etcd_api::backup_id;
+use etcd_backup::catalog::{Defect, RecoveryPoint};
+use etcd_backup::{Manifest, Store, StoreError};
+use etcd_keys::changes::ChangeLog;
+use etcd_keys::rewriting::Rewritten;
+use etcd_keys::{Database, Wanted, rewriting};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use self::resolution::Resolved;
+use crate::environment::Environment;
+use crate::error::{BackupError, KeyspaceError};
+use crate::jobs::Job;
+use crate::keyspace::{DatabaseStream, KeyReader};
+use crate::recorder::Recorder;
+use crate::repository::Repository;
+use parking_lot::{Mutex, MutexGuard};
+
+/// A diff reads two.
+const CACHED: usize = 2;
+const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
+
+/// Each attempt marks what it found damaged, and the next one takes another way or names the gap.
+const ATTEMPTS: usize = 4;
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    /// Each with its last use, the oldest first.
+    built: Mutex<Vec<(Manifest, Instant)>>,
+    building: tokio::sync::Mutex<()>,
+}
+
+impl Cache {
+    fn built(&self) -> MutexGuard<'_, Vec<(Manifest, Instant)>> {
+        self.built.lock()
+    }
+
+    fn get(&self, id: &str) -> Option<Manifest> {
+        let mut built = self.built();
+        let at = built.iter().position(|it| it.0.id == id)?;
+        let (manifest, _) = built.remove(at);
+        built.push((manifest.clone(), Instant::now()));
+        Some(manifest)
+    }
+}
+
+pub(crate) struct Snapshots {
+    env: Arc<Environment>,
+    pub(crate) repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    pub(crate) keys: Arc<KeyReader>,
+    derived: Cache,
+}
+
+impl Snapshots {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        keys: Arc<KeyReader>,
+    ) -> Self {
+        Snapshots {
+            env: Arc::clone(&repository.env),
+            repository,
+            recorder,
+            keys,
+            derived: Cache::default(),
+        }
+    }
+
+    /// The manifest of any id, with its archive. A build continues if the caller goes.
+    pub(crate) async fn find(
+        self: &Arc<Self>,
+        id: &str,
+        job: &Job,
+    ) -> Result<Manifest, BackupError> {
+        job.wait_for(self.repository.fetch_first(id)).await;
+        self.list_for(id).await?;
+        self.find_listed(id, job).await
+    }
+
+    /// [`Self::find`] for a caller that has just listed the store.
+    pub(crate) async fn find_listed(
+        self: &Arc<Self>,
+        id: &str,
+        job: &Job,
+    ) -> Result<Manifest, BackupError> {
+        let mut attempts = 1..ATTEMPTS;
+        loop {
+            let resolved = self.resolve_listed(id).await?;
+            let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
+            match Box::pin(self.derive(resolved, job.clone())).await {
+                Err(BackupError::DamagedSegment { .. } | BackupError::Damaged { .. })
+                    if has_alternatives && attempts.next().is_some() => {}
+                found => return found,
+            }
+        }
+    }
+
+    /// The cache is encrypted with the key of its time.
+    fn cached(&self, id: &str) -> Option<Manifest> {
+        let catalog = self.repository.catalog();
+        self.derived
+            .built()
+            .retain(|(built, _)| catalog.defect(built) != Some(Defect::MissingKey));
+        self.derived.get(id)
+    }
+
+    async fn derive(
+        self: &Arc<Self>,
+        inputs: Resolved,
+        job: Job,
+    ) -> Result<Manifest, BackupError> {
+        let (this, unbuilt) = (Arc::clone(self), inputs.manifest.clone());
+        if unbuilt.id == inputs.point.base.id || !unbuilt.archive_sha256.is_empty() {
+            return Ok(unbuilt);
+        }
+        let built = tokio::task::spawn_blocking(move || {
+            let _alone = this.derived.building.blocking_lock();
+            match this.derived.get(&unbuilt.id) {
+                Some(cached) => Ok(cached),
+                None => this.build(&inputs, unbuilt, &job),
+            }
+        });
+        built.await.unwrap_or(Err(BackupError::Crashed))
+    }
+
+    /// Empties the cache when it is unused, also of what an earlier scheduler has left.
+    pub(crate) async fn expire_derived(&self) {
+        self.expire_saved_users().await;
+        let Ok(_alone) = self.derived.building.try_lock() else {
+            return;
+        };
+        let is_empty = {
+            let mut built = self.derived.built();
+            if built.iter().all(|(_, used)| used.elapsed() > EXPIRES_AFTER) {
+                built.clear();
+            }
+            built.is_empty()
+        };
+        if is_empty {
+            let _ = tokio::fs::remove_dir_all(self.repository.cache_directory()).await;
+        }
+    }
+
+    /// Blocks.
+    fn build(
+        &self,
+        inputs: &Resolved,
+        mut unbuilt: Manifest,
+        job: &Job,
+    ) -> Result<Manifest, BackupError> {
+        let (runtime, base) = (Handle::current(), &inputs.point.base);
+        self.check_cache_space(base.database_bytes)?;
+        let store = runtime.block_on(self.repository.store())?;
+        let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
+        let changes =
+            changes.map(|it| runtime.block_on(self.changes(&store, base, it, job)));
+        let changes = changes.transpose()?;
+        let users = inputs
+            .users_saved_at_ms
+            .map(|at_ms| runtime.block_on(self.read_users(&store, at_ms)));
+        let users = users.transpose()?;
+        let mut file = runtime.block_on(self.repository.unpack_to_scratch(base, job))?;
+        Rewritten {
+            file,
+            keys_with_unknown_ttl: unbuilt.keys_with_unknown_ttl,
+        } = rewriting::rewrite(
+            &file,
+            changes.as_ref(),
+            inputs.leases,
+            users.as_ref(),
+            &self.env.disk.scratch,
+        )
+        .map_err(StoreError::from)?;
+        let manifest = runtime.block_on(pack(&store, unbuilt, file, job))?;
+        let evicted = {
+            let mut built = self.derived.built();
+            built.push((manifest.clone(), Instant::now()));
+            (built.len() > CACHED).then(|| built.remove(0).0)
+        };
+        #[expect(clippy::disallowed_methods, reason = "a cached snapshot is no backup")]
+        if let Some(oldest) = evicted {
+            runtime.block_on(store.delete(&oldest))?;
+        }
+        Ok(manifest)
+    }
+
+    /// Each step reads one copy and writes the next.
+    pub(crate) fn check_cache_space(
+        &self,
+        database_bytes: u64,
+    ) -> Result<(), BackupError> {
+        let needed = 2 * database_bytes;
+        self.env
+            .disk
+            .check_space(&self.repository.cache_directory(), needed)
+    }
+
+    async fn changes(
+        &self,
+        store: &Store,
+        base: &Manifest,
+        moment: &RecoveryPoint,
+        job: &Job,
+    ) -> Result<ChangeLog, BackupError> {
+        let log = ChangeLog::new(moment.revision, &self.env.disk.scratch);
+        let mut log = log.map_err(StoreError::from)?;
+        let mut batches = pin!(self.repository.batches(
+            store,
+            &base.cluster_id,
+            moment.segments.clone()
+        ));
+        while let Some((_, batch)) = batches.next().await {
+            job.progress();
+            log.add(batch?).map_err(StoreError::from)?;
+            self.check_cache_space(base.database_bytes + log.bytes())?;
+        }
+        Ok(log)
+    }
+
+    /// The archive of a backup, from this byte on.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or the store does not answer.
+    pub(crate) async fn read(
+        self: &Arc<Self>,
+        id: &str,
+        from: u64,
+        job: &Job,
+    ) -> Result<(Manifest, BoxStream<'static, Result<Bytes, StoreError>>), BackupError>
+    {
+        let manifest = self.find(id, job).await?;
+        let pieces = self.repository.read(&manifest, from).await?;
+        Ok((manifest, pieces))
+    }
+
+    /// The keys of a backup.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, or it cannot be read.
+    pub(crate) async fn keys_of(
+        self: &Arc<Self>,
+        id: &str,
+        wanted: &Wanted,
+        job: &Job,
+    ) -> Result<Database, KeyspaceError> {
+        let _turn = self.keys.turn(job).await;
+        job.set_step(match backup_id::is_moment(id) {
+            true => format!("building {id} from a full backup and segments"),
+            false => format!("waiting for the store to send backup {id}"),
+        });
+        let (manifest, pieces) = self.read(id, 0, job).await?;
+        let stream = DatabaseStream {
+            name: format!("backup {}", manifest.id),
+            bytes: manifest.archive_bytes,
+            is_archive: true,
+            pieces: pieces.map_err(|why| BackupError::from(why).into()).boxed(),
+        };
+        self.keys.read_keys(stream, wanted, job).await
+    }
+}
+
+/// Stores a database as a snapshot, which ends with its checksum.
+async fn pack(
+    store: &Store,
+    mut manifest: Manifest,
+    mut file: File,
+    job: &Job,
+) -> Result<Manifest, StoreError> {
+    file.rewind()?;
+    manifest.database_bytes = file.metadata()?.len() + SHA256.output_len() as u64;
+    let (mut writing, mut sum, mut piece) = (
+        store.begin_for(&manifest)?,
+        digest::Context::new(&SHA256),
+        vec![0; 256 << 10],
+    );
+    while let length @ 1.. = file.read(&mut piece)? {
+        job.progress();
+        sum.update(&piece[..length]);
+        writing.put(&piece[..length]).await?;
+    }
+    writing.put(sum.finish().as_ref()).await?;
+    writing.finish(manifest).await
+}

@@ -1,0 +1,191 @@
+//! Asks the catalog what an ID means, and reads the segment that has the exact time or revision.
+
+use std::time::Duration;
+
+use etcd_api::backup_id::{self, Point, UNLEASED};
+use etcd_backup::catalog::{Catalog, Defect, Latest, Located, RecoveryPoint, utc};
+use etcd_backup::{Manifest, Store, catalog};
+use etcd_keys::rewriting::Leases;
+
+use super::Snapshots;
+use crate::error::BackupError;
+use crate::recorder::FLUSHED_WITHIN;
+
+/// Another installation may be writing the segments that a new one restores.
+const FOREIGN_FRESH_FOR: Duration = Duration::from_secs(2);
+
+pub(crate) struct Resolved {
+    pub(crate) point: RecoveryPoint,
+    pub(crate) leases: Leases,
+    pub(crate) users_saved_at_ms: Option<u64>,
+    /// Of the result. One that has to be built has no archive until then.
+    pub(crate) manifest: Manifest,
+    /// Newer data that `latest` has skipped.
+    pub(crate) skipped: Vec<(RecoveryPoint, Defect)>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Snapshots {
+    /// Builds nothing.
+    pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, BackupError> {
+        self.list_for(id).await?;
+        self.resolve_listed(id).await
+    }
+
+    /// Lists the store if the ID names no backup, as `latest` does.
+    pub(super) async fn list_for(&self, id: &str) -> Result<(), BackupError> {
+        match catalog::Target::parse(id) {
+            Some(target) if target.backup.is_none() => {
+                self.repository.list_for_client().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// [`Self::resolve`] for a caller that has just listed the store.
+    pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, BackupError> {
+        let target = catalog::Target::parse(id)
+            .ok_or_else(|| BackupError::Unknown(id.to_owned()))?;
+        let mut attempts = 1..super::ATTEMPTS;
+        loop {
+            match Box::pin(self.try_resolve(&target)).await {
+                Err(BackupError::DamagedSegment { .. }) if attempts.next().is_some() => {}
+                resolved => {
+                    return resolved
+                        .map_err(|error| self.repository.explain_unknown(error));
+                }
+            }
+        }
+    }
+
+    async fn try_resolve(
+        &self,
+        target: &catalog::Target,
+    ) -> Result<Resolved, BackupError> {
+        let store = self.repository.store().await?;
+        let Latest {
+            point,
+            skipped,
+            notes,
+        } = self.choose(&store, target).await?;
+        let mut manifest = point.base.clone();
+        if target.point.is_some() || !point.segments.is_empty() {
+            manifest.id = Point::Revision(point.revision).id(&point.base.id);
+            manifest.revision = point.revision;
+            manifest.doubt = None;
+            if let Some(last) = point.segments.last() {
+                let changes = self
+                    .repository
+                    .batch(&store, &manifest.cluster_id, *last)
+                    .await?
+                    .changes;
+                let change = changes
+                    .iter()
+                    .find(|change| change.revision == point.revision);
+                manifest.begun_at_ms =
+                    change.map_or(manifest.begun_at_ms, |change| change.seen_ms);
+            }
+            manifest.ended_at_ms = manifest.begun_at_ms;
+        }
+        if target.leases == Leases::Drop {
+            manifest.id += UNLEASED;
+        }
+        if let Some(saved_at_ms) = target.users_saved_at_ms {
+            manifest.id = backup_id::with_saved_users(&manifest.id, saved_at_ms);
+        }
+        if manifest.id != point.base.id {
+            manifest = self.cached(&manifest.id).unwrap_or(Manifest {
+                content: None,
+                verified: None,
+                archive_bytes: 0,
+                archive_sha256: String::new(),
+                earlier_store: Some(self.repository.cache_url()),
+                ..manifest
+            });
+        }
+        Ok(Resolved {
+            point,
+            leases: target.leases,
+            users_saved_at_ms: target.users_saved_at_ms,
+            manifest,
+            skipped,
+            notes,
+        })
+    }
+
+    async fn choose(
+        &self,
+        store: &Store,
+        target: &catalog::Target,
+    ) -> Result<Latest, BackupError> {
+        let named = match &target.backup {
+            Some(id) => Some(self.repository.find_full(store, id).await?),
+            None => None,
+        };
+        if let (Some(named), None) = (&named, target.point) {
+            return Ok(Latest {
+                point: named.clone().into(),
+                skipped: Vec::new(),
+                notes: Vec::new(),
+            });
+        }
+        self.repository.wait_for_segments().await?;
+        if self.repository.catalog().is_new() {
+            self.repository.list_segments(FOREIGN_FRESH_FOR).await?;
+        }
+        self.repository.know_segments().await?;
+        if target
+            .point
+            .is_some_and(|point| self.repository.catalog().is_after_stored(point))
+        {
+            self.recorder.flush_changes(FLUSHED_WITHIN).await;
+        }
+        let catalog = self.repository.catalog();
+        let mut chosen = match target.point {
+            None => self.repository.query(Catalog::latest).await??,
+            Some(point) => {
+                let located = catalog.locate(named.as_ref(), point)?;
+                let revision = match point {
+                    Point::Revision(revision) => revision,
+                    Point::Time(at_ms) => {
+                        self.revision_at(store, &located, at_ms).await?
+                    }
+                };
+                Latest {
+                    point: located.recovery_point(revision)?,
+                    skipped: Vec::new(),
+                    notes: located.notes,
+                }
+            }
+        };
+        chosen
+            .notes
+            .extend(self.repository.query(Catalog::caveats).await?);
+        Ok(chosen)
+    }
+
+    async fn revision_at(
+        &self,
+        store: &Store,
+        located: &Located<'_>,
+        at_ms: u64,
+    ) -> Result<i64, BackupError> {
+        let Some(segment) = located.segment_at(at_ms) else {
+            return Ok(located.range.last);
+        };
+        let found = self
+            .repository
+            .batch(store, located.id, segment)
+            .await?
+            .revision_at(at_ms);
+        let found = found.map_err(|(after_ms, seen_ms)| {
+            BackupError::NotCovered(format!(
+                "the watch was interrupted, so changes between {} and {} have no exact time. Choose a \
+                 time outside of that range, or find the revision with `backup history` and use --revision",
+                utc(after_ms),
+                utc(seen_ms)
+            ))
+        });
+        Ok(found?.unwrap_or(segment.last))
+    }
+}

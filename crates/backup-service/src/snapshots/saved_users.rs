@@ -1,0 +1,55 @@
+//! The users that a restore keeps, from its check until its end.
+
+use std::collections::BTreeSet;
+
+use etcd_backup::{Store, StoreError};
+use etcd_keys::auth::AuthData;
+use tracing::warn;
+
+use super::Snapshots;
+use crate::error::BackupError;
+use parking_lot::MappedMutexGuard;
+
+impl Snapshots {
+    fn saved_users(&self) -> MappedMutexGuard<'_, BTreeSet<u64>> {
+        self.env.part(|state| &mut state.restore.saved_users)
+    }
+
+    /// Returns the time by which a snapshot's ID refers to them.
+    pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, BackupError> {
+        let saved_at_ms = self.env.now_ms();
+        let store = self.repository.store_for_data().await?;
+        let saved = store.put_users(saved_at_ms, &users.to_bytes()).await;
+        saved.map_err(BackupError::UsersNotSaved)?;
+        self.saved_users().insert(saved_at_ms);
+        Ok(saved_at_ms)
+    }
+
+    pub(super) async fn read_users(
+        &self,
+        store: &Store,
+        saved_at_ms: u64,
+    ) -> Result<AuthData, StoreError> {
+        let users = AuthData::from_bytes(&store.read_users(saved_at_ms).await?)?;
+        self.saved_users().insert(saved_at_ms);
+        Ok(users)
+    }
+
+    /// Deletes them once no restore can need them.
+    pub(super) async fn expire_saved_users(&self) {
+        let saved = self.saved_users().clone();
+        if saved.is_empty() || self.env.view().restore.is_running {
+            return;
+        }
+        let Ok(store) = self.repository.store().await else {
+            return;
+        };
+        for saved_at_ms in saved {
+            // Some stores allow no deletion, so it is tried only once.
+            self.saved_users().remove(&saved_at_ms);
+            if let Err(error) = store.delete_users(saved_at_ms).await {
+                warn!(%error, "cannot delete the users that a restore has saved");
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Notices backups that leave the store although this scheduler has not deleted them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_backup::catalog::{Catalog, Entry, Location, Warning};
+
+/// Nothing can bring back a backup that somebody has deleted by hand, so the warning has to end by itself.
+const WARNING_DURATION_MS: u64 = 24 * 3600 * 1000;
+
+/// This installation's backups in the current store, as of its listings.
+#[derive(Debug, Default)]
+pub(crate) struct ExpectedBackups {
+    backups: BTreeMap<String, Presence>,
+    /// The newest backup that the previous scheduler knew, until the first listing.
+    inherited: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Presence {
+    Expected,
+    /// Retention no longer keeps it, so a lifecycle rule of the store may just as well remove it.
+    Expired,
+    BeingDeleted,
+    Missing {
+        since_ms: u64,
+    },
+}
+
+impl ExpectedBackups {
+    /// Continues from the [`Self::newest`] of the previous scheduler.
+    pub(crate) fn resume(newest: Option<String>) -> Self {
+        ExpectedBackups {
+            backups: BTreeMap::new(),
+            inherited: newest,
+        }
+    }
+
+    /// Only this one is persisted. Older ones may have been deleted by a scheduler whose state was not saved.
+    pub(crate) fn newest(&self) -> Option<String> {
+        let mut backups = self.backups.iter().rev();
+        let newest =
+            backups.find(|(_, presence)| !matches!(presence, Presence::BeingDeleted));
+        newest
+            .map(|(id, _)| id)
+            .max(self.inherited.as_ref())
+            .cloned()
+    }
+
+    pub(crate) fn add(&mut self, id: &str) {
+        self.backups.insert(id.to_owned(), Presence::Expected);
+    }
+
+    pub(crate) fn begin_deletion(&mut self, id: &str) {
+        self.backups.insert(id.to_owned(), Presence::BeingDeleted);
+    }
+
+    /// To be called after each listing.
+    pub(crate) fn compare(&mut self, catalog: &Catalog) {
+        let stored = catalog
+            .listing()
+            .backups
+            .iter()
+            .filter(|entry| entry.location == Location::Current);
+        let listed: BTreeSet<&str> = stored.clone().map(|entry| &*entry.id).collect();
+        // A later backup shows that the state is older than the store.
+        if let Some(id) = self.inherited.take()
+            && listed.last().is_none_or(|newest| **newest < *id)
+        {
+            self.add(&id);
+        }
+
+        let now_ms = catalog.now_ms();
+        self.backups.retain(|id, presence| match *presence {
+            _ if listed.contains(id.as_str()) => true,
+            Presence::Expected => {
+                *presence = Presence::Missing { since_ms: now_ms };
+                true
+            }
+            Presence::Missing { since_ms } => now_ms < since_ms + WARNING_DURATION_MS,
+            Presence::Expired | Presence::BeingDeleted => false,
+        });
+
+        let expired: BTreeSet<&str> = catalog
+            .expired_backups()
+            .into_iter()
+            .map(|entry| &*entry.id)
+            .collect();
+        let is_own = |entry: &&Entry| {
+            !entry.manifest.is_placeholder() && catalog.is_own(&entry.manifest.cluster_id)
+        };
+        for entry in stored.filter(is_own) {
+            let presence = self
+                .backups
+                .entry(entry.id.to_string())
+                .or_insert(Presence::Expected);
+            *presence = match presence {
+                Presence::BeingDeleted => Presence::BeingDeleted,
+                _ if expired.contains(&*entry.id) => Presence::Expired,
+                _ => Presence::Expected,
+            };
+        }
+    }
+
+    pub(crate) fn warning(&self) -> Option<Warning> {
+        let missing = self
+            .backups
+            .iter()
+            .filter(|(_, presence)| matches!(presence, Presence::Missing { .. }));
+        let ids: Vec<String> = missing.map(|(id, _)| id.clone()).collect();
+        (!ids.is_empty()).then_some(Warning::Missing(ids))
+    }
+}

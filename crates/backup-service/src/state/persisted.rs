@@ -1,0 +1,219 @@
+//! The part of the state that the backup store does not show, and that the next scheduler needs on any machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use etcd_api::backups::{Backup, BackupState, VerifiedMoment};
+use etcd_backup::catalog::TimelineInfo;
+use serde::{Deserialize, Serialize};
+
+use super::inventory::Inventory;
+use super::missing::ExpectedBackups;
+use super::recording::{Progress, RecorderState};
+use super::sandboxes::{SandboxStore, Sandboxes};
+use super::stores::{StoreContent, Stores};
+use super::{Attempt, Preemption, RestoreState, State, VerificationState};
+use crate::config::{Config, OWN_DIRECTORY, own_url};
+use crate::pins::HeldPins;
+
+/// The state store limits the size of an entry.
+const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
+
+/// What the next scheduler's service starts with. The default is that of a new installation.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PersistedState {
+    /// The URLs of all stores with backups, and when one was last seen there.
+    pub(crate) stores: BTreeMap<String, u64>,
+    /// The sandboxes with backups that the next scheduler has to fetch, the newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sandboxes: Vec<SandboxStore>,
+    /// The backup in progress, or the last one if it failed.
+    pub(crate) attempt: Option<Backup>,
+    /// The time in the last backup's ID. The next ID may be needed before the store is listed.
+    pub(crate) last_begun_at_ms: u64,
+    /// The backup whose verification failed last, and why.
+    pub(crate) not_verified: Option<(String, String)>,
+    pub(crate) pins: HeldPins,
+    /// The store that `newest_backup` and `continuous` are about.
+    pub(crate) store: String,
+    /// The next scheduler warns if this backup has vanished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_backup: Option<String>,
+    pub(crate) continuous: Continuous,
+    /// The timelines that this installation has run, the oldest first.
+    pub(crate) history: Vec<TimelineInfo>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_migration_incomplete: bool,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Continuous {
+    pub(crate) verified: Option<(String, VerifiedMoment)>,
+    pub(crate) damaged: BTreeSet<String>,
+    #[serde(flatten)]
+    pub(crate) progress: Progress,
+}
+
+impl State {
+    /// Continues from the previous scheduler.
+    pub(crate) fn resume(
+        mut saved: PersistedState,
+        config: &Config,
+        state_dir: &Path,
+        now_ms: u64,
+    ) -> Self {
+        if saved.store != config.url {
+            saved.continuous = Continuous::default();
+            saved.newest_backup = None;
+        }
+        let own_directory = own_directory(state_dir);
+        let mut stores = Stores::read(state_dir);
+        if !config.is_own_disk && own_directory.is_dir() {
+            // These backups are from before the first store was set.
+            stores.note(&own_url(state_dir), StoreContent::Backups, now_ms);
+        }
+        stores.known.extend(saved.stores);
+        saved
+            .sandboxes
+            .retain(|sandbox| Path::new(&sandbox.directory) != own_directory);
+        let mut attempt = Attempt {
+            begun_at_ms: saved.last_begun_at_ms,
+            ..Attempt::default()
+        };
+        match saved.attempt {
+            Some(backup) if backup.state == BackupState::Running => {
+                attempt.interrupted = Some(backup)
+            }
+            failed => attempt.backup = failed,
+        }
+        State {
+            inventory: Inventory::new(config.url.clone(), saved.continuous.damaged),
+            stores,
+            sandboxes: Sandboxes::resume(saved.sandboxes, now_ms),
+            credentials: Default::default(),
+            history: saved.history,
+            keys: Vec::new(),
+            last_listing: None,
+            segments_listed_at: None,
+            halves: Vec::new(),
+            expected: ExpectedBackups::resume(saved.newest_backup),
+            forwarded: BTreeSet::new(),
+            moved: None,
+            deleted_safety_backups: BTreeSet::new(),
+            held_pins: saved.pins,
+            pin_failure: None,
+            holds: Vec::new(),
+            not_verified: saved.not_verified,
+            last_written: None,
+            attempt,
+            unread_uploads: Vec::new(),
+            recorder: RecorderState {
+                progress: saved.continuous.progress,
+                ..RecorderState::default()
+            },
+            verification: VerificationState {
+                comparison: saved.continuous.verified,
+                ..VerificationState::default()
+            },
+            schedule: Default::default(),
+            retention: Default::default(),
+            restore: RestoreState {
+                is_migration_incomplete: saved.is_migration_incomplete,
+                ..RestoreState::default()
+            },
+            comparison_error: None,
+        }
+    }
+
+    /// `sandbox_machine` is the name of this machine, if the next scheduler has to fetch the default store from it.
+    pub(crate) fn to_persisted(
+        &self,
+        config: &Config,
+        state_dir: &Path,
+        sandbox_machine: Option<&str>,
+    ) -> PersistedState {
+        let mut stores = self.stores.known.clone();
+        // No other machine has this disk.
+        stores.remove(&own_url(state_dir));
+        let own_sandbox = sandbox_machine
+            .and_then(|machine| self.own_sandbox(config, state_dir, machine));
+        let damaged = self.inventory.damaged_segments().iter().rev();
+        PersistedState {
+            stores,
+            sandboxes: own_sandbox
+                .into_iter()
+                .chain(self.sandboxes.stores())
+                .collect(),
+            attempt: self.attempt_to_persist(),
+            last_begun_at_ms: self.attempt.begun_at_ms,
+            not_verified: self.not_verified.clone(),
+            pins: self.held_pins.clone(),
+            store: config.url.clone(),
+            newest_backup: self.expected.newest(),
+            continuous: Continuous {
+                verified: self.verification.comparison.clone(),
+                damaged: damaged.take(PERSISTED_DAMAGED_SEGMENTS).cloned().collect(),
+                progress: self.recorder.progress.clone(),
+            },
+            history: self.history.clone(),
+            is_migration_incomplete: self.restore.is_migration_incomplete,
+        }
+    }
+
+    fn attempt_to_persist(&self) -> Option<Backup> {
+        let attempt = &self.attempt;
+        let backup = attempt.backup.as_ref().or(attempt.interrupted.as_ref())?;
+        // The next scheduler takes a backup of the default schedule again, and nobody needs to hear of that.
+        if backup.state == BackupState::Running && attempt.preemption != Preemption::Never
+        {
+            return None;
+        }
+        Some(Backup {
+            copied_bytes: 0,
+            ..backup.clone()
+        })
+    }
+
+    /// This scheduler's default store, if it has backups. The one in progress counts, since it may be complete before the
+    /// next save.
+    fn own_sandbox(
+        &self,
+        config: &Config,
+        state_dir: &Path,
+        machine: &str,
+    ) -> Option<SandboxStore> {
+        let own_url = own_url(state_dir);
+        let mut ids = Vec::new();
+        for entry in self.inventory.listing().backups.iter() {
+            if *entry.manifest.earlier_store.as_ref().unwrap_or(&config.url) == own_url {
+                ids.push(entry.manifest.id.clone());
+            }
+        }
+        let unfinished = match &self.attempt.backup {
+            Some(backup)
+                if backup.state == BackupState::Running
+                    && config.is_own_disk
+                    && !ids.contains(&backup.id) =>
+            {
+                Some(backup.id.clone())
+            }
+            _ => None,
+        };
+        if ids.is_empty() && unfinished.is_none() {
+            return None;
+        }
+        let directory = own_directory(state_dir).display().to_string();
+        Some(SandboxStore::new(
+            machine.to_owned(),
+            directory,
+            ids,
+            unfinished,
+        ))
+    }
+}
+
+fn own_directory(state_dir: &Path) -> PathBuf {
+    state_dir.join(OWN_DIRECTORY)
+}

@@ -1,0 +1,95 @@
+//! Credentials that have lost their key, in a running scheduler and in a new one.
+
+use std::fs;
+
+use etcd_admin::pages::sample::database;
+use futures_util::{StreamExt, stream};
+
+use super::*;
+
+const WITHOUT_KEY: &str = "USE_HOST_IDENTITY=false";
+const SWITCHED_OFF: &str = "ALLOW_UNENCRYPTED_BACKUPS=true";
+
+/// A scheduler without any state, whose credentials are a file in the store's directory.
+async fn start(etcd: &Etcd, store: &TempDir, minutes: u32) -> Service {
+    let mut service = Service::new(etcd, store, minutes * MINUTE).await;
+    service.options.backup.credentials =
+        Some(store.path().join("credentials").display().to_string());
+    service.options.backup.verify = false;
+    service
+        .backups
+        .reconfigure(&service.options.backup, &Default::default())
+        .await;
+    service
+}
+
+async fn is_encrypted(service: &Service) -> Result<bool, BackupError> {
+    let running = service
+        .backups
+        .full
+        .submit(BackupRequest::regular("alice"))?;
+    Ok(running.result().await?.manifest.is_encrypted)
+}
+
+#[tokio::test]
+async fn encryption_is_only_switched_off_by_name() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let write = |text: &str| fs::write(store.path().join("credentials"), text).unwrap();
+    let (name, key) = etcd_backup::generate_key();
+    write(&format!("{name}={key}"));
+    let first = start(&etcd, &store, 1).await;
+    assert!(is_encrypted(&first).await.unwrap());
+    write(WITHOUT_KEY);
+    assert!(is_encrypted(&first).await.unwrap(), "it remembers the key");
+
+    let second = start(&etcd, &store, 2).await;
+    let upload = Upload {
+        data: stream::iter([Ok(Bytes::from(database(30, 10, false)))]).boxed(),
+        length: None,
+    };
+    let errors = [
+        Box::pin(second.backups.full.import(upload, "alice", false))
+            .await
+            .unwrap_err(),
+        is_encrypted(&second).await.unwrap_err(),
+        Box::pin(second.backups.restore.check_can_save(None, true))
+            .await
+            .unwrap_err(),
+    ];
+    for error in errors {
+        assert!(error.to_string().contains(SWITCHED_OFF), "{error}");
+    }
+    assert_eq!(second.ids(), first.ids());
+
+    write(SWITCHED_OFF);
+    assert!(!is_encrypted(&second).await.unwrap());
+    assert!(!is_encrypted(&first).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_new_store_needs_the_key_too_unless_the_credentials_are_cleared() {
+    let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let (name, key) = etcd_backup::generate_key();
+    fs::write(store.path().join("credentials"), format!("{name}={key}")).unwrap();
+    let mut service = start(&etcd, &store, 1).await;
+    assert!(is_encrypted(&service).await.unwrap());
+
+    let next = tempfile::tempdir().unwrap();
+    let credentials = next.path().join("credentials");
+    fs::write(&credentials, WITHOUT_KEY).unwrap();
+    service.options.backup.store = url(&next);
+    service.options.backup.credentials = Some(credentials.display().to_string());
+    service
+        .backups
+        .reconfigure(&service.options.backup, &Default::default())
+        .await;
+    let error = is_encrypted(&service).await.unwrap_err();
+    assert!(error.to_string().contains(SWITCHED_OFF), "{error}");
+
+    service.options.backup.credentials = None;
+    service
+        .backups
+        .reconfigure(&service.options.backup, &Default::default())
+        .await;
+    assert!(!is_encrypted(&service).await.unwrap());
+}

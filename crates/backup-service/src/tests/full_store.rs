@@ -1,0 +1,252 @@
+//! Backups in a directory that is full.
+
+use etcd_admin::pages::sample::database;
+use etcd_backup::Manifest;
+use etcd_backup::catalog::Trigger;
+use futures_util::{StreamExt, stream};
+
+use super::*;
+use crate::decision::SpaceClaim;
+use crate::full::RetentionMode;
+
+/// Writes five backups of 1 MB. Returns their IDs.
+pub(super) async fn fill(service: &Service) -> Vec<String> {
+    let context = &service.backups.env;
+    let store = service.backups.repository.store().await.unwrap();
+    let mut data = vec![0; 1 << 20];
+    aws_lc_rs::rand::fill(&mut data).unwrap();
+    let mut ids = Vec::new();
+    for second in 0..5 {
+        let begun_at_ms = samples::NOW_MS + second * 1000;
+        let manifest = Manifest {
+            id: etcd_backup::store::id(begun_at_ms),
+            cluster_id: context.cluster_id(),
+            begun_at_ms,
+            ..Manifest::default()
+        };
+        let mut writing = store
+            .begin(&manifest.cluster_id, begun_at_ms, 1 << 20)
+            .unwrap();
+        writing.put(&data).await.unwrap();
+        ids.push(writing.finish(manifest).await.unwrap().id);
+    }
+    ids
+}
+
+/// The store is in the state directory, whose limit leaves it `megabytes`.
+async fn service_with_space(
+    etcd: &Etcd,
+    state: &TempDir,
+    megabytes: u64,
+    is_own_disk: bool,
+) -> Service {
+    let mut service = Service::new(etcd, state, 60 * MINUTE).await;
+    let options = &mut service.options;
+    options.scheduler.state_dir = state.path().to_owned();
+    options.scheduler.disk.0 = 128 + megabytes;
+    options.backup.verify = false;
+    if is_own_disk {
+        options.backup.store = None;
+        std::fs::create_dir(state.path().join("backups")).unwrap();
+    }
+    service.start_again(|_| {});
+    service
+}
+
+#[tokio::test]
+async fn no_pin_ends_for_space_and_the_failure_names_the_deletion() {
+    let etcd = Etcd::start("ours").await;
+    for is_own_disk in [false, true] {
+        let state = tempfile::tempdir().unwrap();
+        let service = service_with_space(&etcd, &state, 4, is_own_disk).await;
+        let (backups, old) = (&service.backups, fill(&service).await);
+        for id in &old {
+            backups.repository.pin_restore_source(id);
+        }
+        let running = backups
+            .full
+            .submit(BackupRequest::regular("alice"))
+            .unwrap();
+        assert!(matches!(
+            running.result().await,
+            Err(BackupError::DiskLimit { .. })
+        ));
+        assert_eq!(service.ids(), old);
+        assert!(backups.warnings()[0].contains("`backup delete ID`"));
+    }
+}
+
+#[tokio::test]
+async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_schedule() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, true).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    backups.repository.pin_restore_source(&old[0]);
+    let back_up = async |trigger, retention| {
+        let request = BackupRequest {
+            trigger,
+            retention,
+            ..BackupRequest::regular("alice")
+        };
+        backups.full.submit(request).unwrap().result().await
+    };
+
+    // Neither a check, nor the default schedule, nor a backup that may delete nothing costs one.
+    let store = backups.repository.store().await.unwrap();
+    let claim = SpaceClaim::Snapshot(Trigger::Request);
+    backups
+        .retention
+        .check_can_make_space(&store, 0, claim, None)
+        .await
+        .unwrap();
+    for (trigger, retention) in [
+        (Trigger::DefaultSchedule, RetentionMode::Always),
+        (Trigger::Request, RetentionMode::Never),
+    ] {
+        assert!(matches!(
+            back_up(trigger, retention).await,
+            Err(BackupError::DiskLimit { .. })
+        ));
+    }
+    assert_eq!(service.ids(), old);
+
+    let new = back_up(Trigger::Request, RetentionMode::WhenFull)
+        .await
+        .unwrap()
+        .manifest
+        .id;
+    assert_eq!(service.ids(), [&old[..1], &old[3..], &[new]].concat());
+}
+
+#[tokio::test]
+async fn a_restore_does_not_count_on_the_space_of_its_source() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    // The safety backup itself needs no space then.
+    backups
+        .cluster
+        .edit_view(|view| view.members.file_bytes = 0);
+    // Only the third one has expired and is not pinned.
+    for id in &old[..2] {
+        backups.repository.pin_restore_source(id);
+    }
+    let check = |source| Box::pin(backups.restore.check_can_save(Some(source), true));
+    let point = format!("{}_r7", old[2]);
+    check(old[4].as_str()).await.unwrap();
+    for source in [&old[2], &point] {
+        let refused = check(source.as_str()).await;
+        assert!(
+            matches!(refused, Err(BackupError::NoSpaceForSafetyBackup { .. })),
+            "{source}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn expired_backups_give_way_to_a_safety_upload_but_not_to_an_import() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    backups.repository.ensure_listed().await.unwrap();
+    let whole = database(30, 10, false);
+    let upload = |data: &[u8]| Upload {
+        data: stream::iter([Ok(Bytes::copy_from_slice(data))]).boxed(),
+        length: None,
+    };
+    let truncated = &whole[..whole.len() / 2];
+
+    let refused = Box::pin(backups.full.import(upload(truncated), "alice", false)).await;
+    assert_eq!(service.ids(), old);
+    assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
+    let refused = Box::pin(backups.full.inspect(upload(truncated))).await;
+    assert!(matches!(refused, Err(BackupError::DiskLimit { .. })));
+
+    let volume = samples::volume_upload(ClusterId(1), None);
+    backups.store_volume(volume, upload(&whole)).await.unwrap();
+    let ids = service.ids();
+    assert_eq!((ids.len(), &ids[..2]), (3, &old[3..]));
+}
+
+#[tokio::test]
+async fn a_full_store_deletes_what_has_expired() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 4, false).await;
+    let old = fill(&service).await;
+    let request = BackupRequest {
+        retention: RetentionMode::WhenFull,
+        ..BackupRequest::regular("alice")
+    };
+    let running = service.backups.full.submit(request).unwrap();
+    let new = running.result().await.unwrap().manifest.id;
+    assert_eq!(service.ids(), [&old[3..], &[new]].concat());
+}
+
+#[tokio::test]
+async fn the_default_store_keeps_what_the_operator_has_set() {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let mut service = service_with_space(&etcd, &state, 100, true).await;
+    service.options.backup = etcd_config::BackupOptions {
+        verify: false,
+        ..Default::default()
+    };
+    let backups = &service.backups;
+    // The default's value, which counts only if it is given.
+    let text = br#"{"backup": {"keep_last": 7}}"#;
+    let given = GivenOptions::parse(text, &etcd_config::load::Origin::Request).unwrap();
+    for (given, expected) in [(given, 7), (GivenOptions::default(), 3)] {
+        backups.reconfigure(&service.options.backup, &given).await;
+        for _ in 0..8 {
+            let running = backups
+                .full
+                .submit(BackupRequest::regular("alice"))
+                .unwrap();
+            running.result().await.unwrap();
+        }
+        assert_eq!(service.ids().len(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_none_would_help()
+ {
+    let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
+    let service = service_with_space(&etcd, &state, 5, true).await;
+    let (backups, old) = (&service.backups, fill(&service).await);
+    for id in &old[..3] {
+        backups.repository.pin_restore_source(id);
+    }
+    let set_database = |megabytes: u64| {
+        backups
+            .cluster
+            .edit_view(|view| view.members.file_bytes = megabytes << 20)
+    };
+    let set_healthy = |is_healthy| {
+        backups
+            .cluster
+            .edit_view(|view| view.members.is_any_healthy = is_healthy)
+    };
+    let check = || Box::pin(backups.restore.check_can_save(Some(&old[4]), false));
+
+    set_database(1);
+    let refusal = check().await.unwrap_err().to_string();
+    let (unpinned, pinned) = (&old[3], &old[2]);
+    assert!(
+        refusal.contains(&format!("`backup delete ID` for {unpinned}, {pinned}. Before that, keep a copy of {pinned} with")),
+        "{refusal}"
+    );
+
+    // No deletion makes space for this database, so its data stays on the volumes.
+    set_database(50);
+    check().await.unwrap();
+
+    set_database(1);
+    set_healthy(false);
+    check().await.unwrap();
+    set_healthy(true);
+
+    for id in [unpinned, pinned] {
+        backups.delete(id).await.unwrap();
+    }
+    check().await.unwrap();
+}

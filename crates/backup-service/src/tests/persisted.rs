@@ -1,0 +1,253 @@
+//! What a scheduler on another host learns from the state store.
+
+use std::fs;
+
+use etcd_api::backups::Backup;
+use etcd_backup::catalog::View;
+use etcd_backup::store::Segment;
+use etcd_keys::changes::{Batch, Change, FORMAT};
+use futures_util::StreamExt;
+
+use super::*;
+
+const FORMAT_1: &str = r#"{"format": 1, "value": {
+    "stores": {"s3://old": 5},
+    "attempt": {"id": "20261229-080000", "state": "failed", "by": "alice", "begun_at_ms": 7,
+        "copied_bytes": 0, "database_bytes": 9, "error": "access denied", "content": null},
+    "not_verified": ["20261229-070000", "was not verified: no agent"],
+    "store": "URL",
+    "continuous": {
+        "verified": ["20261229-070000", {"at_ms": 8, "revision": 6, "error": "keys differ"}],
+        "baselines": {"http://a:2379": [{"started_ms": 1, "revision": 2, "puts": 3, "put_bytes": 4,
+            "deletes": 5, "keys": 6, "snapshots_received": 7}]},
+        "skip": {"cluster_id": "c1", "after": {"revision": 6, "until_ms": 200},
+            "until": {"revision": 9, "until_ms": 300}, "attempts_left": 3},
+        "damaged": ["c1/0000000000000000005-6-90-200-71.gz"]}}}"#;
+
+/// One state store, for schedulers on several hosts.
+struct Site {
+    root: TempDir,
+    state: Arc<StandInStateStore>,
+}
+
+impl Site {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        Site {
+            root,
+            state: Arc::default(),
+        }
+    }
+
+    fn url(&self, store: &str) -> String {
+        let directory = self.root.path().join(store);
+        fs::create_dir_all(&directory).unwrap();
+        format!("file://{}", directory.display())
+    }
+
+    /// A scheduler on a new host.
+    fn scheduler(&self, store: &str) -> Instance {
+        let host = tempfile::tempdir_in(&self.root).unwrap().keep();
+        let mut options = samples::options_in(&host);
+        options.backup.store = Some(self.url(store));
+        options.backup.continuous = true;
+        samples::backups_with(&options, samples::healthy_view(), &self.state)
+    }
+
+    /// Stores the value of an entry, and returns it.
+    fn put_sample(&self, entry: &str) -> serde_json::Value {
+        let mut entry: serde_json::Value = serde_json::from_str(entry).unwrap();
+        self.state.backup_state.write(&entry["value"]);
+        entry["value"].take()
+    }
+}
+
+/// Completes a backup in the store, unknown to the scheduler.
+async fn upload(backups: &BackupService, id: &str) -> Manifest {
+    let manifest = Manifest {
+        id: id.to_owned(),
+        cluster_id: backups.env.cluster_id(),
+        ..Manifest::default()
+    };
+    let writing = backups
+        .repository
+        .store()
+        .await
+        .unwrap()
+        .begin_for(&manifest)
+        .unwrap();
+    writing.finish(manifest).await.unwrap()
+}
+
+#[test]
+fn format_1_is_read_whole() {
+    let site = Site::new();
+    let sample = site.put_sample(&FORMAT_1.replace("URL", &site.url("a")));
+    let backups = site.scheduler("a");
+    assert_eq!(
+        backups.warnings(),
+        [
+            "The last backup failed: access denied",
+            "The continuous backup is not verified: keys differ",
+        ]
+    );
+
+    let rewritten = serde_json::to_value(backups.env.to_persisted()).unwrap();
+    for field in ["stores", "not_verified", "continuous"] {
+        assert_eq!(rewritten[field], sample[field]);
+    }
+    assert_eq!(
+        site.scheduler("b").env.state().verification.comparison,
+        None
+    );
+}
+
+#[test]
+fn the_time_of_the_last_id_is_read() {
+    let site = Site::new();
+    let sample = r#"{"format": 1, "value": {"last_begun_at_ms": 7}}"#;
+    site.put_sample(sample);
+    assert_eq!(site.scheduler("a").env.state().attempt.begun_at_ms, 7);
+}
+
+#[tokio::test]
+async fn another_host_lists_the_earlier_store() {
+    let site = Site::new();
+    let first = site.scheduler("a");
+    let backup = first.full.reserve("alice", &Job::default()).unwrap();
+    first
+        .full
+        .supervise(backup, async |backup, _| {
+            Ok(upload(&first, &backup.id).await)
+        })
+        .await
+        .unwrap();
+    first.persist().await;
+    let listed = site.scheduler("b").backup_list().await.unwrap().backups;
+    assert_eq!(listed[0].earlier_store, Some(site.url("a")));
+}
+
+#[tokio::test]
+async fn no_id_is_given_again_before_the_first_listing() {
+    let site = Site::new();
+    let first = site.scheduler("a");
+    // Each ID is a second after the one before, so the last is ahead of the clock.
+    let mut last_id = String::new();
+    for _ in 0..10 {
+        let reservation = first.full.reserve("alice", &Job::default()).unwrap();
+        let write = async |backup: Backup, _| Ok(upload(&first, &backup.id).await);
+        last_id = first.full.supervise(reservation, write).await.unwrap().id;
+    }
+    first.persist().await;
+
+    let second = site.scheduler("a");
+    let reservation = second.full.reserve("alice", &Job::default()).unwrap();
+    assert!(reservation.backup.id > last_id, "{reservation:?}");
+}
+
+#[tokio::test]
+async fn an_interrupted_backup_has_failed_unless_the_store_has_it() {
+    for expected in [BackupState::Failed, BackupState::Complete] {
+        let site = Site::new();
+        let first = site.scheduler("a");
+        let id = first
+            .full
+            .reserve("alice", &Job::default())
+            .unwrap()
+            .backup
+            .id;
+        first.persist().await;
+        if expected == BackupState::Complete {
+            upload(&first, &id).await;
+        }
+        let second = site.scheduler("a");
+        assert_eq!(
+            second.backup_list().await.unwrap().backups[0].state,
+            expected
+        );
+        let is_reported = second.host.events().contains(&What::BackupFailed { id });
+        assert_eq!(is_reported, expected == BackupState::Failed);
+    }
+}
+
+#[tokio::test]
+async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
+    let site = Site::new();
+    let first = site.scheduler("a");
+    let store = first.repository.store().await.unwrap();
+    let mut content = Vec::new();
+    Batch {
+        format: FORMAT,
+        changes: vec![Change::default()],
+        ..Batch::default()
+    }
+    .append_to(&mut content);
+    let packed = store
+        .pack_segment(Segment::default(), &[&content])
+        .await
+        .unwrap();
+    store.put_segment("c1", &packed).await.unwrap();
+    let file = store
+        .segment_directory()
+        .unwrap()
+        .join("c1")
+        .join(packed.segment.name());
+    fs::write(file, vec![0; packed.segment.bytes as usize]).unwrap();
+    first
+        .repository
+        .batches(&store, "c1", vec![packed.segment])
+        .count()
+        .await;
+    first.persist().await;
+
+    let second = site.scheduler("a");
+    let is_damaged = || {
+        second
+            .repository
+            .catalog()
+            .timeline("c1", View::Stored)
+            .segments[0]
+            .is_damaged
+    };
+    second.repository.know_segments().await.unwrap();
+    assert!(is_damaged());
+    store.put_segment("c1", &packed).await.unwrap();
+    second.repository.reread_damaged_segments().await;
+    assert!(!is_damaged());
+}
+
+#[tokio::test]
+async fn nothing_is_written_or_deleted_without_the_lock() {
+    let site = Site::new();
+    let backups = samples::backups(site.root.path(), samples::healthy_view());
+    let manifest = upload(&backups, "20261229-080000").await;
+    let store = backups.repository.store().await.unwrap();
+    let packed = store.pack_segment(Segment::default(), &[]).await.unwrap();
+    backups.host.lose_lock();
+    for result in [
+        store.put_segment("c1", &packed).await,
+        store.delete_segment("c1", &packed.segment).await,
+        store.begin_for(&manifest).map(drop),
+        store.update(&manifest).await,
+        store.delete(&manifest).await,
+        store.try_writing().await,
+    ] {
+        assert!(result.unwrap_err().to_string().contains("its lock"));
+    }
+    assert_eq!(store.list().await.unwrap(), [manifest]);
+}
+
+#[tokio::test]
+async fn a_save_is_awaited_also_after_a_restart_of_its_task() {
+    let site = Site::new();
+    let backups = site.scheduler("a");
+    for source in ["20261229-070000", "20261229-080000"] {
+        let task = tokio::spawn(Arc::clone(&backups).run(BackgroundTask::State));
+        tokio::task::yield_now().await;
+        backups.repository.pin_restore_source(source);
+        backups.env.persist().await;
+        assert_eq!(site.state.saved().pins, *backups.repository.held_pins());
+        task.abort();
+        task.await.unwrap_err();
+    }
+}

@@ -1,0 +1,182 @@
+//! Which backups a prefix restore leaves in the store, with `backup.keep_last=1`.
+
+use etcd_api::keys::PartialState;
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::full::RetentionMode;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// A cluster that has lost all keys, and has a backup from before and one from after that.
+struct Site {
+    etcd: Etcd,
+    store: TempDir,
+    state: Arc<StandInStateStore>,
+    service: Service,
+    persisting: JoinHandle<()>,
+    good: String,
+}
+
+async fn start_scheduler(
+    etcd: &Etcd,
+    store: &TempDir,
+    state: &Arc<StandInStateStore>,
+    age: Duration,
+) -> (Service, JoinHandle<()>) {
+    let mut service = Service::new(etcd, store, age).await;
+    service.options.backup.keep_last = 1;
+    service.options.backup.verify = false;
+    service.start_again(|host| host.state = Arc::clone(state));
+    let persisting =
+        tokio::spawn(Arc::clone(&service.backups).run(BackgroundTask::State));
+    (service, persisting)
+}
+
+async fn back_up(service: &Service) -> String {
+    let running = service
+        .backups
+        .full
+        .submit_when_idle(BackupRequest::regular("alice"));
+    running.await.unwrap().result().await.unwrap().manifest.id
+}
+
+impl Site {
+    async fn new() -> Self {
+        let etcd = Etcd::start("ours").await;
+        let store = tempfile::tempdir().unwrap();
+        let state = Arc::default();
+        let (service, persisting) =
+            start_scheduler(&etcd, &store, &state, Duration::ZERO).await;
+        for key in ["/shop/a", "/shop/b", "/billing/a"] {
+            etcdctl(&etcd, &["put", key, "value"]);
+        }
+        let good = back_up(&service).await;
+        etcdctl(&etcd, &["del", "--prefix", "/"]);
+        back_up(&service).await;
+        let site = Site {
+            etcd,
+            store,
+            state,
+            service,
+            persisting,
+            good,
+        };
+        assert!(site.warns_of_loss());
+        site
+    }
+
+    async fn restart_scheduler(&mut self, age: Duration) {
+        self.persisting.abort();
+        (self.service, self.persisting) =
+            start_scheduler(&self.etcd, &self.store, &self.state, age).await;
+    }
+
+    /// Returns when the restore and all that follows it have ended.
+    async fn restore(&self, prefix: &str) {
+        let backups = &self.service.backups;
+        let order = PrefixOrder {
+            backup: self.good.clone(),
+            prefix: prefix.to_owned(),
+            cluster_id: backups.env.cluster_id(),
+            revision: self.etcd.client.status().await.unwrap().revision,
+            ..PrefixOrder::default()
+        };
+        backups.begin_prefix_restore(order, "alice").await.unwrap();
+        // Its task has the only other reference.
+        wait_until("the end of the restore", || {
+            Arc::strong_count(&backups.prefix_restore) == 1
+        })
+        .await;
+        let ended = backups.prefix_restore.partial_restore().unwrap();
+        assert_eq!(ended.state, PartialState::Complete, "{ended:?}");
+    }
+
+    fn warns_of_loss(&self) -> bool {
+        let warnings = self.service.backups.warnings();
+        warnings
+            .iter()
+            .any(|warning| warning.contains("may lack data"))
+    }
+
+    fn has_source(&self) -> bool {
+        self.service.ids().contains(&self.good)
+    }
+}
+
+#[tokio::test]
+async fn the_warning_and_the_source_outlast_the_restore_of_one_prefix() {
+    let site = Site::new().await;
+    site.restore("/shop/").await;
+    assert!(site.has_source());
+    assert!(site.warns_of_loss());
+    site.restore("/billing/").await;
+    assert!(etcdctl(&site.etcd, &["get", "/billing/a"]).contains("value"));
+}
+
+#[tokio::test]
+async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
+    let site = Site::new().await;
+    // These two backups are not the source, and any run of the retention would delete some.
+    for key in ["/new/a", "/new/b", "/new/c"] {
+        etcdctl(&site.etcd, &["put", key, "value"]);
+    }
+    let full = &site.service.backups.full;
+    let request = BackupRequest {
+        retention: RetentionMode::WhenFull,
+        verify: false,
+        ..BackupRequest::regular("alice")
+    };
+    full.submit(request.clone())
+        .unwrap()
+        .result()
+        .await
+        .unwrap();
+    etcdctl(&site.etcd, &["del", "--prefix", "/"]);
+    full.submit(request).unwrap().result().await.unwrap();
+    assert!(site.warns_of_loss());
+
+    let before = site.service.ids();
+    site.restore("").await;
+    assert!(!site.warns_of_loss());
+    let after = site.service.ids();
+    assert!(
+        before.iter().all(|id| after.contains(id)),
+        "{before:?} {after:?}"
+    );
+}
+
+#[tokio::test]
+async fn retention_keeps_the_source_for_a_day_across_restarts() {
+    let mut site = Site::new().await;
+    // Otherwise the source is pinned for longer, as the last backup before keys were lost.
+    let doubted = site.service.ids().pop().unwrap();
+    site.service
+        .backups
+        .repository
+        .accept(&doubted)
+        .await
+        .unwrap();
+    site.restore("/shop/").await;
+    for (age, is_kept) in [(23 * HOUR, true), (25 * HOUR, false)] {
+        site.restart_scheduler(age).await;
+        let deleted_next = site
+            .service
+            .backups
+            .backup_list()
+            .await
+            .unwrap()
+            .deleted_next;
+        back_up(&site.service).await;
+        assert_eq!(site.has_source(), is_kept, "{age:?}");
+        assert_eq!(deleted_next.contains(&site.good), !is_kept, "{age:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_can_delete_the_source() {
+    let site = Site::new().await;
+    site.restore("/shop/").await;
+    site.service.backups.delete(&site.good).await.unwrap();
+    assert!(!site.has_source());
+}

@@ -1,0 +1,429 @@
+//! Schedulers in one sandbox after the other. A stand-in for the agent reads the earlier sandboxes from this disk.
+
+use std::fs;
+use std::path::PathBuf;
+
+use etcd_api::backups::PinReason;
+use etcd_backup::catalog::{Trigger, View, Warning};
+use etcd_backup::store::Segment;
+use futures_util::TryStreamExt;
+use parking_lot::Mutex;
+
+use super::stand_ins::{AgentFaults, files_below};
+use super::*;
+use crate::SandboxError;
+
+struct Site {
+    root: TempDir,
+    state: Arc<StandInStateStore>,
+    options: Options,
+    faults: Arc<Mutex<AgentFaults>>,
+    now_ms: u64,
+}
+
+fn refusal(why: &str) -> Option<SandboxError> {
+    Some(SandboxError::Unavailable(why.to_owned()))
+}
+
+impl Site {
+    fn new() -> Self {
+        Site {
+            root: tempfile::tempdir().unwrap(),
+            state: Arc::default(),
+            options: Options::default(),
+            faults: Arc::default(),
+            now_ms: samples::NOW_MS,
+        }
+    }
+
+    fn set_faults(&self, faults: AgentFaults) {
+        *self.faults.lock() = faults;
+    }
+
+    fn scheduler(&self) -> Instance {
+        let mut options = self.options.clone();
+        options.scheduler.state_dir = tempfile::tempdir_in(&self.root).unwrap().keep();
+        let mut host = StandInHost::new(Clock::starting_at(self.now_ms), &self.state);
+        host.sandbox_machine = Some("agent-1".to_owned());
+        host.agent_faults = Arc::clone(&self.faults);
+        Instance::start(
+            &options,
+            &watch::Sender::new(Arc::new(samples::healthy_view())),
+            host,
+        )
+    }
+
+    /// A scheduler that has tried each earlier sandbox once.
+    async fn next_scheduler(&self) -> Instance {
+        let backups = self.scheduler();
+        Box::pin(backups.repository.fetch_once()).await;
+        backups.persist().await;
+        backups
+    }
+
+    /// The first scheduler, with a pin on the first of its backups, and a segment. Returns the backups.
+    async fn fill(&self, count: u64) -> Vec<Manifest> {
+        let backups = self.scheduler();
+        let (repository, cluster_id) = (&backups.repository, backups.env.cluster_id());
+        let store = repository.store().await.unwrap();
+        let mut manifests = Vec::new();
+        for age in (1..=count).rev() {
+            let begun_at_ms = self.now_ms - age * 1000;
+            let manifest = Manifest {
+                id: etcd_backup::store::id(begun_at_ms),
+                cluster_id: cluster_id.clone(),
+                begun_at_ms,
+                database_bytes: 4,
+                ..Manifest::default()
+            };
+            let mut writing = store.begin_for(&manifest).unwrap();
+            writing.put(b"data").await.unwrap();
+            manifests.push(writing.finish(manifest).await.unwrap());
+        }
+        let segment = Segment {
+            first: 1,
+            last: 2,
+            ..Segment::default()
+        };
+        let packed = store.pack_segment(segment, &[b"changes"]).await.unwrap();
+        store.put_segment(&cluster_id, &packed).await.unwrap();
+        store.put_users(7, b"users").await.unwrap();
+        repository.list().await.unwrap();
+        repository.pin_restore_source(&manifests[0].id);
+        repository.sync_pin_files(Job::default()).await.unwrap();
+        repository.update_pins();
+        backups.persist().await;
+        manifests
+    }
+}
+
+/// The backups that can be read whole, each with whether it is still in a sandbox.
+async fn readable(backups: &Instance) -> Vec<(String, bool)> {
+    let mut readable = Vec::new();
+    for manifest in backups.repository.manifests().await {
+        if let Ok(archive) = backups.repository.read(&manifest, 0).await
+            && archive.try_collect::<Vec<_>>().await.is_ok()
+        {
+            readable.push((manifest.id.clone(), manifest.is_in_sandbox()));
+        }
+    }
+    readable
+}
+
+fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
+    manifests
+        .iter()
+        .map(|manifest| (manifest.id.clone(), false))
+        .collect()
+}
+
+#[tokio::test]
+async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store() {
+    let mut site = Site::new();
+    let manifests = site.fill(2).await;
+    let second = site.next_scheduler().await;
+    assert_eq!(readable(&second).await, fetched(&manifests));
+    let users = second.repository.store().await.unwrap().read_users(7).await;
+    assert_eq!(users.unwrap(), b"users");
+
+    let (store, credentials) = (
+        site.root.path().join("store"),
+        site.root.path().join("credentials"),
+    );
+    fs::create_dir(&store).unwrap();
+    let (name, key) = etcd_backup::generate_key();
+    fs::write(&credentials, format!("{name}={key}")).unwrap();
+    site.options.backup.store = Some(format!("file://{}", store.display()));
+    site.options.backup.credentials = Some(credentials.display().to_string());
+    let backups = site.next_scheduler().await;
+    assert_eq!(readable(&backups).await, fetched(&manifests));
+    assert_eq!(backups.env.to_persisted().sandboxes, []);
+    let pins = backups.repository.pins().of(&manifests[0]);
+    assert_eq!(pins[0].reason, PinReason::RestoreSource);
+    backups.repository.know_segments().await.unwrap();
+    let catalog = backups.repository.catalog();
+    assert_eq!(
+        catalog
+            .timeline(&manifests[0].cluster_id, View::Restorable)
+            .segments
+            .len(),
+        1
+    );
+    let mut files = files_below(&store);
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "gz"));
+    assert_eq!(files, Vec::<PathBuf>::new());
+}
+
+#[tokio::test]
+async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_deleted_backup_back()
+ {
+    let site = Site::new();
+    let manifests = site.fill(3).await;
+    let broken_download = Some(format!("{}/etcd_snapshot", manifests[1].id));
+    site.set_faults(AgentFaults {
+        broken_download,
+        ..AgentFaults::default()
+    });
+    let second = site.next_scheduler().await;
+    let expected = [
+        (manifests[0].id.clone(), false),
+        (manifests[2].id.clone(), false),
+    ];
+    assert_eq!(readable(&second).await, expected);
+    assert!(second.repository.pins().has_backup(&manifests[0].id));
+    for manifest in [&manifests[0], &manifests[2]] {
+        second.delete(&manifest.id).await.unwrap();
+    }
+    second.persist().await;
+
+    site.set_faults(AgentFaults::default());
+    let third = site.next_scheduler().await;
+    assert_eq!(readable(&third).await, fetched(&manifests[1..2]));
+    assert_eq!(third.warnings(), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_failed_listing_of_the_sandbox_does_not_make_it_count_as_empty() {
+    let site = Site::new();
+    let manifests = site.fill(1).await;
+    site.set_faults(AgentFaults {
+        hiccups: Arc::new(1.into()),
+        ..AgentFaults::default()
+    });
+    assert_eq!(
+        readable(&site.next_scheduler().await).await,
+        fetched(&manifests)
+    );
+}
+
+#[tokio::test]
+async fn retention_waits_for_the_fetch() {
+    let mut site = Site::new();
+    let store = site.root.path().join("store");
+    site.fill(1).await;
+    fs::create_dir(&store).unwrap();
+    site.options.backup.store = Some(format!("file://{}", store.display()));
+    let backups = site.scheduler();
+    backups.repository.edit_config(|config| {
+        config.keep = etcd_backup::Keep {
+            last: 1,
+            ..Default::default()
+        }
+    });
+    let ids = ["20200101-000000", "20200101-000001"];
+    for (id, begun_at_ms) in ids.into_iter().zip(1..) {
+        let manifest = Manifest {
+            id: id.to_owned(),
+            cluster_id: backups.env.cluster_id(),
+            begun_at_ms,
+            ..Manifest::default()
+        };
+        let writing = backups
+            .repository
+            .store()
+            .await
+            .unwrap()
+            .begin_for(&manifest)
+            .unwrap();
+        writing.finish(manifest).await.unwrap();
+    }
+    tokio::time::pause();
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
+    tokio::time::resume();
+    let has_both = || {
+        ids.iter()
+            .all(|id| backups.repository.catalog().get(id).is_some())
+    };
+    assert!(has_both());
+    Box::pin(backups.repository.fetch_once()).await;
+    backups
+        .retention
+        .delete_old(Trigger::Request, &Job::default())
+        .await;
+    assert!(!has_both());
+}
+
+#[tokio::test]
+async fn a_damaged_backup_is_named_and_does_not_hold_up_the_others() {
+    let site = Site::new();
+    let manifests = site.fill(2).await;
+    let is_archive = |file: &PathBuf| {
+        file.ends_with(format!("{}/etcd_snapshot.tar.gz", manifests[1].id))
+    };
+    let archive = files_below(site.root.path())
+        .into_iter()
+        .find(is_archive)
+        .unwrap();
+    fs::write(archive, vec![0; manifests[1].archive_bytes as usize]).unwrap();
+    let backups = site.next_scheduler().await;
+    assert_eq!(readable(&backups).await, fetched(&manifests[..1]));
+    assert_eq!(backups.host.losses(), [[manifests[1].id.as_str()]]);
+}
+
+#[tokio::test]
+async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_two_days() {
+    let mut site = Site::new();
+    let manifests = site.fill(1).await;
+    site.set_faults(AgentFaults {
+        refusal: refusal("is not connected to Mesos"),
+        ..AgentFaults::default()
+    });
+    let second = site.next_scheduler().await;
+    let [Warning::NotFetched(warning)] = &second.facts().warnings()[..] else {
+        panic!("{:?}", second.warnings());
+    };
+    assert!(
+        warning.contains(&manifests[0].id)
+            && warning.contains("Agent agent-1 is not connected"),
+        "{warning}"
+    );
+    assert!(
+        second
+            .repository
+            .needs_backup_after_sandbox(&second.repository.catalog())
+    );
+    assert_eq!(second.host.losses().len(), 0);
+
+    site.now_ms += 49 * 3600 * 1000;
+    let third = site.next_scheduler().await;
+    assert_eq!(third.host.losses(), [[manifests[0].id.as_str()]]);
+    assert_eq!(third.env.to_persisted().sandboxes, []);
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer() {
+    for file in ["etcd_snapshot.tar.gz", "manifest.json"] {
+        let site = Site::new();
+        let manifests = site.fill(4).await;
+        let broken = format!("{}/{file}", manifests[3].id);
+        let faults = AgentFaults {
+            broken_download: Some(broken.clone()),
+            ..AgentFaults::default()
+        };
+        site.set_faults(faults.clone());
+        let backups = site.next_scheduler().await;
+        assert_eq!(readable(&backups).await, fetched(&manifests[..3]), "{file}");
+        let segments = backups.repository.store().await.unwrap().segments().await;
+        assert_eq!(segments.unwrap().len(), 1, "{file}");
+        let warnings = backups.warnings();
+        assert!(
+            warnings.iter().any(|warning| warning.contains(&broken)),
+            "{warnings:?}"
+        );
+        assert_eq!(backups.host.losses().len(), 0);
+
+        let downloads = faults.downloads.lock().clone();
+        let first_archive = downloads.iter().find(|path| path.ends_with(".tar.gz"));
+        assert!(
+            first_archive.unwrap().contains(&manifests[0].id),
+            "the pinned backup is not first: {downloads:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
+    for does_recover in [true, false] {
+        let site = Site::new();
+        let manifests = site.fill(2).await;
+        site.set_faults(AgentFaults {
+            unlisted: Some(manifests[0].id.clone()),
+            ..AgentFaults::default()
+        });
+        let backups = site.next_scheduler().await;
+        assert_eq!(readable(&backups).await, fetched(&manifests[1..]));
+        assert_eq!(backups.host.losses().len(), 0);
+
+        if does_recover {
+            site.set_faults(AgentFaults::default());
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+        Box::pin(backups.repository.fetch_once()).await;
+        if does_recover {
+            assert_eq!(readable(&backups).await, fetched(&manifests));
+            assert_eq!(backups.host.losses().len(), 0);
+        } else {
+            assert_eq!(backups.host.losses(), [[manifests[0].id.as_str()]]);
+        }
+        assert_eq!(
+            backups
+                .repository
+                .sandbox_warning(&backups.repository.catalog()),
+            None
+        );
+    }
+}
+
+#[tokio::test]
+async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that_is_allowed()
+ {
+    let mut site = Site::new();
+    let manifests = site.fill(1).await;
+    let (store, credentials) = (
+        site.root.path().join("store"),
+        site.root.path().join("credentials"),
+    );
+    fs::create_dir(&store).unwrap();
+    let url = format!("file://{}", store.display());
+    let (name, key) = etcd_backup::generate_key();
+    let with_key =
+        etcd_backup::Store::open(&url, vec![(name.to_string(), key)], "etcd").unwrap();
+    let encrypted = Manifest {
+        id: "20200101-000000".to_owned(),
+        cluster_id: manifests[0].cluster_id.clone(),
+        ..Manifest::default()
+    };
+    let writing = with_key.begin_for(&encrypted).unwrap();
+    writing.finish(encrypted).await.unwrap();
+    let before = files_below(&store);
+
+    site.options.backup.store = Some(url);
+    let backups = site.next_scheduler().await;
+    assert_eq!(files_below(&store), before);
+    let warning = backups
+        .repository
+        .sandbox_warning(&backups.repository.catalog());
+    let warning = warning.unwrap().to_string();
+    assert!(warning.contains("ALLOW_UNENCRYPTED_BACKUPS"), "{warning}");
+
+    fs::write(&credentials, "ALLOW_UNENCRYPTED_BACKUPS=true").unwrap();
+    site.options.backup.credentials = Some(credentials.display().to_string());
+    assert_eq!(
+        readable(&site.next_scheduler().await).await,
+        fetched(&manifests)
+    );
+}
+
+#[tokio::test]
+async fn sandboxes_that_fail_alike_have_one_warning() {
+    let site = Site::new();
+    let manifests = site.fill(2).await;
+    site.set_faults(AgentFaults {
+        broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
+        ..AgentFaults::default()
+    });
+    site.next_scheduler().await;
+    site.set_faults(AgentFaults {
+        refusal: refusal(
+            "does not let the scheduler read sandboxes. Grant the service account `read`",
+        ),
+        ..AgentFaults::default()
+    });
+    let third = site.next_scheduler().await;
+    assert_eq!(third.env.to_persisted().sandboxes.len(), 2);
+    let [warning] = &third.warnings()[..] else {
+        panic!("{:?}", third.warnings());
+    };
+    for once in [
+        &manifests[0].id,
+        &manifests[1].id,
+        "Grant the service account",
+    ] {
+        assert_eq!(warning.matches(once).count(), 1, "{warning}");
+    }
+}

@@ -1,0 +1,330 @@
+//! A stand-in for the scheduler's access to a real etcd. The test sets the view, and plays the verifying agent.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use etcd_admin::counters::WriteCounters;
+use etcd_admin::watching::{AuthStatus, Watch};
+use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
+use etcd_keys::report::KeyRemark;
+use etcd_keys::restoring::Write;
+use etcd_launch::verification::{Content, Verified};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::StandInHost;
+use crate::{
+    Cluster, ClusterView, Donors, Initiator, Member, MemberEndpoint, MemberSnapshot,
+    RequestLimits, VerificationError, VerificationRequest,
+};
+
+/// The URL of a member that does not answer. The stand-in opens no connection to it.
+pub(crate) const ABSENT_URL: &str = "http://absent.invalid";
+
+// These limits are the scheduler's.
+const SHORT_LIMITS: CallLimits = CallLimits {
+    connect: Duration::from_secs(1),
+    local: Duration::from_secs(2),
+    quorum: Duration::from_secs(3),
+    hash: Duration::from_secs(3),
+};
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+const SNAPSHOT_BEGUN_WITHIN: Duration = Duration::from_secs(12);
+const VERIFICATION_ENDED_WITHIN: Duration = Duration::from_secs(3600);
+
+#[derive(Clone, PartialEq)]
+enum Verification {
+    None,
+    NotStarted,
+    Running,
+    Ended(Verified),
+}
+
+/// Ends a verification when it is dropped, which also happens if the service cancels its job.
+struct EndGuard<'a>(&'a watch::Sender<Verification>);
+
+impl Drop for EndGuard<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(Verification::None);
+    }
+}
+
+pub(crate) struct StandInCluster {
+    view: watch::Sender<Arc<ClusterView>>,
+    host: Arc<StandInHost>,
+    verification: watch::Sender<Verification>,
+    verifications_asked: AtomicU64,
+}
+
+impl StandInCluster {
+    pub(super) fn new(
+        view: watch::Sender<Arc<ClusterView>>,
+        host: Arc<StandInHost>,
+    ) -> Self {
+        StandInCluster {
+            view,
+            host,
+            verification: watch::Sender::new(Verification::None),
+            verifications_asked: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn edit_view(&self, edit: impl FnOnce(&mut ClusterView)) {
+        self.view.send_modify(|view| {
+            let mut edited = ClusterView::clone(view);
+            edit(&mut edited);
+            *view = Arc::new(edited);
+        });
+    }
+
+    /// The number of the verification that the service waits for.
+    pub(crate) fn verification(&self) -> Option<u64> {
+        let is_awaited = *self.verification.borrow() != Verification::None;
+        is_awaited.then(|| self.verifications_asked.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn start_verification(&self) {
+        self.advance(Verification::Running);
+    }
+
+    pub(crate) fn end_verification(&self, result: Verified) {
+        self.advance(Verification::Ended(result));
+    }
+
+    fn advance(&self, next: Verification) {
+        self.verification.send_modify(|current| {
+            if matches!(current, Verification::NotStarted | Verification::Running) {
+                *current = next;
+            }
+        });
+    }
+
+    /// Only the cluster of the view can answer on this connection.
+    async fn open(
+        &self,
+        url: &str,
+        limits: CallLimits,
+    ) -> Result<MemberClient, EtcdError> {
+        if url == ABSENT_URL {
+            return Err(EtcdError::Unreachable {
+                endpoint: url.to_owned(),
+                detail: "connection refused".to_owned(),
+            });
+        }
+        let etcd = MemberClient::connect_with(url, None, limits).await?;
+        Ok(etcd.bound_to(self.view().id.map(|id| id.0)))
+    }
+
+    async fn begin_snapshot(
+        &self,
+        source: &MemberEndpoint,
+    ) -> Result<MemberSnapshot, EtcdError> {
+        let etcd = self.open(&source.url, SHORT_LIMITS).await?;
+        let status = etcd.pin().await?;
+        if (status.cluster_id, status.member_id)
+            != (source.cluster_id.0, source.member_id.0)
+        {
+            return Err(EtcdError::BadEndpoint {
+                endpoint: source.url.clone(),
+                detail: "another member answers at this address".to_owned(),
+            });
+        }
+        let revision = etcd.linearizable_read().await?;
+        let mut snapshot = etcd.snapshot().await?;
+        let first = snapshot.next().await?.unwrap_or_default();
+        let length = snapshot.length();
+        let rest = stream::try_unfold(snapshot, async |mut snapshot| {
+            Ok(snapshot.next().await?.map(|piece| (piece, snapshot)))
+        });
+        Ok(MemberSnapshot {
+            source: source.clone(),
+            length,
+            revision,
+            version: status.version,
+            pieces: stream::iter([Ok(first)]).chain(rest).boxed(),
+            reading: Box::new(etcd),
+        })
+    }
+}
+
+#[async_trait]
+impl Cluster for StandInCluster {
+    fn view(&self) -> Arc<ClusterView> {
+        Arc::clone(&self.view.borrow())
+    }
+
+    async fn changed(&self, seen: &Arc<ClusterView>) {
+        let mut views = self.view.subscribe();
+        views
+            .wait_for(|view| !Arc::ptr_eq(view, seen))
+            .await
+            .unwrap();
+    }
+
+    async fn wait_for_probes(&self) {}
+
+    async fn connect(
+        &self,
+        url: &str,
+        limits: RequestLimits,
+    ) -> Result<Box<dyn Member>, EtcdError> {
+        let limits = match limits {
+            RequestLimits::Short => SHORT_LIMITS,
+            RequestLimits::Default => CallLimits::default(),
+        };
+        let etcd = self.open(url, limits).await?;
+        Ok(Box::new(StandInMember {
+            etcd,
+            host: Arc::clone(&self.host),
+        }))
+    }
+
+    async fn snapshot(
+        &self,
+        donors: Donors,
+        _: Initiator,
+    ) -> Result<MemberSnapshot, String> {
+        let view = self.view();
+        if let Some(why) = &view.members.snapshot_obstacle {
+            return Err(why.clone());
+        }
+        let is_donor = |member: &&MemberEndpoint| match donors {
+            Donors::Only(pod) => member.pod == pod,
+            Donors::Healthy | Donors::Left => true,
+        };
+        let Some(source) = view.members.reachable.iter().find(is_donor) else {
+            return Err("no follower is healthy".to_owned());
+        };
+        match timeout(SNAPSHOT_BEGUN_WITHIN, Box::pin(self.begin_snapshot(source))).await
+        {
+            Ok(begun) => begun.map_err(|error| format!("{}: {error}", source.pod)),
+            Err(_) => Err(format!(
+                "{}: no answer within {SNAPSHOT_BEGUN_WITHIN:?}",
+                source.pod
+            )),
+        }
+    }
+
+    async fn write_counters(&self, url: &str) -> Option<WriteCounters> {
+        if url == ABSENT_URL {
+            return None;
+        }
+        let client = etcd_resolver::http_client()
+            .no_proxy()
+            .timeout(METRICS_TIMEOUT)
+            .tls_certs_only([]);
+        let answer = client
+            .build()
+            .unwrap()
+            .get(format!("{url}/metrics"))
+            .send()
+            .await
+            .ok()?;
+        WriteCounters::parse(&answer.text().await.ok()?)
+    }
+
+    async fn verify(
+        &self,
+        request: VerificationRequest,
+    ) -> Result<Verified, VerificationError> {
+        self.verifications_asked.fetch_add(1, Ordering::Relaxed);
+        let earlier = self.verification.send_replace(Verification::NotStarted);
+        assert!(
+            earlier == Verification::None,
+            "the service verifies one backup at a time"
+        );
+        let _end = EndGuard(&self.verification);
+        let mut stages = self.verification.subscribe();
+
+        let started = stages.wait_for(|stage| *stage != Verification::NotStarted);
+        if timeout(request.start_within, started).await.is_err() {
+            return Err(VerificationError::NotStarted(
+                "no agent had the resources".to_owned(),
+            ));
+        }
+        let ended = stages.wait_for(|stage| *stage != Verification::Running);
+        drop(timeout(VERIFICATION_ENDED_WITHIN, ended).await);
+        match &*self.verification.borrow() {
+            Verification::Ended(result) => Ok(result.clone()),
+            _ => Err(VerificationError::TimedOut(format!(
+                "it took longer than {VERIFICATION_ENDED_WITHIN:?}"
+            ))),
+        }
+    }
+}
+
+struct StandInMember {
+    etcd: MemberClient,
+    host: Arc<StandInHost>,
+}
+
+#[async_trait]
+impl Member for StandInMember {
+    async fn status(&self) -> Result<MemberStatus, EtcdError> {
+        self.etcd.status().await
+    }
+
+    async fn linearizable_read(&self) -> Result<i64, EtcdError> {
+        self.etcd.linearizable_read().await
+    }
+
+    async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
+        self.etcd.check_retained(revision).await
+    }
+
+    async fn count_keys(&self, revision: i64) -> Result<u64, EtcdError> {
+        self.etcd.count_keys(revision).await
+    }
+
+    async fn content(&self, revision: i64) -> Result<Content, EtcdError> {
+        self.etcd.content(revision).await
+    }
+
+    async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError> {
+        self.etcd.lease_ids().await
+    }
+
+    async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError> {
+        self.etcd.granted_ttl(lease).await
+    }
+
+    async fn are_keys_leased(&self, keys: &[(Vec<u8>, i64)]) -> Result<bool, EtcdError> {
+        self.etcd.are_keys_leased(keys).await
+    }
+
+    async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
+        self.etcd.users().await
+    }
+
+    async fn write_unchanged(
+        &self,
+        writes: &[Write],
+    ) -> Result<Result<(), KeyRemark>, EtcdError> {
+        self.etcd.pin().await?;
+        self.host
+            .check_lock()
+            .map_err(|reason| EtcdError::NotSent { reason })?;
+        self.etcd.write_unchanged(writes).await
+    }
+
+    async fn authentication(&self) -> Result<AuthStatus, EtcdError> {
+        self.etcd.auth_status().await
+    }
+
+    async fn watch(
+        &self,
+        start_revision: i64,
+        _backlog_bytes: u64,
+        max_response_bytes: usize,
+    ) -> Result<(Watch, BoxFuture<'static, ()>), EtcdError> {
+        self.etcd.pin().await?;
+        let watch = self.etcd.watch_bounded(start_revision, max_response_bytes);
+        Ok((watch, Box::pin(ready(()))))
+    }
+}

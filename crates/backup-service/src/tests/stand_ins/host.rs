@@ -1,0 +1,291 @@
+//! A stand-in for the scheduler's process, with its state store and the agents that have its earlier sandboxes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::{fs, io};
+
+use async_trait::async_trait;
+use etcd_api::What;
+use etcd_api::keys::PartialRestore;
+use etcd_backup::Store;
+use etcd_backup::sandbox::SandboxFiles;
+use etcd_config::text_file;
+use etcd_keys::restoring::Deletions;
+use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::{
+    BackupEvent, Host, LockNotHeld, PersistedState, PrefixRestoreResult, SandboxError,
+    SecretSource,
+};
+
+/// A calendar that follows tokio's time, also while that is paused.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    start_ms: u64,
+    started: Instant,
+}
+
+impl Clock {
+    pub(crate) fn starting_at(start_ms: u64) -> Self {
+        Clock {
+            start_ms,
+            started: Instant::now(),
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.start_ms + u64::try_from(self.started.elapsed().as_millis()).unwrap()
+    }
+}
+
+/// An entry of the state store. It is kept as JSON, so that what serde skips is lost.
+#[derive(Default)]
+pub(crate) struct JsonEntry(Mutex<Option<String>>);
+
+impl JsonEntry {
+    pub(crate) fn write(&self, value: &impl Serialize) {
+        *self.0.lock() = Some(serde_json::to_string(value).unwrap());
+    }
+
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Option<T> {
+        Some(serde_json::from_str(self.0.lock().as_ref()?).unwrap())
+    }
+}
+
+/// What outlasts a scheduler on any machine.
+#[derive(Default)]
+pub(crate) struct StandInStateStore {
+    pub(crate) backup_state: JsonEntry,
+    pub(crate) prefix_restore: JsonEntry,
+    deletions: JsonEntry,
+}
+
+impl StandInStateStore {
+    pub(crate) fn saved(&self) -> PersistedState {
+        self.backup_state.read().unwrap_or_default()
+    }
+}
+
+/// How the agent with the earlier sandboxes fails.
+#[derive(Clone, Default)]
+pub(crate) struct AgentFaults {
+    pub(crate) refusal: Option<SandboxError>,
+    /// Downloads whose paths have this text break off.
+    pub(crate) broken_download: Option<String>,
+    /// So many of the first downloads break off.
+    pub(crate) hiccups: Arc<AtomicUsize>,
+    /// Listings omit the files whose paths have this text.
+    pub(crate) unlisted: Option<String>,
+    /// The paths of all downloads so far.
+    pub(crate) downloads: Arc<Mutex<Vec<String>>>,
+}
+
+/// Reads secrets from files only.
+pub(crate) struct FileSecrets;
+
+#[async_trait]
+impl SecretSource for FileSecrets {
+    async fn read_text(&self, place: &str) -> Result<String, String> {
+        let bytes = tokio::fs::read(place)
+            .await
+            .map_err(|error| error.to_string())?;
+        text_file::decode(&bytes).map_err(|error| error.to_string())
+    }
+}
+
+pub(crate) struct StandInHost {
+    pub(crate) clock: Clock,
+    pub(crate) state: Arc<StandInStateStore>,
+    /// The name of this machine, if the state directory is in a sandbox.
+    pub(crate) sandbox_machine: Option<String>,
+    pub(crate) agent_faults: Arc<Mutex<AgentFaults>>,
+    pub(crate) store_layer: Box<dyn Fn(Store) -> Store + Send + Sync>,
+    is_lock_lost: AtomicBool,
+    events: Mutex<Vec<BackupEvent>>,
+    prefix_restore_result: Mutex<Option<PrefixRestoreResult>>,
+}
+
+impl StandInHost {
+    /// A host that holds its lock, and whose stores have no faults.
+    pub(crate) fn new(clock: Clock, state: &Arc<StandInStateStore>) -> Self {
+        StandInHost {
+            clock,
+            state: Arc::clone(state),
+            sandbox_machine: None,
+            agent_faults: Arc::default(),
+            store_layer: Box::new(|store| store),
+            is_lock_lost: AtomicBool::new(false),
+            events: Mutex::default(),
+            prefix_restore_result: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn lose_lock(&self) {
+        self.is_lock_lost.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn check_lock(&self) -> Result<(), String> {
+        if self.holds_lock() {
+            Ok(())
+        } else {
+            Err(LockNotHeld.to_string())
+        }
+    }
+
+    /// All events so far, the oldest first.
+    pub(crate) fn events(&self) -> Vec<What> {
+        self.events
+            .lock()
+            .iter()
+            .map(|event| event.what.clone())
+            .collect()
+    }
+
+    /// The IDs that each event about lost backups has named.
+    pub(crate) fn losses(&self) -> Vec<Vec<String>> {
+        let mut losses = Vec::new();
+        for event in self.events() {
+            if let What::BackupsLost { ids } = event {
+                losses.push(ids);
+            }
+        }
+        losses
+    }
+
+    pub(crate) fn prefix_restore_result(&self) -> Option<PrefixRestoreResult> {
+        self.prefix_restore_result.lock().clone()
+    }
+}
+
+#[async_trait]
+impl Host for StandInHost {
+    fn holds_lock(&self) -> bool {
+        !self.is_lock_lost.load(Ordering::Relaxed)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    fn monotonic_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
+    fn secrets(&self) -> &dyn SecretSource {
+        &FileSecrets
+    }
+
+    async fn save_state(&self, current: &(dyn Fn() -> PersistedState + Sync)) {
+        if self.holds_lock() {
+            self.state.backup_state.write(&current());
+        }
+    }
+
+    async fn save_prefix_restore(&self, restore: PartialRestore) -> Result<(), String> {
+        self.check_lock()?;
+        self.state.prefix_restore.write(&restore);
+        Ok(())
+    }
+
+    async fn save_deletions(
+        &self,
+        begun_at_ms: u64,
+        deletions: Deletions,
+    ) -> Result<(), String> {
+        self.check_lock()?;
+        self.state.deletions.write(&(begun_at_ms, deletions));
+        Ok(())
+    }
+
+    async fn read_deletions(
+        &self,
+        begun_at_ms: u64,
+    ) -> Result<Option<Deletions>, String> {
+        match self.state.deletions.read::<(u64, Deletions)>() {
+            Some((of_restore, deletions)) if of_restore == begun_at_ms => {
+                Ok(Some(deletions))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn end_prefix_restore(&self, result: PrefixRestoreResult) {
+        *self.prefix_restore_result.lock() = Some(result);
+    }
+
+    fn announce(&self, event: BackupEvent) {
+        self.events.lock().push(event);
+    }
+
+    async fn open_sandbox(
+        &self,
+        machine: &str,
+        directory: &str,
+    ) -> Result<SandboxFiles, SandboxError> {
+        assert_eq!(
+            Some(machine),
+            self.sandbox_machine.as_deref(),
+            "there is only one agent"
+        );
+        let (directory, faults) =
+            (PathBuf::from(directory), self.agent_faults.lock().clone());
+        if let Some(refusal) = faults.refusal {
+            return Err(refusal);
+        }
+        if !directory.is_dir() {
+            return Err(SandboxError::Gone);
+        }
+        let size_of = |file: PathBuf| {
+            let path = file.strip_prefix(&directory).unwrap().display().to_string();
+            (path, file.metadata().unwrap().len())
+        };
+        let mut sizes: Vec<_> =
+            files_below(&directory).into_iter().map(size_of).collect();
+        if let Some(part) = &faults.unlisted {
+            sizes.retain(|(path, _)| !path.contains(part));
+        }
+        let download = move |file: &str| {
+            faults.downloads.lock().push(file.to_owned());
+            let hiccup =
+                faults
+                    .hiccups
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                        left.checked_sub(1)
+                    });
+            let content = match &faults.broken_download {
+                _ if hiccup.is_ok() => Err(io::ErrorKind::ConnectionReset.into()),
+                Some(part) if file.contains(part) => {
+                    Err(io::ErrorKind::ConnectionReset.into())
+                }
+                _ => fs::read(directory.join(file)).map(Into::into),
+            };
+            stream::iter([content]).boxed()
+        };
+        Ok(SandboxFiles::new(sizes, Arc::new(download)))
+    }
+
+    fn wrap_store(&self, store: Store) -> Store {
+        (self.store_layer)(store)
+    }
+}
+
+pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().path());
+    entries
+        .flat_map(|path| {
+            if path.is_dir() {
+                files_below(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}

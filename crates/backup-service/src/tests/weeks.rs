@@ -1,0 +1,425 @@
+//! Weeks in the life of the backup service, on paused time.
+//!
+//! The service, etcd and the store are real. The scheduler, the executors, the slow line and the store's faults are
+//! stand-ins. A seed shuffles the episodes and chooses the pauses between them. The operator knows only what `status` and
+//! `backup list` say, and `world.rs` checks after each step that all of that still holds.
+//!
+//! `ETCD_BACKUP_SEEDS=1..21` runs other seeds.
+
+mod faults;
+mod recovery;
+mod world;
+
+use etcd_api::backups::PinReason;
+use etcd_api::keys::PartialState;
+use etcd_backup::catalog::Warning;
+use futures_util::FutureExt;
+
+use self::world::{DAY, HOUR, World};
+use super::*;
+
+/// Six of the ten keys that an accident deletes are below the first prefix, so its restore brings back more than half.
+const PREFIXES: [(&str, usize); 2] = [("/app/shop/", 6), ("/app/billing/", 4)];
+
+#[derive(Clone, Copy, Debug)]
+enum Episode {
+    Upgrade,
+    RestoreEachPrefixAfterLoss,
+    RestoreAllKeysAfterLoss,
+    IgnoreLossForDays,
+    RestoreFromOldBackup,
+    RestoreOverSlowLine,
+    FreeSpaceAfterCrash,
+    RestoreAfterCrash,
+    SlowStore,
+    FullStore,
+    RestartDuringRestore,
+    RetainVolume,
+    RestoreCluster,
+    RestoreClusterAfterLoss,
+    LoseState,
+    OlderState,
+    DamagedUploads,
+    StoreLooksEmpty,
+}
+
+const EPISODES: [Episode; 18] = [
+    Episode::Upgrade,
+    Episode::RestoreEachPrefixAfterLoss,
+    Episode::RestoreAllKeysAfterLoss,
+    Episode::IgnoreLossForDays,
+    Episode::RestoreFromOldBackup,
+    Episode::RestoreOverSlowLine,
+    Episode::FreeSpaceAfterCrash,
+    Episode::RestoreAfterCrash,
+    Episode::SlowStore,
+    Episode::FullStore,
+    Episode::RestartDuringRestore,
+    Episode::RetainVolume,
+    Episode::RestoreCluster,
+    Episode::RestoreClusterAfterLoss,
+    Episode::LoseState,
+    Episode::OlderState,
+    Episode::DamagedUploads,
+    Episode::StoreLooksEmpty,
+];
+
+#[test]
+fn what_is_pinned_or_advised_stays_and_no_working_job_is_overdue() {
+    let seeds = std::env::var("ETCD_BACKUP_SEEDS").unwrap_or("0..1".to_owned());
+    let (first, end) = seeds
+        .split_once("..")
+        .expect("ETCD_BACKUP_SEEDS is a range");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime.unwrap().block_on(Box::pin(live_for_weeks(seed)));
+    }
+}
+
+async fn live_for_weeks(seed: u64) {
+    let mut world = Box::pin(World::start(seed)).await;
+    let mut episodes = EPISODES;
+    world.random.shuffle(&mut episodes);
+    for episode in episodes {
+        eprintln!(
+            "seed {seed}, hour {}: {episode:?}",
+            world.age().as_secs() / 3600
+        );
+        world.write_all_keys().await;
+        world.pass(5 * HOUR).await;
+        Box::pin(world.play(episode)).await;
+        if world.random.u8(..3) == 0 {
+            world.restart_scheduler().await;
+        }
+        let hours = world.random.u32(5..24);
+        world.pass(hours * HOUR).await;
+    }
+
+    // All pins end, and then only the counts of the retention are left. The operator has to end those of a volume that
+    // the lost state had saved.
+    for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
+        world.write_all_keys().await;
+        world.pass(pause).await;
+    }
+    let backups = world.backups();
+    let pins = backups
+        .repository
+        .pins()
+        .listed(&backups.repository.catalog());
+    assert_ne!(pins, []);
+    for pin in pins {
+        assert_eq!(
+            (pin.reason, pin.ends_at_ms),
+            (PinReason::RetainedVolume, None)
+        );
+        world.run(backups.delete(&pin.backup)).await.unwrap();
+    }
+    let catalog = world.backups().repository.catalog();
+    let segments: usize = catalog.listing().segments.values().map(Vec::len).sum();
+    assert_eq!(world.backups().repository.pins().listed(&catalog), []);
+    assert!(
+        catalog.listing().backups.len() <= 8,
+        "{:#?}",
+        catalog.listing().backups
+    );
+    assert!(segments <= 6, "{segments} segments");
+}
+
+impl World {
+    async fn play(&mut self, episode: Episode) {
+        let [(shop, _), (billing, _)] = PREFIXES;
+        match episode {
+            Episode::Upgrade => self.upgrade().await,
+            Episode::RestoreEachPrefixAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore(&advised, shop).await;
+                self.pass(5 * HOUR).await;
+                self.pass(5 * HOUR).await;
+                self.restore(&advised, billing).await;
+            }
+            Episode::RestoreAllKeysAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore(&advised, "").await;
+            }
+            Episode::IgnoreLossForDays => {
+                let advised = self.lose_keys().await;
+                for _ in 0..2 {
+                    self.put("/bulk/counter", &self.age().as_secs().to_string())
+                        .await;
+                    self.pass(2 * DAY).await;
+                }
+                self.restore(&advised, "/app/").await;
+            }
+            Episode::RestoreFromOldBackup => {
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                for _ in 0..3 {
+                    self.write_all_keys().await;
+                    self.pass(7 * HOUR).await;
+                }
+                self.restore(&source, billing).await;
+            }
+            Episode::RestoreOverSlowLine => {
+                let (source, began) = (self.newest_backup(), self.age());
+                self.line.set_slow(true);
+                self.restore(&source, shop).await;
+                self.line.set_slow(false);
+                assert!(self.age() - began > 6 * MINUTE, "the line was not slow");
+            }
+            Episode::FreeSpaceAfterCrash => {
+                self.crash_member_under_backup().await;
+                self.free_space().await;
+            }
+            Episode::RestoreAfterCrash => {
+                let source = self.newest_backup();
+                self.crash_member_under_backup().await;
+                self.restore(&source, billing).await;
+            }
+            Episode::SlowStore => {
+                let source = self.newest_backup();
+                self.store.set_slow(true);
+                self.restore(&source, shop).await;
+                self.restart_scheduler().await;
+                self.pass(5 * HOUR).await;
+                self.store.set_slow(false);
+            }
+            Episode::FullStore => self.outlast_full_store().await,
+            Episode::RestartDuringRestore => {
+                let source = self.newest_backup();
+                self.begin_restore(&source, shop).await;
+                self.restart_scheduler().await;
+                self.finish_restore(&source, shop).await;
+            }
+            Episode::RetainVolume => {
+                let saved = Box::pin(self.save_retained_volume()).await;
+                // Its safety backup would displace that of the volume.
+                self.restore(&self.newest_backup(), shop).await;
+                self.restart_scheduler().await;
+                self.pass(2 * DAY).await;
+                self.release_volume(&saved);
+            }
+            Episode::RestoreCluster => self.restore_cluster(&self.newest_backup()).await,
+            Episode::RestoreClusterAfterLoss => {
+                let advised = self.lose_keys().await;
+                self.restore_cluster(&advised).await;
+            }
+            Episode::LoseState => {
+                Box::pin(self.save_retained_volume()).await;
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                self.lose_state().await;
+                self.pass(5 * HOUR).await;
+                self.restart_scheduler().await;
+                self.pass(5 * HOUR).await;
+                self.restore(&source, billing).await;
+            }
+            Episode::OlderState => {
+                let older = self.copy_state().await;
+                Box::pin(self.save_retained_volume()).await;
+                let source = self.newest_backup();
+                self.restore(&source, shop).await;
+                Box::pin(self.return_to_state(older)).await;
+                // Its safety backup would displace that of the volume.
+                self.restore(&self.newest_backup(), billing).await;
+                self.pass(5 * HOUR).await;
+            }
+            Episode::DamagedUploads => {
+                let good = self.newest_backup();
+                self.are_uploads_damaged = true;
+                self.expect_kept(&good, 11 * HOUR, "no later backup is good");
+                for _ in 0..2 {
+                    self.pass(5 * HOUR).await;
+                }
+                self.are_uploads_damaged = false;
+                self.forget_promise("no later backup is good");
+            }
+            Episode::StoreLooksEmpty => {
+                Box::pin(self.lose_keys_while_store_looks_empty()).await
+            }
+        }
+    }
+
+    async fn lose_keys_while_store_looks_empty(&mut self) {
+        self.settle().await;
+        let (backups, good) = (self.backups(), self.newest_backup());
+        self.store.hide_until(Some(good.clone()));
+        self.retry("a listing", async || backups.repository.list().await)
+            .await;
+        assert!(
+            backups
+                .facts()
+                .warnings()
+                .iter()
+                .any(|warning| matches!(warning, Warning::Missing(_)))
+        );
+        self.delete_prefix("/app/").await;
+        for _ in 0..2 {
+            advance(5 * HOUR).await;
+            self.settle().await;
+        }
+        self.store.hide_until(None);
+        self.expect_kept(&good, 9 * HOUR, "no later backup has its keys");
+        let advised = self.lose_keys().await;
+        self.restore(&advised, "").await;
+    }
+
+    async fn write_all_keys(&mut self) {
+        let value = self.age().as_secs().to_string();
+        for (prefix, count) in PREFIXES {
+            for number in 0..count {
+                self.put(&format!("{prefix}{number}"), &value).await;
+            }
+        }
+    }
+
+    fn newest_backup(&self) -> String {
+        let catalog = self.backups().repository.catalog();
+        catalog.newest_backup().unwrap().id.clone()
+    }
+
+    async fn upgrade(&mut self) {
+        let backups = self.backups();
+        let stored = self
+            .retry("the backup before an upgrade", async || {
+                backups.create_before_upgrade("upgrade").await
+            })
+            .await;
+        self.expect_kept(&stored.manifest.id, 13 * DAY, "it precedes an upgrade");
+        self.upgrade_archive = Some(stored.location);
+    }
+
+    /// Returns the backup or recovery point that `status` then advises to restore.
+    async fn lose_keys(&mut self) -> String {
+        self.delete_prefix("/app/").await;
+        // A backup lacks the number of its keys if the member was too slow to count them.
+        for _ in 0..5 {
+            self.pass(5 * HOUR).await;
+            if let Some(advised) = self.advised_restore() {
+                return advised;
+            }
+        }
+        panic!("no warning of the lost keys");
+    }
+
+    fn advised_restore(&self) -> Option<String> {
+        self.backups()
+            .facts()
+            .warnings()
+            .into_iter()
+            .find_map(|warning| match warning {
+                Warning::Worse { restore, .. } => {
+                    restore.split(' ').next().map(str::to_owned)
+                }
+                _ => None,
+            })
+    }
+
+    async fn restore(&mut self, source: &str, prefix: &str) {
+        self.begin_restore(source, prefix).await;
+        self.finish_restore(source, prefix).await;
+    }
+
+    async fn begin_restore(&mut self, source: &str, prefix: &str) {
+        if prefix.starts_with("/app/") {
+            self.delete_prefix(&format!("{prefix}0")).await;
+        }
+        let backups = self.backups();
+        let order = PrefixOrder {
+            backup: source.to_owned(),
+            prefix: prefix.to_owned(),
+            only_missing: true,
+            cluster_id: backups.env.cluster_id(),
+            ..PrefixOrder::default()
+        };
+        let job = Job::default();
+        let preview = self
+            .retry("a restore's preview", async || {
+                backups.prefix_restore.preview(order.clone(), &job).await
+            })
+            .await;
+        let begun = backups.begin_prefix_restore(preview.order, "alice");
+        self.run(begun).await.unwrap();
+    }
+
+    async fn finish_restore(&mut self, source: &str, prefix: &str) {
+        let backups = self.backups();
+        let restore = || backups.prefix_restore.partial_restore().unwrap();
+        self.run_until("the end of the restore", || {
+            restore().state != PartialState::Running
+        })
+        .await;
+        assert_eq!(restore().state, PartialState::Complete, "{:?}", restore());
+        for (known, count) in PREFIXES {
+            if known.starts_with(prefix) {
+                assert_eq!(self.count(known).await, count, "{known} from {source}");
+            }
+        }
+        self.expect_kept(source, 23 * HOUR, "a restore has read it");
+    }
+
+    async fn crash_member_under_backup(&mut self) {
+        let backups = self.backups();
+        let state = || backups.full.attempt().map(|backup| backup.state);
+        let is_copying = || {
+            backups.full.attempt().is_some_and(|backup| {
+                backup.state == BackupState::Running && backup.copied_bytes > 0
+            })
+        };
+        // The sockets may have the rest of the snapshot already, which then succeeds despite the crash.
+        for _ in 0..5 {
+            self.line.set_slow(true);
+            self.run_until("a snapshot", || {
+                let _ = backups.create("alice", None).now_or_never();
+                is_copying()
+            })
+            .await;
+            self.crash_member().await;
+            self.line.set_slow(false);
+            self.run_until("the end of the backup", || {
+                state() != Some(BackupState::Running)
+            })
+            .await;
+            if state() == Some(BackupState::Failed) {
+                return;
+            }
+        }
+        panic!("no crash has interrupted a backup");
+    }
+
+    /// Compacts all history, which the continuous backup may still need after the crash.
+    async fn free_space(&mut self) {
+        let member = &self.etcd().client;
+        self.retry("a compaction", async || {
+            let revision = member.linearizable_read().await?;
+            match member.compact_and_clear(revision, MINUTE).await {
+                Err(etcd_admin::EtcdError::Compacted) => Ok(()),
+                compacted => compacted,
+            }
+        })
+        .await;
+    }
+
+    /// The operator makes space with a pinned backup, and the schedule then continues.
+    async fn outlast_full_store(&mut self) {
+        let source = self.newest_backup();
+        self.restore(&source, PREFIXES[0].0).await;
+        self.settle().await;
+        self.store.set_full(true);
+        self.pass(5 * HOUR).await;
+        let backups = self.backups();
+        assert!(
+            backups
+                .facts()
+                .warnings()
+                .iter()
+                .any(|warning| matches!(warning, Warning::Failed(_)))
+        );
+        self.run(backups.delete(&source)).await.unwrap();
+        self.forget(&source);
+        self.store.set_full(false);
+        self.pass(2 * HOUR).await;
+        assert!(self.newest_backup() > source);
+    }
+}

@@ -1,0 +1,250 @@
+//! Stand-ins for a slow line to a member, and for the faults of a backup store.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+};
+use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+/// etcd sends a snapshot in pieces of 32 kB.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// Less than the time after which a store counts as silent.
+const STORE_LATENCY: Duration = Duration::from_secs(12);
+
+/// A relay to etcd. While it is slow, large answers pass one piece at a time.
+pub(super) struct Line {
+    pub(super) port: u16,
+    gate: Arc<Gate>,
+    _relay: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Gate {
+    is_slow: AtomicBool,
+    next_piece: Notify,
+}
+
+impl Line {
+    pub(super) async fn to(etcd_port: u16) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let gate = Arc::<Gate>::default();
+        let (mut relay, shared) = (JoinSet::new(), Arc::clone(&gate));
+        relay.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                while connections.try_join_next().is_some() {}
+                connections.spawn(forward(client, etcd_port, Arc::clone(&shared)));
+            }
+        });
+        Line {
+            port,
+            gate,
+            _relay: relay,
+        }
+    }
+
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.gate.is_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.gate.is_slow.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn release_piece(&self) {
+        self.gate.next_piece.notify_waiters();
+    }
+}
+
+async fn forward(
+    mut client: TcpStream,
+    etcd_port: u16,
+    gate: Arc<Gate>,
+) -> io::Result<()> {
+    let mut member = TcpStream::connect(("127.0.0.1", etcd_port)).await?;
+    client.set_nodelay(true)?;
+    member.set_nodelay(true)?;
+    let ((mut from_client, mut to_client), (mut from_member, mut to_member)) =
+        (client.split(), member.split());
+    let answers = async {
+        let mut piece = vec![0; PIECE_BYTES];
+        while let length @ 1.. = from_member.read(&mut piece).await? {
+            if length == PIECE_BYTES && gate.is_slow.load(Ordering::Relaxed) {
+                gate.next_piece.notified().await;
+            }
+            to_client.write_all(&piece[..length]).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = answers => ended,
+        ended = io::copy(&mut from_client, &mut to_member) => ended.map(drop),
+    }
+}
+
+/// The faults of a store. A full one refuses writes, and still deletes.
+#[derive(Debug, Default)]
+pub(super) struct FaultyStore {
+    is_slow: AtomicBool,
+    is_full: AtomicBool,
+    delayed_requests: AtomicUsize,
+    /// Listings show no backup up to this ID.
+    hidden_until: Mutex<Option<String>>,
+}
+
+impl FaultyStore {
+    pub(super) fn around(
+        self: &Arc<Self>,
+        store: etcd_backup::Store,
+    ) -> etcd_backup::Store {
+        store.with_layer(|inner| {
+            Arc::new(Layer {
+                inner,
+                faults: Arc::clone(self),
+            })
+        })
+    }
+
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.is_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    pub(super) fn hide_until(&self, id: Option<String>) {
+        *self.hidden_until.lock().unwrap() = id;
+    }
+
+    pub(super) fn is_delaying(&self) -> bool {
+        self.delayed_requests.load(Ordering::Relaxed) > 0
+    }
+
+    async fn delay(self: Arc<Self>) {
+        struct Delayed(Arc<FaultyStore>);
+
+        impl Drop for Delayed {
+            fn drop(&mut self) {
+                self.0.delayed_requests.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+
+        if self.is_slow.load(Ordering::Relaxed) {
+            self.delayed_requests.fetch_add(1, Ordering::Relaxed);
+            let _delayed = Delayed(self);
+            tokio::time::sleep(STORE_LATENCY).await;
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Layer {
+    inner: Arc<dyn ObjectStore>,
+    faults: Arc<FaultyStore>,
+}
+
+impl Layer {
+    fn delay(&self) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.faults).delay()
+    }
+
+    async fn admit_write(&self) -> Result<()> {
+        self.delay().await;
+        if self.faults.is_full.load(Ordering::Relaxed) {
+            return Err(Error::Generic {
+                store: "stand-in",
+                source: "no space left on device".into(),
+            });
+        }
+        Ok(())
+    }
+
+    fn delayed<T: Send + 'static>(
+        &self,
+        stream: BoxStream<'static, T>,
+    ) -> BoxStream<'static, T> {
+        self.delay().map(|()| stream).flatten_stream().boxed()
+    }
+}
+
+impl fmt::Display for Layer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(formatter)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Layer {
+    async fn put_opts(
+        &self,
+        path: &Path,
+        payload: PutPayload,
+        options: PutOptions,
+    ) -> Result<PutResult> {
+        self.admit_write().await?;
+        self.inner.put_opts(path, payload, options).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        options: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.admit_write().await?;
+        self.inner.put_multipart_opts(path, options).await
+    }
+
+    async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        self.delay().await;
+        self.inner.get_opts(path, options).await
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        self.delayed(self.inner.delete_stream(paths))
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let hidden_until = self.faults.hidden_until.lock().unwrap().clone();
+        let files = self.inner.list(prefix).try_filter(move |file| {
+            // Only the paths of backups have four parts: service, cluster, ID and file.
+            let parts: Vec<&str> = file.location.as_ref().split('/').collect();
+            let is_hidden =
+                matches!(parts[..], [_, _, id, _] if Some(id) <= hidden_until.as_deref());
+            std::future::ready(!is_hidden)
+        });
+        self.delayed(files.boxed())
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        self.delay().await;
+        self.inner.list_with_delimiter(prefix).await
+    }
+
+    async fn copy_opts(
+        &self,
+        from: &Path,
+        to: &Path,
+        options: CopyOptions,
+    ) -> Result<()> {
+        self.admit_write().await?;
+        self.inner.copy_opts(from, to, options).await
+    }
+}

@@ -1,0 +1,136 @@
+//! Stands in for the planner and the executors: retained volumes, full restores and adoptions.
+
+use etcd_backup::unpacking::Unpacker;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::*;
+use crate::{ClusterOrigin, RestoreView};
+
+impl World {
+    async fn archive_of(&self, id: &str) -> Vec<Bytes> {
+        let backups = self.backups();
+        self.retry("a download", async || {
+            let (_, pieces) = backups.read(id, 0).await?;
+            Ok::<_, BackupError>(pieces.try_collect().await?)
+        })
+        .await
+    }
+
+    /// Uploads a database as an executor does, and returns the ID of its backup.
+    async fn upload(
+        &self,
+        archive: Vec<Bytes>,
+        cluster_id: ClusterId,
+        volume_host: Option<&str>,
+    ) -> String {
+        let backups = self.backups();
+        let upload = Upload {
+            data: stream::iter(archive).map(Ok).boxed(),
+            length: None,
+        };
+        let volume = samples::volume_upload(cluster_id, volume_host);
+        let id = self
+            .run(backups.store_volume(volume, upload))
+            .await
+            .unwrap();
+        assert_eq!(
+            backups.repository.catalog().get(&id).unwrap().kind,
+            etcd_backup::catalog::BackupKind::Safety
+        );
+        id
+    }
+
+    async fn current_cluster(&self) -> ClusterId {
+        ClusterId(self.etcd().client.status().await.unwrap().cluster_id)
+    }
+
+    /// A pod leaves a volume, and the operator saves it. Returns the ID of the backup.
+    pub(super) async fn save_retained_volume(&mut self) -> String {
+        let archive = self.archive_of(&self.newest_backup()).await;
+        let cluster_id = self.current_cluster().await;
+        let id = self
+            .upload(archive, cluster_id, Some("agent-0.example"))
+            .await;
+        self.edit_view(|view| {
+            view.volume_backups.insert(id.clone());
+        });
+        self.expect_kept(&id, 1000 * DAY, "its volume is retained");
+        id
+    }
+
+    pub(super) fn release_volume(&mut self, backup: &str) {
+        self.edit_view(|view| {
+            view.volume_backups.remove(backup);
+        });
+        self.forget(backup);
+    }
+
+    /// Replaces the cluster by one with the data of a backup or recovery point, and saves the replaced data.
+    pub(super) async fn restore_cluster(&mut self, source: &str) {
+        self.settle().await;
+        let backups = self.backups();
+        self.edit_view(|view| {
+            view.restore = RestoreView {
+                is_running: true,
+                is_checking: true,
+                ..RestoreView::default()
+            }
+        });
+        let checked = self
+            .retry("the check of a restore", async || {
+                backups.prepare_restore(source, true, false, &|_| {}).await
+            })
+            .await;
+        let replaced = self.current_cluster().await;
+        let replaced_data = self.archive_of(&self.newest_backup()).await;
+
+        self.edit_view(|view| {
+            view.restore = RestoreView {
+                is_running: true,
+                source: Some(checked.id.clone()),
+                ..RestoreView::default()
+            }
+        });
+
+        let (mut unpacker, mut snapshot) = (Unpacker::default(), Vec::new());
+        for piece in self.archive_of(source).await {
+            snapshot.extend(unpacker.unpack(&piece).unwrap());
+        }
+        snapshot.extend(unpacker.finish().unwrap());
+        self.restore_member(&snapshot, &checked.id).await;
+        let restored = self.current_cluster().await;
+        assert_ne!(restored, replaced);
+        self.run_until("the new timeline", || {
+            let history = backups.env.to_persisted().history;
+            history
+                .last()
+                .is_some_and(|last| *last.id == restored.to_string())
+        })
+        .await;
+        self.edit_view(|view| {
+            (view.restore, view.origin) = (RestoreView::default(), ClusterOrigin::Unknown)
+        });
+        let safety = self.upload(replaced_data, replaced, None).await;
+        self.expect_kept(&safety, 13 * DAY, "a restore has replaced its data");
+
+        for (prefix, count) in PREFIXES {
+            assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");
+        }
+        self.expect_kept(source, 23 * HOUR, "a restore has read it");
+    }
+
+    /// The next scheduler has none of the state, and adopts the cluster and its volumes.
+    pub(super) async fn lose_state(&mut self) {
+        self.settle().await;
+        self.kill_scheduler().await;
+        self.discard_state();
+        let now_ms = self.now_ms();
+        self.upgrade_archive = None;
+        self.edit_view(|view| {
+            (view.adopted_at_ms, view.started_at_ms) = (Some(now_ms), Some(now_ms));
+            view.origin = ClusterOrigin::Empty;
+            view.volume_backups.clear();
+        });
+        self.restart_scheduler().await;
+    }
+}

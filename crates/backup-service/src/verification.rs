@@ -1,0 +1,363 @@
+//! Verifies backups. A task of its own restores each one into an etcd that nobody else uses, and
+//! tells what is there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::backup_id::{LATEST, Point};
+use etcd_api::backups::{Backup, VerifiedMoment};
+
+use etcd_backup::Manifest;
+use etcd_backup::catalog::{Trigger, View};
+use etcd_keys::Wanted;
+
+use etcd_launch::verification::{DataSeen, Verified};
+
+use tracing::info;
+
+use crate::cluster::{VerificationError, VerificationRequest};
+use crate::decision::{Requests, VerifyRequests};
+use crate::environment::Environment;
+use crate::error::{BackupError, KeyspaceError, catch_panic};
+use crate::jobs::{Job, JobKind};
+use crate::keyspace::{KeyReader, spawn_thread};
+use crate::recorder::Recorder;
+use crate::repository::Repository;
+use crate::snapshots::Snapshots;
+use crate::state::VerificationState;
+use parking_lot::MappedMutexGuard;
+
+/// How long an agent with enough resources is looked for.
+const BEGUN_WITHIN: Duration = Duration::from_secs(600);
+/// For a backup of the default schedule. Agents that are full are no fault, and operators' commands wait for this.
+const OPTIONAL_BEGUN_WITHIN: Duration = Duration::from_secs(60);
+
+/// What it means if no agent has the capacity for a verification.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// A warning, and another attempt later.
+    Required,
+    /// The backup stays unverified.
+    Optional,
+}
+
+pub(crate) struct Verifier {
+    env: Arc<Environment>,
+    repository: Arc<Repository>,
+    recorder: Arc<Recorder>,
+    keys: Arc<KeyReader>,
+    snapshots: Arc<Snapshots>,
+}
+
+impl Verifier {
+    pub(crate) fn new(
+        repository: Arc<Repository>,
+        recorder: Arc<Recorder>,
+        keys: Arc<KeyReader>,
+        snapshots: Arc<Snapshots>,
+    ) -> Self {
+        Verifier {
+            env: Arc::clone(&repository.env),
+            repository,
+            recorder,
+            keys,
+            snapshots,
+        }
+    }
+
+    fn state(&self) -> MappedMutexGuard<'_, VerificationState> {
+        self.env.part(|state| &mut state.verification)
+    }
+
+    /// Verifies a backup in the background.
+    ///
+    /// # Errors
+    ///
+    /// If another one is being verified, or there is no such backup.
+    pub(crate) async fn begin_verification(
+        self: &Arc<Self>,
+        id: &str,
+    ) -> Result<Backup, BackupError> {
+        let store = self.repository.store().await?;
+        let manifest = self.repository.find_full(&store, id).await?;
+        self.start(&manifest, Need::Required)?;
+        Ok(Backup {
+            is_being_verified: true,
+            ..self.repository.describe(manifest, &store)
+        })
+    }
+
+    /// Verifies this backup in the background.
+    pub(crate) fn verify(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+    ) -> Result<(), BackupError> {
+        let is_retry = self
+            .state()
+            .retry
+            .as_ref()
+            .is_some_and(|(id, _)| *id == manifest.id);
+        if Trigger::of(manifest) == Trigger::DefaultSchedule && !is_retry {
+            return self.start(manifest, Need::Optional);
+        }
+        self.start(manifest, Need::Required)
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        need: Need,
+    ) -> Result<(), BackupError> {
+        let retry = {
+            let mut state = self.state();
+            if let Some(other) = &state.running {
+                return Err(BackupError::BeingVerified(other.clone()));
+            }
+            state.running = Some(manifest.id.clone());
+            state.new_backup.take_if(|id| *id == manifest.id);
+            state.retry.take_if(|(id, _)| *id == manifest.id)
+        };
+        let mut failures = retry.map(|(_, failures)| failures).unwrap_or_default();
+        let is_first_attempt = failures.attempts().count == 0;
+        let (this, manifest) = (Arc::clone(self), manifest.clone());
+
+        self.env.jobs.spawn(async move {
+            let id = manifest.id.clone();
+            let (this, manifest) = (&this, &manifest);
+            let followed = |job: Job| {
+                catch_panic(async move {
+                    let outcome = this.follow(manifest.clone(), need, &job).await;
+                    // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
+                    if outcome.is_ok() || is_first_attempt {
+                        this.repository.reread_damaged_segments().await;
+                        this.verify_moment(manifest, job).await;
+                    }
+                    Ok(outcome)
+                })
+            };
+            let job = JobKind::Verification(id.clone());
+            let outcome = this
+                .env
+                .jobs
+                .run(job, &Job::default(), followed)
+                .await
+                .flatten();
+            if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
+                this.repository.note_unverified(&id, &why);
+                failures.add();
+                this.state().retry = Some((id, failures));
+            }
+            this.env.notify();
+            this.env.persist().await;
+            // Only now is the result written down.
+            this.state().running = None;
+            // A backup that was taken meanwhile has had to wait for its own.
+            this.start_due();
+        });
+        Ok(())
+    }
+
+    /// Has a new backup verified as soon as no other one is, if `backup.verify` is on.
+    pub(crate) fn add_new_backup(self: &Arc<Self>, manifest: &Manifest) {
+        if self.repository.config().verifies {
+            self.state().new_backup = Some(manifest.id.clone());
+            self.start_due();
+        }
+    }
+
+    /// `None` while a verification runs.
+    pub(crate) fn requests(&self) -> Option<VerifyRequests> {
+        let state = self.state();
+        if state.running.is_some() {
+            return None;
+        }
+        Some(VerifyRequests {
+            new_backup: state
+                .new_backup
+                .clone()
+                .filter(|_| self.repository.config().verifies),
+            retry: state
+                .retry
+                .as_ref()
+                .map(|(id, failures)| (id.clone(), failures.attempts())),
+        })
+    }
+
+    fn start_due(self: &Arc<Self>) {
+        let requests = Requests {
+            verify: self.requests(),
+            ..Requests::default()
+        };
+        if let Some(manifest) = self.repository.decide(requests).verify
+            && let Err(why) = self.verify(&manifest)
+        {
+            info!(id = manifest.id, %why, "the backup is not verified yet");
+        }
+    }
+
+    /// The id of the backup that is being verified.
+    pub(crate) fn being_verified(&self) -> Option<String> {
+        self.state().running.clone()
+    }
+
+    /// Waits for the result, and writes it down. The error says why there is none.
+    async fn follow(
+        &self,
+        manifest: Manifest,
+
+        need: Need,
+        job: &Job,
+    ) -> Result<(), String> {
+        let within = match need {
+            Need::Required => BEGUN_WITHIN,
+            Need::Optional => OPTIONAL_BEGUN_WITHIN,
+        };
+        let found = job
+            .wait_for(self.env.cluster.verify(VerificationRequest {
+                backup: manifest.id.clone(),
+                revision: manifest.revision,
+                database_bytes: manifest.database_bytes,
+                start_within: within,
+            }))
+            .await;
+        let error = match found {
+            Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
+            Ok(Verified::Damaged { why }) => Some(why),
+            // Of a damaged archive, the agent sees only that the data breaks off.
+            Err(VerificationError::Failed(_))
+                if self.repository.is_damaged(&manifest, job).await =>
+            {
+                return Ok(());
+            }
+            Err(VerificationError::NotStarted(why)) if need == Need::Optional => {
+                info!(id = manifest.id, why, "the backup stays unverified");
+                return Ok(());
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        self.repository.note_verified(manifest, error).await;
+        Ok(())
+    }
+}
+
+/// Whether the restored data is what the member had.
+fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
+    if seen.revision < manifest.revision {
+        return Err(format!(
+            "its data ends at revision {}, and not at {}",
+            seen.revision, manifest.revision
+        ));
+    }
+    let Some((had, has)) = manifest.content.zip(seen.content) else {
+        return Ok(());
+    };
+    if has.keys != had.keys {
+        return Err(format!("it has {} keys, and not {}", has.keys, had.keys));
+    }
+    if has.compact_revision == had.compact_revision && has.hash != had.hash {
+        return Err("its keys differ from those of the member".to_owned());
+    }
+    Ok(())
+}
+
+const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
+
+impl Verifier {
+    /// Compares the current moment with the cluster, as part of a backup's verification.
+    pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest, job: Job) {
+        if !self.repository.config().options.continuous
+            || !self.env.view().supports_continuous_backup()
+            || with.cluster_id != self.env.cluster_id()
+        {
+            return;
+        }
+        let compared = Box::pin(self.compare_moment(&with.cluster_id, job)).await;
+        let (revision, error) = match compared {
+            Ok((revision, difference)) => (Some(revision), difference),
+            Err(why) => (None, Some(why.to_string())),
+        };
+        let verified = VerifiedMoment {
+            at_ms: self.env.now_ms(),
+            revision,
+            error,
+        };
+        self.state().comparison = Some((with.id.clone(), verified));
+    }
+
+    /// Returns the revision, and what differs.
+    async fn compare_moment(
+        self: &Arc<Self>,
+        cluster_id: &str,
+        job: Job,
+    ) -> Result<(i64, Option<String>), KeyspaceError> {
+        let wanted = Wanted::default();
+        let (live, _) = self.keys.keys_now(&wanted, &job).await?;
+        let revision = live.revision.max(1);
+        let (expected, leases) =
+            spawn_thread(move || Ok((live.digest(live.revision)?, live.leases))).await?;
+        self.recorder
+            .flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN)
+            .await;
+        // From the backup before the newest, so that each segment is read by some verification.
+        let catalog = self.repository.catalog();
+        let timeline = catalog.timeline(cluster_id, View::Restorable);
+        let mut bases = timeline.bases.iter().rev().take(2);
+        let base = bases.rfind(|it| timeline.chain(it.revision, revision).is_some());
+        let id = Point::Revision(revision).id(base.map_or(LATEST, |it| &it.id));
+        let built = self.snapshots.keys_of(&id, &wanted, &job).await?;
+        let wrong_ttls = self.recorder.count_wrong_ttls(&leases, &built).await;
+        let found = spawn_thread(move || Ok(built.digest(built.revision)?)).await?;
+        let differing = if found != expected {
+            "its keys".to_owned()
+        } else if wrong_ttls > 0 {
+            format!("the TTLs of {wrong_ttls} leases")
+        } else {
+            return Ok((revision, None));
+        };
+        let difference = format!(
+            "{differing} at revision {revision} differ from those of the cluster"
+        );
+        Ok((revision, Some(difference)))
+    }
+
+    pub(crate) fn verified_moment(&self, id: &str) -> Option<VerifiedMoment> {
+        self.state()
+            .comparison
+            .clone()
+            .and_then(|(backup, result)| (backup == id).then_some(result))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_launch::verification::Content;
+
+    use super::*;
+
+    #[test]
+    fn what_differs() {
+        let content = |(keys, hash, compact_revision)| Content {
+            keys,
+            hash,
+            compact_revision,
+        };
+        let check = |has: (u64, u32, i64), revision: i64, expected: &str| {
+            let manifest = Manifest {
+                revision: 7,
+                content: Some(content((3, 9, 1))),
+                ..Manifest::default()
+            };
+            let seen = DataSeen {
+                revision,
+                content: Some(content(has)),
+            };
+            let told = compare(&manifest, &seen).err().unwrap_or_default();
+            assert_eq!(told, expected);
+        };
+        check((3, 9, 1), 8, "");
+        check((3, 8, 2), 7, "");
+        check((3, 9, 1), 6, "its data ends at revision 6, and not at 7");
+        check((2, 9, 1), 7, "it has 2 keys, and not 3");
+        check((3, 8, 1), 7, "its keys differ from those of the member");
+    }
+}

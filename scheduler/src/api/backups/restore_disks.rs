@@ -1,0 +1,48 @@
+//! The dry run of a restore checks the members' disks as the planner will.
+
+use std::time::Duration;
+
+use etcd_planner::Timestamp;
+use etcd_planner::changes::restore::disk_space;
+use tokio::time::timeout;
+
+use crate::state::freshness;
+use crate::state::published::PublishedReceiver;
+
+/// How long the check waits for the executors' reports.
+const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Checks that each disk has space for `bytes`, with the reports since `asked_at`.
+pub(super) async fn check(
+    published: &PublishedReceiver,
+    asked_at: Timestamp,
+    bytes: u64,
+    flags: disk_space::Flags<'_>,
+) -> Result<(), String> {
+    freshness::wait_for_probes(published).await;
+    let mut published = published.clone();
+    let are_fresh = published.wait_for(|published| {
+        published.healthy.iter().all(|pod| {
+            published
+                .disk_room
+                .get(pod)
+                .is_some_and(|disk| disk.at >= asked_at)
+        })
+    });
+    drop(timeout(PUBLISHED_WITHIN, are_fresh).await);
+    let published = published.borrow();
+    let is_served = !published.healthy.is_empty();
+    let is_there = |pod| {
+        published
+            .state
+            .slots()
+            .get(pod)
+            .is_some_and(|slot| !slot.notes().host_gone)
+    };
+    let disks = published
+        .disk_room
+        .iter()
+        .map(|(pod, disk)| (*pod, *disk))
+        .filter(|(pod, _)| is_there(*pod));
+    disk_space::validate_all(&published.target, disks, bytes, flags, is_served)
+}

@@ -1,0 +1,63 @@
+//! Has the backup service compare members whose databases are too large for `HashKV`, and gives the planner the hashes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_backup_service::BackupService;
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::observed::HashSeen;
+use tokio::time::sleep;
+
+use crate::adapters::members::hashing::fit_in_memory;
+use crate::adapters::store::Fence;
+use crate::state::clock;
+use crate::state::facts::FactSender;
+use crate::state::published::PublishedReceiver;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+/// This is no multiple of the usual compaction intervals, since a compaction between two snapshots spoils a round.
+const RETRY_INTERVAL: Duration = Duration::from_secs(17 * 60);
+
+pub(crate) async fn compare_large_databases(
+    backups: Arc<BackupService>,
+    published: PublishedReceiver,
+    facts: FactSender,
+    fence: Fence,
+) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        if fence.check().is_err() {
+            continue;
+        }
+        let published = Arc::clone(&published.borrow());
+        if fit_in_memory(&published) || published.healthy.len() < 2 {
+            backups.forget_comparison();
+            continue;
+        }
+        let at = clock::monotonic_time();
+        let mut pause = RETRY_INTERVAL;
+        if let Ok(round) = backups
+            .compare_members(published.healthy.iter().copied().collect())
+            .await
+        {
+            if round.hashes.len() == published.serving.len() {
+                pause = COMPARE_INTERVAL;
+            }
+            let hashes = round.hashes.into_iter().map(|(pod, (member_id, hash))| {
+                (
+                    pod,
+                    HashSeen {
+                        member_id,
+                        hash,
+                        compact_revision: 0,
+                    },
+                )
+            });
+            facts
+                .observe(at, Observation::Hashes(round.revision, hashes.collect()))
+                .await;
+        }
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,54 @@
+//! Gives the backup service each change of its options and credentials.
+
+use std::sync::Arc;
+
+use etcd_backup_service::BackupService;
+use etcd_planner::model::state::TargetId;
+use parking_lot::Mutex;
+
+use super::host::with_store;
+use crate::adapters::credential_file::Changes;
+use crate::adapters::store::{Store, option_keys};
+use crate::state::published::PublishedReceiver;
+
+pub(crate) struct OptionsFollower {
+    pub(crate) backups: Arc<BackupService>,
+    pub(crate) published: PublishedReceiver,
+    pub(crate) store: Arc<Store>,
+    /// The target whose options are in effect.
+    pub(crate) applied: Mutex<TargetId>,
+}
+
+impl OptionsFollower {
+    /// Applies each new target, also one whose request was interrupted after the event loop had taken it.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut published = self.published.clone();
+        // A target may have come while this task was being restarted.
+        published.mark_changed();
+        while published.changed().await.is_ok() {
+            let id = published.borrow().target_id.clone();
+            if id == *self.applied.lock() {
+                continue;
+            }
+            let key = id.clone();
+            if let Ok(Some(target)) =
+                with_store(&self.store, move |store| store.target(&key)).await
+                && let Ok(options) = option_keys::read(&target.options)
+            {
+                self.backups
+                    .reconfigure(&options.backup, &target.given_options())
+                    .await;
+                *self.applied.lock() = id;
+            }
+        }
+    }
+}
+
+/// Notices an unusable file of credentials before the next backup is due.
+pub(crate) async fn watch_credentials(backups: Arc<BackupService>) {
+    let mut changes = Changes::subscribe();
+    loop {
+        backups.reload_credentials().await;
+        changes.next().await;
+    }
+}

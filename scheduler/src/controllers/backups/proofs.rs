@@ -1,0 +1,171 @@
+//! Tells the planner whether the backups on which it relies can be restored, and has the store listed before it deletes data.
+//!
+//! The planner publishes that it needs a listing which begins after some time. It gets the backup service's `ListingProof` as
+//! a [`BackupProof`], and only this module translates one into the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_backoff::Backoff;
+use etcd_backup_service::{BackupService, BackupStatus, Durability, ListingProof};
+use etcd_planner::Timestamp;
+use etcd_planner::changes::volumes::save::VolumeState;
+use etcd_planner::model::backup_proof::{
+    BackupCheck, BackupChecks, BackupProof, SLOW_LISTING, Storage,
+};
+use etcd_planner::model::observation::Observation;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::state::clock;
+use crate::state::facts::FactSender;
+use crate::state::published::{Published, PublishedReceiver};
+
+/// How often the planner's needs are checked while nothing is published.
+const TICK: Duration = Duration::from_secs(1);
+/// The delay after listings that have failed, or that were too slow to be of use.
+const BACKOFF: Backoff = Backoff::from_secs(1, 15);
+/// The CLI waits 30 s for an answer.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct ProofReporter {
+    pub(crate) backups: Arc<BackupService>,
+    pub(crate) published: PublishedReceiver,
+    pub(crate) facts: FactSender,
+}
+
+impl ProofReporter {
+    pub(crate) async fn run(self) {
+        tokio::join!(self.report(), self.list_on_demand());
+    }
+
+    /// Tells the planner of each change in what is known of the backups that it names.
+    async fn report(&self) {
+        let mut changes = self.backups.subscribe();
+        let mut reported = (None, BackupChecks::new());
+        loop {
+            let published = Arc::clone(&self.published.borrow());
+            let ids = || published.state.backups_of_copies();
+            let proof = self
+                .backups
+                .proof(ids())
+                .filter(|proof| !proof.statuses().is_empty());
+            let checks = match &proof {
+                Some(proof) => to_checks(proof.statuses()),
+                None => to_checks(&self.backups.statuses(ids())),
+            };
+            let current = (
+                proof.as_ref().map(ListingProof::began_at_ms),
+                checks.clone(),
+            );
+            if current != reported {
+                reported = current;
+                let observation = match &proof {
+                    Some(proof) => Observation::BackupProof(to_planner(proof)),
+                    None => Observation::VolumeBackups(checks),
+                };
+                self.facts
+                    .observe(clock::monotonic_time(), observation)
+                    .await;
+            }
+            let _ = timeout(TICK, changes.changed()).await;
+        }
+    }
+
+    /// Lists the store whenever a deletion waits for that, and after a failed listing while the planner relies on a backup.
+    async fn list_on_demand(&self) {
+        let last_listing = || self.backups.proof(std::iter::empty());
+        let mut published = self.published.clone();
+        let mut failures = 0;
+        loop {
+            let latest = Arc::clone(&published.borrow_and_update());
+            let is_due = match last_listing() {
+                Some(last) => latest
+                    .needs_listing_after
+                    .is_some_and(|after| last.began_at_ms() <= after.0),
+                None => latest.state.backups_of_copies().next().is_some(),
+            };
+            if !is_due {
+                if let Ok(Err(_)) = timeout(TICK, published.changed()).await {
+                    // The event loop has ended.
+                    sleep(TICK).await;
+                }
+                continue;
+            }
+            if let Err(error) = Box::pin(self.backups.list_for_proof()).await {
+                warn!(%error, "cannot list the backups, so no data that relies on one is deleted");
+            }
+            failures = match last_listing() {
+                Some(listing) if listing.duration() <= SLOW_LISTING => 0,
+                _ => failures + 1,
+            };
+            // A listing that began in the millisecond of the request does not count, and the next one has to be later.
+            sleep(BACKOFF.delay(failures).max(Duration::from_millis(1))).await;
+        }
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it has the proof of the backup service"
+)]
+fn to_planner(proof: &ListingProof) -> BackupProof {
+    BackupProof::new(
+        Timestamp(proof.began_at_ms()),
+        proof.duration(),
+        to_checks(proof.statuses()),
+    )
+}
+
+fn to_checks(statuses: &BTreeMap<String, BackupStatus>) -> BackupChecks {
+    let to_check = |status: &BackupStatus| match status.clone() {
+        BackupStatus::Restorable(Durability::Durable) => {
+            BackupCheck::Restorable(Storage::Durable)
+        }
+        BackupStatus::Restorable(Durability::Sandbox { is_pinned }) => {
+            BackupCheck::Restorable(Storage::Sandbox { is_pinned })
+        }
+        BackupStatus::Unconfirmed(why) => BackupCheck::Unconfirmed(why),
+        BackupStatus::Lost(why) => BackupCheck::Lost(why),
+        BackupStatus::Deleted => BackupCheck::Deleted,
+    };
+    statuses
+        .iter()
+        .map(|(id, status)| (id.clone(), to_check(status)))
+        .collect()
+}
+
+/// Lists the store before somebody relies on a saved volume, since a file can be deleted or cut short at any time. Returns
+/// false if a volume that counted as saved no longer does.
+pub(crate) async fn confirm_saved_volumes(
+    backups: &BackupService,
+    published: &PublishedReceiver,
+) -> bool {
+    let saved = saved_backups(&published.borrow());
+    if saved.is_empty() {
+        return true;
+    }
+    // If the store is slow, the answer is from the last listing. A deletion needs a proof regardless.
+    let _ = timeout(CONFIRMED_WITHIN, backups.refresh()).await;
+    let mut defects = backups.statuses(saved.iter());
+    defects.retain(|_, status| !matches!(status, BackupStatus::Restorable(_)));
+    // The reporter tells the planner.
+    let is_known = |published: &Arc<Published>| {
+        saved_backups(published)
+            .iter()
+            .all(|id| !defects.contains_key(id))
+    };
+    let _ = timeout(CONFIRMED_WITHIN, published.clone().wait_for(is_known)).await;
+    defects.is_empty()
+}
+
+/// The backups of the retained volumes that count as saved.
+fn saved_backups(published: &Published) -> BTreeSet<String> {
+    let backups = published.volumes.iter().flat_map(|row| match &row.state {
+        VolumeState::Saved(backups) => backups.as_slice(),
+        _ => &[],
+    });
+    backups.map(|backup| backup.id.clone()).collect()
+}

@@ -1,0 +1,108 @@
+//! Has the source of a restore checked, and gives it the secret path at which the executors download it.
+
+use std::sync::Arc;
+
+use etcd_backup_service::{BackupError, BackupService, RestoreCandidate};
+use etcd_launch::SNAPSHOT_FILE;
+use etcd_planner::Event;
+use etcd_planner::model::state::RestoreSource;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::adapters::artifacts::ARTIFACT_PATH;
+use crate::state::facts::{Fact, FactSender};
+use crate::state::published::PublishedReceiver;
+
+pub(crate) struct RestoreSources {
+    backups: Arc<BackupService>,
+    published: PublishedReceiver,
+    facts: FactSender,
+    /// The backup whose check began last.
+    candidate: Mutex<Option<RestoreSource>>,
+    /// The number of the last restore that was refused for released keys, and the refusal with their names.
+    refusal_with_keys: Mutex<Option<(u32, String)>>,
+}
+
+impl RestoreSources {
+    pub(crate) fn new(
+        backups: Arc<BackupService>,
+        published: PublishedReceiver,
+        facts: FactSender,
+    ) -> Self {
+        RestoreSources {
+            backups,
+            published,
+            facts,
+            candidate: Mutex::default(),
+            refusal_with_keys: Mutex::default(),
+        }
+    }
+
+    /// Checks a backup before it is restored. The executors stage each candidate meanwhile.
+    pub(crate) async fn prepare(
+        &self,
+        request: &str,
+        must_save: bool,
+        without_saving: bool,
+    ) -> Result<RestoreSource, BackupError> {
+        let announce = |candidate| self.announce(candidate);
+        match self
+            .backups
+            .prepare_restore(request, must_save, without_saving, &announce)
+            .await
+        {
+            Ok(checked) => {
+                // What the executors have staged counts only under the path at which they got it.
+                let is_same = |source: &RestoreSource| matches!(source, RestoreSource::Backup { id, .. } if *id == checked.id);
+                Ok(self
+                    .candidate()
+                    .filter(is_same)
+                    .unwrap_or_else(|| with_new_path(checked)))
+            }
+            Err(refusal @ BackupError::ReleasedKeys(_)) => {
+                // The result goes into the state, the log and the events, which `read:` tokens can see.
+                let number = self
+                    .published
+                    .borrow()
+                    .state
+                    .restore()
+                    .map(|restore| restore.number);
+                *self.refusal_with_keys.lock() = number
+                    .map(|number| (number, format!("Nothing was restored: {refusal}")));
+                Err(BackupError::ReleasedKeys(None))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn announce(&self, candidate: RestoreCandidate) {
+        let source = with_new_path(candidate);
+        *self.candidate.lock() = Some(source.clone());
+        // If the event is lost, staging begins after the check.
+        self.facts
+            .try_send(Fact::Event(Event::RestoreCheckBegan(source)));
+    }
+
+    pub(crate) fn candidate(&self) -> Option<RestoreSource> {
+        self.candidate.lock().clone()
+    }
+
+    /// Why the restore with this number was refused, if that names keys. Only `write:` tokens may see it.
+    pub(crate) fn refusal_with_keys(&self, number: u32) -> Option<String> {
+        match &*self.refusal_with_keys.lock() {
+            Some((refused, why)) if *refused == number => Some(why.clone()),
+            _ => None,
+        }
+    }
+}
+
+fn with_new_path(candidate: RestoreCandidate) -> RestoreSource {
+    // Whoever knows the path can read all data. It is valid only until all members are there.
+    let secret = Uuid::new_v4().simple();
+    RestoreSource::Backup {
+        id: candidate.id,
+        path: format!("{ARTIFACT_PATH}{secret}/{SNAPSHOT_FILE}"),
+        newer_revisions: candidate.newer_revisions,
+        bytes: candidate.database_bytes,
+    }
+}

@@ -1,0 +1,66 @@
+//! Tells the planner which revisions etcd has, and which of them the backup service still needs. The planner decides whether
+//! to compact.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_api::keys::PartialState;
+use etcd_backup_service::{BackupFacts, BackupService};
+use etcd_planner::model::observation::Observation;
+use etcd_planner::model::revisions::HistoryReading;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use crate::adapters::members::client::Client;
+use crate::adapters::members::database_usage;
+use crate::adapters::members::revisions::{RevisionReader, Revisions};
+use crate::state::clock;
+use crate::state::published::PublishedReceiver;
+
+/// Between readings while a database uses half of its quota or more.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Between readings below that, where they only date the revisions.
+const INTERVAL_AT_REST: Duration = Duration::from_secs(10);
+
+/// Runs as long as the scheduler.
+pub(crate) async fn watch_revisions(
+    backups: Arc<BackupService>,
+    client: Client,
+    published: PublishedReceiver,
+) {
+    let mut reader = RevisionReader::default();
+    let mut read_at: Option<Instant> = None;
+    loop {
+        sleep(INTERVAL).await;
+        let published = published.borrow().clone();
+        let is_filling = database_usage(&published).any(|it| it.in_use >= it.quota / 2);
+        let is_due =
+            is_filling || read_at.is_none_or(|at| at.elapsed() >= INTERVAL_AT_REST);
+        if published.target.keeps_history || !is_due {
+            continue;
+        }
+        let at = clock::monotonic_time();
+        match Box::pin(reader.read(&client, &published)).await {
+            Ok(None) => continue,
+            Ok(Some(revisions)) => {
+                let reading = history_reading(&backups.facts(), revisions);
+                client.report(at, Observation::History(reading)).await;
+            }
+            // The probes report a member that does not answer.
+            Err(error) => debug!(%error, "cannot read etcd's revisions"),
+        }
+        read_at = Some(Instant::now());
+    }
+}
+
+fn history_reading(facts: &BackupFacts, revisions: Revisions) -> HistoryReading {
+    let restore = facts.prefix_restore.as_ref();
+    HistoryReading {
+        cluster_id: revisions.cluster_id,
+        oldest: revisions.oldest,
+        newest: revisions.newest,
+        recorded: facts.recorded_revision(),
+        is_restoring_prefix: restore.is_some_and(|it| it.state == PartialState::Running),
+    }
+}

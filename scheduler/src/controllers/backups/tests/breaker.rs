@@ -1,0 +1,100 @@
+//! After a member has died under a snapshot, an operator's repairs still get theirs.
+
+use etcd_backup::catalog::Warning;
+use etcd_backup_service::Job;
+use etcd_launch::SlotName;
+
+use super::*;
+use crate::adapters::members::breaker::{Initiator, Request};
+use crate::adapters::members::memory_bytes;
+use crate::controllers::backups::reports::warnings;
+
+async fn crash_member_under_snapshot(site: &mut Site) {
+    // The breaker ignores smaller databases.
+    let in_use = memory_bytes(&site.published.borrow()) / 48;
+    site.publish(|published| {
+        for probe in published.probes.values_mut() {
+            probe.answer.as_mut().unwrap().db_size_in_use_bytes = in_use;
+        }
+    });
+    let (breaker, url) = (site.wiring.members.breaker.clone(), site.url());
+    let admitted = breaker.admit(
+        Request::Snapshot,
+        SlotName::of(1),
+        &url,
+        in_use,
+        Initiator::Scheduler,
+    );
+    let permit = admitted.await.unwrap();
+    site.etcd.crash().await;
+    drop(permit);
+
+    let Err(refusal) = site.backups.create_before_upgrade("t").await else {
+        panic!("the service's own snapshots are not suspended");
+    };
+    assert!(refusal.to_string().contains("suspended"), "{refusal}");
+    let warnings = warnings(&site.backups.facts(), &breaker);
+    assert!(
+        warnings
+            .iter()
+            .any(|warning| matches!(warning, Warning::RequestsSuspended(_))),
+        "{warnings:?}"
+    );
+    // An operator's command is later than the failure.
+    tokio::time::sleep(Duration::from_millis(50)).await;
+}
+
+#[tokio::test]
+async fn an_operator_frees_space_after_a_crash() {
+    let mut site = Site::new().await;
+    for value in ["1", "2", "3"] {
+        etcdctl(&site.etcd, &["put", "key", value]);
+    }
+    crash_member_under_snapshot(&mut site).await;
+    assert_ne!(site.compact(true).await, Outcome::Done);
+    assert_eq!(site.compact(false).await, Outcome::Done);
+}
+
+#[tokio::test]
+async fn an_operator_restores_a_prefix_after_a_crash() {
+    for is_previewed in [true, false] {
+        let mut site = Site::new().await;
+        etcdctl(&site.etcd, &["put", "/app/key", "saved"]);
+        let backup = site.back_up().await.id;
+        etcdctl(&site.etcd, &["del", "/app/key"]);
+        crash_member_under_snapshot(&mut site).await;
+
+        let mut order = PrefixOrder {
+            backup,
+            prefix: "/app/".to_owned(),
+            only_missing: true,
+            cluster_id: site.cluster_id(),
+            ..PrefixOrder::default()
+        };
+        if is_previewed {
+            order = site
+                .backups
+                .preview_prefix_restore(order, &Job::default())
+                .await
+                .unwrap()
+                .order;
+        } else {
+            order.revision = site.etcd.client.status().await.unwrap().revision;
+        }
+        site.backups
+            .begin_prefix_restore(order, "alice")
+            .await
+            .unwrap();
+        wait_until("the end of the restore", || {
+            site.restore().state != PartialState::Running
+        })
+        .await;
+        assert_eq!(
+            site.restore().state,
+            PartialState::Complete,
+            "{:?}",
+            site.restore()
+        );
+        assert!(etcdctl(&site.etcd, &["get", "/app/key"]).contains("saved"));
+    }
+}

@@ -1,0 +1,168 @@
+//! A prefix restore while etcd has raised NOSPACE, and its history is compacted.
+
+use etcd_api::keys::KeyRemark;
+use etcd_client::{AlarmAction, AlarmType};
+
+use super::*;
+
+/// A cluster at NOSPACE, and a restore of `/app/` that has not written a key yet.
+struct FullCluster {
+    site: Site,
+    /// They never see the end of the alarm, so they write nothing.
+    former_schedulers: Vec<Arc<BackupService>>,
+}
+
+impl FullCluster {
+    /// The backup has the keys `a` to `e`. At the preview, only `d` and `e` exist, with other values. A client then
+    /// creates and deletes `b`. `in_use` is what the probes report, in bytes.
+    async fn new(in_use: u64) -> Self {
+        let site = Site::new().await;
+        let etcd = &site.etcd;
+        for key in ["/app/a", "/app/b", "/app/c", "/app/d", "/app/e"] {
+            etcdctl(etcd, &["put", key, "saved"]);
+        }
+        let backup = site.back_up().await.id;
+        etcdctl(etcd, &["del", "/app/a", "/app/d"]);
+        for key in ["/app/d", "/app/e"] {
+            etcdctl(etcd, &["put", key, "wrong"]);
+        }
+        let order = PrefixOrder {
+            backup,
+            prefix: "/app/".to_owned(),
+            cluster_id: site.cluster_id(),
+            revision: etcd.client.status().await.unwrap().revision,
+            ..PrefixOrder::default()
+        };
+        etcdctl(etcd, &["put", "/app/b", "theirs"]);
+        etcdctl(etcd, &["del", "/app/b"]);
+        // A compaction keeps a tombstone at its own revision.
+        etcdctl(etcd, &["put", "/other", "1"]);
+        etcdctl(etcd, &["put", "/other/next", "1"]);
+
+        let mut client = etcd_client::Client::connect([site.url()], None)
+            .await
+            .unwrap();
+        let mut options = etcd_client::AlarmOptions::new();
+        options.with_member(etcd.client.status().await.unwrap().member_id);
+        let alarm =
+            client.alarm(AlarmAction::Activate, AlarmType::Nospace, Some(options));
+        alarm.await.unwrap();
+        let cluster = FullCluster {
+            site,
+            former_schedulers: Vec::new(),
+        };
+        cluster.probe(in_use).await;
+        let begun = cluster.site.backups.begin_prefix_restore(order, "alice");
+        begun.await.unwrap();
+        wait_until("the restore to wait for the alarm", || {
+            let restore = cluster.restore();
+            assert_eq!(restore.state, PartialState::Running, "{restore:?}");
+            restore.why.is_some_and(|why| why.contains("NOSPACE alarm"))
+        })
+        .await;
+        cluster
+    }
+
+    fn restore(&self) -> PartialRestore {
+        self.site.restore()
+    }
+
+    /// Publishes etcd's alarms as the prober does.
+    async fn probe(&self, in_use: u64) {
+        let errors = self.site.etcd.client.status().await.unwrap().errors;
+        self.site.publish(|published| {
+            for probe in published.probes.values_mut() {
+                let answer = probe.answer.as_mut().unwrap();
+                answer.errors.clone_from(&errors);
+                answer.db_size_in_use_bytes = in_use;
+            }
+        });
+    }
+
+    async fn restart_scheduler(&mut self) {
+        let site = &mut self.site;
+        // The former scheduler keeps the last state that was published to it.
+        let current = Arc::clone(&site.published.borrow());
+        site.published = watch::Sender::new(current);
+        site.wiring.published = site.published.subscribe();
+        let former = std::mem::replace(&mut site.backups, site.wiring.start());
+        self.former_schedulers.push(former);
+        self.probe(0).await;
+        let stored = self.site.wiring.store.partial_restore().unwrap();
+        self.site.backups.resume_prefix_restore(Ok(stored));
+    }
+
+    async fn compact(&self) {
+        assert_eq!(self.site.compact(true).await, Outcome::Done);
+        assert_eq!(self.restore().state, PartialState::Running);
+    }
+
+    /// Clears the alarm, and returns the restore at its end with the keys and values under its prefix.
+    async fn end(&self) -> (PartialRestore, String) {
+        etcdctl(&self.site.etcd, &["alarm", "disarm"]);
+        self.probe(0).await;
+        wait_until("the end of the restore", || {
+            self.restore().state != PartialState::Running
+        })
+        .await;
+        let keys = etcdctl(&self.site.etcd, &["get", "--prefix", "/app/"]);
+        (self.restore(), keys.trim().replace('\n', " "))
+    }
+}
+
+fn named(restore: &PartialRestore) -> Vec<(KeyRemark, String)> {
+    let lists = restore.keys.named.iter();
+    lists.map(|it| (it.why, it.keys.join(" "))).collect()
+}
+
+#[tokio::test]
+async fn a_restore_ends_complete_and_leaves_out_what_a_client_has_deleted() {
+    // etcd refuses the first transaction, or the restore's own check of the quota does.
+    for in_use in [0, 2 << 30] {
+        let cluster = Box::pin(FullCluster::new(in_use)).await;
+        cluster.probe(0).await;
+        cluster.compact().await;
+        let (restore, keys) = cluster.end().await;
+        assert_eq!(restore.state, PartialState::Complete, "{restore:?}");
+        assert_eq!(keys, "/app/a saved /app/c saved /app/d saved /app/e saved");
+        assert_eq!(named(&restore), [(KeyRemark::Changed, "/app/b".into())]);
+    }
+}
+
+#[tokio::test]
+async fn recorded_deletions_outlast_restarts_and_further_compactions() {
+    let mut cluster = Box::pin(FullCluster::new(0)).await;
+    cluster.compact().await;
+    for key in ["/app/d", "/other"] {
+        etcdctl(&cluster.site.etcd, &["del", key]);
+    }
+    cluster.restart_scheduler().await;
+    cluster.compact().await;
+    cluster.restart_scheduler().await;
+    let (restore, keys) = cluster.end().await;
+    assert_eq!(restore.state, PartialState::Complete, "{restore:?}");
+    assert_eq!(keys, "/app/a saved /app/c saved /app/e saved");
+    assert_eq!(
+        named(&restore),
+        [(KeyRemark::Changed, "/app/b /app/d".into())]
+    );
+}
+
+#[tokio::test]
+async fn after_a_compaction_without_a_record_the_restore_fails_and_revives_nothing() {
+    let cluster = Box::pin(FullCluster::new(0)).await;
+    let revision = cluster.site.etcd.client.status().await.unwrap().revision;
+    etcdctl(
+        &cluster.site.etcd,
+        &["compaction", "--physical", &(revision - 1).to_string()],
+    );
+    // The scheduler's own compaction comes too late to record anything.
+    cluster.compact().await;
+    let (restore, keys) = cluster.end().await;
+    assert_eq!(restore.state, PartialState::Failed);
+    assert_eq!(
+        restore.progress(),
+        "2 of 2 keys written; 3 keys are missing"
+    );
+    assert_eq!(keys, "/app/d saved /app/e saved");
+}

@@ -1,0 +1,127 @@
+//! Translates the published state into the backup service's view of the cluster.
+
+use std::collections::BTreeSet;
+
+use etcd_backup_service::{
+    ClusterOrigin, ClusterView, Donors, EtcdSettings, MembersView, RestoreView,
+};
+use etcd_planner::health::serving::Serving;
+use etcd_planner::model::state::{Custody, RestoreSource, RestoreStage};
+
+use crate::adapters::members::probing::running_members;
+use crate::adapters::members::{self, hashing, snapshots};
+use crate::options_gate;
+use crate::state::published::Published;
+use crate::told::events::has_work;
+use crate::told::history::largest_database;
+
+pub(super) fn of(published: &Published) -> ClusterView {
+    let (state, cluster) = (&published.state, published.state.cluster());
+    ClusterView {
+        id: cluster.reported_id(),
+        started_at_ms: cluster.since().map(|since| since.0),
+        origin: origin(published),
+        is_formed: cluster.is_formed(),
+        adopted_at_ms: state.adopted().map(|at| at.0),
+        has_running_plan: has_work(published),
+        is_uninstalling: state.uninstall().is_some(),
+        restore: restore(published),
+        members: members(published),
+        etcd: etcd(published),
+        volume_backups: volume_backups(published),
+    }
+}
+
+/// The planner knows the source of a cluster only while that is being restored.
+fn origin(published: &Published) -> ClusterOrigin {
+    let cluster = published.state.cluster();
+    let has_first_raft_index = cluster
+        .incarnation()
+        .is_some_and(|it| it.first_raft_index.is_some());
+    match published.state.restore().map(|restore| &restore.stage) {
+        Some(RestoreStage::Restoring(from)) if cluster.has_restored_data() => {
+            match from {
+                RestoreSource::Backup { id, .. } => ClusterOrigin::Backup(id.clone()),
+                RestoreSource::Reseed(source) | RestoreSource::Rollback(source) => {
+                    ClusterOrigin::Cluster(source.identity.cluster_id)
+                }
+            }
+        }
+        Some(RestoreStage::Complete) => ClusterOrigin::Unknown,
+        _ if has_first_raft_index || published.target.snapshot_to_fetch().is_some() => {
+            ClusterOrigin::Unknown
+        }
+        _ => ClusterOrigin::Empty,
+    }
+}
+
+fn restore(published: &Published) -> RestoreView {
+    let (state, restore) = (&published.state, published.state.restore());
+    RestoreView {
+        is_running: state.is_restoring(),
+        is_checking: restore.is_some_and(|restore| restore.awaits_check()),
+        may_skip_check: restore.is_some_and(|restore| restore.unchecked.is_some()),
+        is_staging: state.staging().is_some(),
+        source: match restore.and_then(|restore| restore.source()) {
+            Some(RestoreSource::Backup { id, .. }) => Some(id.clone()),
+            _ => None,
+        },
+    }
+}
+
+fn members(published: &Published) -> MembersView {
+    let mut voters = published.serving.values();
+    let has_donor = snapshots::can_be_taken(published, Donors::Healthy);
+    MembersView {
+        is_any_healthy: !published.healthy.is_empty(),
+        is_any_serving: voters.any(|serving| matches!(serving, Serving::Seen(_))),
+        reachable: snapshots::watchable(published),
+        running_urls: running_members(published)
+            .into_iter()
+            .map(|(_, url)| url)
+            .collect(),
+        snapshot_obstacle: (!has_donor).then(|| snapshots::why_no_source(published)),
+        memory_bytes: members::memory_bytes(published),
+        used_bytes: members::used_bytes(published),
+        file_bytes: largest_database(published),
+        can_hash_keys: hashing::fit_in_memory(published),
+        has_no_space_alarm: members::has_no_space_alarm(published),
+        databases: members::database_usage(published).collect(),
+    }
+}
+
+fn etcd(published: &Published) -> EtcdSettings {
+    let (state, target) = (&published.state, &published.target);
+    let lacks_restore_tool = options_gate::etcd::lacks_restore_tool(&target.program);
+    EtcdSettings {
+        version: target.program.version,
+        restore_obstacle: lacks_restore_tool
+            .then_some(options_gate::etcd::NO_RESTORE_TOOL),
+        quota_bytes: target.tuning.quota_backend_bytes,
+        max_request_bytes: target.tuning.max_request_bytes.unwrap_or_default(),
+        has_certificates: target.tls.has_certificates(),
+        requires_client_certificates: target.tuning.client_cert_auth,
+        wants_authentication: target.authentication,
+        may_have_authentication: state.is_authentication_enabled()
+            || state.is_authentication_in_doubt(),
+        has_managed_root_password: target.root_password.is_some(),
+        issues_jwts: target
+            .tuning
+            .extra_flags
+            .iter()
+            .any(|flag| flag.starts_with("--auth-token=jwt")),
+        bootstraps_from_snapshot: state.restore().is_none()
+            && target.restore_from.is_some(),
+    }
+}
+
+/// The backups that have data of the volumes that pods have left.
+fn volume_backups(published: &Published) -> BTreeSet<String> {
+    let left = published.volumes.iter().filter(|row| row.slot.is_none());
+    let copies = left.flat_map(|row| &row.volume.contents().copies);
+    // A former voter's host may never return, and must not pin the safety backup of its cluster without an end.
+    copies
+        .filter(|copy| copy.found.is_some() || matches!(copy.custody, Custody::Saved(_)))
+        .filter_map(|copy| copy.backup_id().cloned())
+        .collect()
+}
