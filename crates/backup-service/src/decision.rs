@@ -407,7 +407,7 @@ pub(crate) struct DeletionAdvice {
     pub(crate) irreplaceable: Vec<String>,
 }
 
-/// Chooses the backups whose deletion loses least. `None` if all of them together would not be enough.
+/// Chooses the backups whose deletion loses least. `None` if none has to be deleted, or all together would not be enough.
 ///
 /// Older unpinned backups come first. Of the others, the newest comes first: in a run of restores, the oldest safety backup
 /// has the writes of clients, whereas the later ones mostly repeat what was restored.
@@ -427,6 +427,9 @@ pub(crate) fn advise_deletion(
     ) {
         missing_bytes = missing_bytes.saturating_sub(permit.manifest.archive_bytes);
         displaced.insert(permit.manifest.id);
+    }
+    if missing_bytes == 0 {
+        return None;
     }
     let is_candidate = |entry: &&Entry| {
         entry.location == Location::Current

@@ -96,7 +96,7 @@ impl Repository {
             else {
                 return;
             };
-            let missing = sandboxes.missing(&store, |id| is_stored(&catalog, id));
+            let missing = Sandboxes::missing(&store, |id| is_stored(&catalog, id));
             let (failure, absent_at_ms) = match failure {
                 Some(failure) => (copy_failure(host, &failure), None),
                 None if !missing.is_empty() => (
@@ -176,10 +176,13 @@ impl Repository {
         let plaintext_refusal = if self.config().is_own_disk {
             None
         } else {
-            self.store_for_data()
-                .await
-                .err()
-                .map(|error| error.to_string())
+            match self.store_for_data().await {
+                Ok(_) => None,
+                Err(missing_key @ BackupError::Settings { .. }) => {
+                    Some(missing_key.to_string())
+                }
+                Err(error) => return Err(error),
+            }
         };
         let mut copy = SandboxCopy {
             from: open(&files)?,
@@ -211,7 +214,7 @@ impl Repository {
         for source in hopeless {
             let ids = self
                 .sandboxes()
-                .missing(&source.store, |id| is_stored(&catalog, id));
+                .lost_with(&source.store, |id| is_stored(&catalog, id));
             self.announce_loss(ids, &source.failure.unwrap_or_default());
         }
     }

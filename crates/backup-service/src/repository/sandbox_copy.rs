@@ -103,16 +103,18 @@ impl SandboxCopy<'_> {
 
     /// Copies the users that a running restore keeps.
     pub(super) async fn users(&mut self) {
-        // Without a key, only plaintext could be read, and it would be written as such.
-        if self.plaintext_refusal.is_none() {
-            let started = Instant::now();
-            let result = self.to.copy_users(&self.from).await;
-            self.record(
-                "the users of a restore",
-                started,
-                result.map_err(BackupError::from),
-            );
-        }
+        let started = Instant::now();
+        let result = async {
+            for saved_at_ms in self.from.saved_users().await? {
+                // Without a key, only plaintext is listed, and it would be written as such.
+                self.validate_encryption(false)?;
+                let users = self.from.read_users(saved_at_ms).await?;
+                self.to.put_users(saved_at_ms, &users).await?;
+            }
+            Ok(())
+        };
+        let result = Box::pin(result).await;
+        self.record("the users of a restore", started, result);
     }
 
     /// Copies the backups that restores wait for, then the pinned ones, and then the others, each time the newest first.
@@ -178,10 +180,7 @@ impl SandboxCopy<'_> {
             self.validate_encryption(backup.is_encrypted)?;
         }
         // The pins come first, so that retention never sees the backup without them.
-        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
-            self.to.put_pin(backup, file).await?;
-            repository.apply(Input::Edited(Edit::Pinned(file.clone())));
-        }
+        self.pins(backup, pins).await?;
         if has_arrived {
             return Ok(());
         }
@@ -205,6 +204,33 @@ impl SandboxCopy<'_> {
             }
             Err(error) => return Err(error.into()),
         }
+        Ok(())
+    }
+
+    async fn pins(
+        &self,
+        backup: &Manifest,
+        pins: &BTreeSet<PinFile>,
+    ) -> Result<(), BackupError> {
+        let url = self.sandbox.url();
+        let is_copied =
+            |source: &mut Source| source.with_copied_pins.contains(&backup.id);
+        let is_done = self
+            .repository
+            .sandboxes()
+            .get_mut(&url)
+            .is_some_and(is_copied);
+        if is_done && is_stored(&self.repository.catalog(), &backup.id) {
+            return Ok(());
+        }
+        for file in pins.iter().filter(|file| file.pin.backup == backup.id) {
+            self.to.put_pin(backup, file).await?;
+            self.repository
+                .apply(Input::Edited(Edit::Pinned(file.clone())));
+        }
+        self.change_source(|source| {
+            source.with_copied_pins.insert(backup.id.clone());
+        });
         Ok(())
     }
 

@@ -77,6 +77,8 @@ pub(crate) struct Source {
     absent_since_ms: Option<u64>,
     /// The segments whose damage has had its event. Each further attempt skips them.
     pub(crate) damaged_segments: BTreeSet<String>,
+    /// The backups whose pins have been copied. A further attempt must not bring back a pin that an operator has ended since.
+    pub(crate) with_copied_pins: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -142,6 +144,7 @@ impl Sandboxes {
                 failure: None,
                 absent_since_ms: None,
                 damaged_segments: BTreeSet::new(),
+                with_copied_pins: BTreeSet::new(),
             }
         });
         Sandboxes {
@@ -225,19 +228,27 @@ impl Sandboxes {
         ids
     }
 
-    /// The complete backups that a sandbox had, and that neither have arrived nor can come from another sandbox.
+    /// The backups that were complete in a sandbox, and have not arrived.
     pub(crate) fn missing(
+        store: &SandboxStore,
+        is_stored: impl Fn(&str) -> bool,
+    ) -> Vec<String> {
+        let mut ids = Self::unfetched(store, is_stored);
+        ids.retain(|id| store.unfinished.as_ref() != Some(id));
+        ids
+    }
+
+    /// The missing backups of a sandbox that has been given up, apart from those that another sandbox may still give.
+    pub(crate) fn lost_with(
         &self,
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let others = self.sources.iter().map(|source| &source.store);
-        let elsewhere: BTreeSet<&String> = others
-            .filter(|other| other.url() != store.url())
-            .flat_map(|other| &other.backups)
-            .collect();
-        let mut ids = Self::unfetched(store, is_stored);
-        ids.retain(|id| !elsewhere.contains(id) && store.unfinished.as_ref() != Some(id));
+        let mut ids = Self::missing(store, &is_stored);
+        for other in &self.sources {
+            let elsewhere = Self::missing(&other.store, &is_stored);
+            ids.retain(|id| !elsewhere.contains(id));
+        }
         ids
     }
 

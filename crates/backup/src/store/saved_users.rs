@@ -67,30 +67,19 @@ impl Store {
         Ok(content)
     }
 
-    /// Copies the users that another store has, so that a restore can go on with this one.
+    /// The times of the users that [`Self::read_users`] can read with this store's keys.
     ///
     /// # Errors
     ///
-    /// If a store refuses it or does not answer.
-    pub async fn copy_users(&self, source: &Store) -> Result<(), StoreError> {
-        let files = source
-            .store
-            .list(Some(&source.state_folder()))
-            .try_collect();
-        let files: Vec<ObjectMeta> = source.answer(SILENT_FOR, files).await?;
-        for file in files {
-            let time = file
-                .location
-                .filename()
-                .and_then(|name| name.split('.').nth(1)?.parse().ok());
-            if let Some(saved_at_ms) =
-                time.filter(|time| source.users_path(*time) == file.location)
-            {
-                self.put_users(saved_at_ms, &source.read_users(saved_at_ms).await?)
-                    .await?;
-            }
-        }
-        Ok(())
+    /// If the store refuses it or does not answer.
+    pub async fn saved_users(&self) -> Result<Vec<u64>, StoreError> {
+        let files = self.store.list(Some(&self.state_folder())).try_collect();
+        let files: Vec<ObjectMeta> = self.answer(SILENT_FOR, files).await?;
+        let time_of = |file: &ObjectMeta| {
+            let time = file.location.filename()?.split('.').nth(1)?.parse().ok()?;
+            (self.users_path(time) == file.location).then_some(time)
+        };
+        Ok(files.iter().filter_map(time_of).collect())
     }
 
     /// Deletes what [`Self::put_users`] has stored.
