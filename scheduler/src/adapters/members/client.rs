@@ -194,11 +194,14 @@ impl Connection {
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 
-    /// The free bytes on the member's volume, as its executor has last reported them.
+    /// The free bytes on the member's volume, as its executor has last reported them. Replaced data that could be deleted
+    /// does not count, since nothing deletes it in time.
     pub(super) fn free_disk(&self) -> Option<u64> {
         let published = self.client.published()?;
-        let disk = published.disk_room.get(&self.pod(&published)?)?;
-        Some(disk.free_bytes)
+        published
+            .members
+            .get(&self.pod(&published)?)?
+            .disk_free_bytes
     }
 
     fn pod(&self, published: &Published) -> Option<SlotName> {
