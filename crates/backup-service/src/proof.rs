@@ -130,10 +130,11 @@ fn status(
     if let Some(defect) = catalog.defect(&entry.manifest) {
         return Some(BackupStatus::Lost(defect.to_string()));
     }
-    // A listing does not ask the agent again, which may have collected that sandbox since.
+    // A listing does not ask the agent again, which may have collected that sandbox since. Once a fetch has failed, the
+    // backup counts as lost, so that a volume which still has its data is saved again.
     if entry.manifest.is_in_sandbox() {
         let why = "it has not been fetched from an earlier scheduler's sandbox";
-        return (!is_fetching).then(|| BackupStatus::Unconfirmed(why.to_owned()));
+        return (!is_fetching).then(|| BackupStatus::Lost(why.to_owned()));
     }
     Some(BackupStatus::Restorable(durability(
         repository,
