@@ -24,8 +24,10 @@ use crate::state::published::{Published, PublishedReceiver};
 
 /// How often the planner's needs are checked while nothing is published.
 const TICK: Duration = Duration::from_secs(1);
-/// The delay after listings that have failed, or that were too slow to be of use.
+/// The delay after listings that have failed.
 const BACKOFF: Backoff = Backoff::from_secs(1, 15);
+/// The delay after listings that were too slow to be of use. Each of them is many requests.
+const SLOW_BACKOFF: Backoff = Backoff::from_secs(15, 600);
 /// The CLI waits 30 s for an answer.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -97,12 +99,15 @@ impl ProofReporter {
             if let Err(error) = Box::pin(self.backups.list_for_proof()).await {
                 warn!(%error, "cannot list the backups, so no data that relies on one is deleted");
             }
-            failures = match last_listing() {
-                Some(listing) if listing.duration() <= SLOW_LISTING => 0,
-                _ => failures + 1,
+            let backoff = match last_listing() {
+                Some(listing) if listing.duration() <= SLOW_LISTING => None,
+                Some(_) => Some(SLOW_BACKOFF),
+                None => Some(BACKOFF),
             };
+            failures = if backoff.is_some() { failures + 1 } else { 0 };
+            let delay = backoff.map_or(Duration::ZERO, |backoff| backoff.delay(failures));
             // A listing that began in the millisecond of the request does not count, and the next one has to be later.
-            sleep(BACKOFF.delay(failures).max(Duration::from_millis(1))).await;
+            sleep(delay.max(Duration::from_millis(1))).await;
         }
     }
 }
