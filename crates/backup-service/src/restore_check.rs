@@ -106,6 +106,14 @@ impl RestoreChecker {
         job.wait_for(self.repository.fetch_first(id)).await;
         let current = self.env.current_revision().await;
         let announce = |manifest: &Manifest| announce(self.candidate(manifest, current));
+        // The members would stage the backup in vain if they are to get a copy of it that rejects earlier JWTs.
+        let revokes_jwts =
+            choices.users != Some(UserChoice::Current) && self.users.revokes_jwts();
+        let announce_unchanged = |manifest: &Manifest| {
+            if !revokes_jwts {
+                announce(manifest);
+            }
+        };
         let unread = self.for_one_pass(id, &job).await;
         let is_unread = unread.is_some();
         let checked = match unread {
@@ -114,17 +122,19 @@ impl RestoreChecker {
                 passed_over: None,
                 users: Vec::new(),
             },
-            None => self.check_announcing(id, choices, &announce, &job).await?,
+            None => {
+                self.check_announcing(id, choices, &announce_unchanged, &job)
+                    .await?
+            }
         };
         let CheckedBackup {
             mut manifest,
             mut passed_over,
             users,
         } = checked;
-        if choices.users != Some(UserChoice::Current) {
+        if revokes_jwts {
             match Box::pin(self.users.revoke_jwts(&manifest, &job)).await {
-                Ok(None) => {}
-                Ok(Some(revoking)) => {
+                Ok(revoking) => {
                     announce(&revoking);
                     manifest = revoking;
                 }

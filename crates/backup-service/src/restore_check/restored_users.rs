@@ -245,8 +245,12 @@ impl RestoredUsers {
         Ok(backup_id::with_saved_users(id, saved_at_ms))
     }
 
-    /// A snapshot with the keys and users of `manifest` that accepts no earlier JWT. `None` if the members issue no JWTs,
-    /// or `migrate` has to compare the data with its source.
+    /// Whether a restore of a backup's users needs [`Self::revoke_jwts`]. `migrate` has to compare the data with its source.
+    pub(crate) fn revokes_jwts(&self) -> bool {
+        self.env.view().etcd.issues_jwts && !self.is_migration_running()
+    }
+
+    /// Builds a snapshot with the keys and users of `manifest` that accepts no earlier JWT.
     ///
     /// A JWT has the auth revision of its login, and etcd rejects only those below its own. After the restore of an older
     /// revision, a password change would thus not end the JWTs of the replaced cluster. The time in milliseconds is above
@@ -255,10 +259,7 @@ impl RestoredUsers {
         &self,
         manifest: &Manifest,
         job: &Job,
-    ) -> Result<Option<Manifest>, BackupError> {
-        if !self.env.view().etcd.issues_jwts || self.is_migration_running() {
-            return Ok(None);
-        }
+    ) -> Result<Manifest, BackupError> {
         let mut users = match self.snapshots.keys_of(&manifest.id, &no_keys(), job).await
         {
             Ok(database) => database.auth,
@@ -270,7 +271,7 @@ impl RestoredUsers {
         let saved_at_ms = job.wait_for(self.snapshots.save_users(&users)).await?;
         let (id, _) = backup_id::split_saved_users(&manifest.id);
         let id = backup_id::with_saved_users(id, saved_at_ms);
-        self.snapshots.find(&id, job).await.map(Some)
+        self.snapshots.find(&id, job).await
     }
 
     /// Adds the event that names the users of a restored cluster, if it has any.
