@@ -8,6 +8,7 @@
 
 mod faults;
 mod recovery;
+mod sandboxes;
 mod world;
 
 use etcd_api::backups::PinReason;
@@ -15,7 +16,8 @@ use etcd_api::keys::PartialState;
 use etcd_backup::catalog::Warning;
 use futures_util::FutureExt;
 
-use self::world::{DAY, HOUR, World};
+use self::sandboxes::{BackupFile, Outage};
+use self::world::{DAY, HOUR, StoreKind, World};
 use super::*;
 
 /// Six of the ten keys that an accident deletes are below the first prefix, so its restore brings back more than half.
@@ -41,9 +43,11 @@ enum Episode {
     OlderState,
     DamagedUploads,
     StoreLooksEmpty,
+    RunOfRestores,
+    FailingFile(BackupFile, Outage),
 }
 
-const EPISODES: [Episode; 18] = [
+const EPISODES: [Episode; 19] = [
     Episode::Upgrade,
     Episode::RestoreEachPrefixAfterLoss,
     Episode::RestoreAllKeysAfterLoss,
@@ -62,10 +66,31 @@ const EPISODES: [Episode; 18] = [
     Episode::OlderState,
     Episode::DamagedUploads,
     Episode::StoreLooksEmpty,
+    Episode::RunOfRestores,
+];
+
+/// The default store does not outlast the state, so it gets no episode that loses the state.
+const DEFAULT_STORE_EPISODES: [Episode; 7] = [
+    Episode::RestoreEachPrefixAfterLoss,
+    Episode::RetainVolume,
+    Episode::RunOfRestores,
+    Episode::FailingFile(BackupFile::Archive, Outage::Temporary),
+    Episode::FailingFile(BackupFile::Archive, Outage::Permanent),
+    Episode::FailingFile(BackupFile::Manifest, Outage::Temporary),
+    Episode::FailingFile(BackupFile::Manifest, Outage::Permanent),
 ];
 
 #[test]
 fn what_is_pinned_or_advised_stays_and_no_working_job_is_overdue() {
+    run_seeds(StoreKind::Directory, &EPISODES);
+}
+
+#[test]
+fn the_default_store_keeps_what_is_pinned_through_restores_and_sandboxes() {
+    run_seeds(StoreKind::DefaultInSandbox, &DEFAULT_STORE_EPISODES);
+}
+
+fn run_seeds(store: StoreKind, episodes: &[Episode]) {
     let seeds = std::env::var("ETCD_BACKUP_SEEDS").unwrap_or("0..1".to_owned());
     let (first, end) = seeds
         .split_once("..")
@@ -74,17 +99,20 @@ fn what_is_pinned_or_advised_stays_and_no_working_job_is_overdue() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        runtime.unwrap().block_on(Box::pin(live_for_weeks(seed)));
+        runtime.unwrap().block_on(Box::pin(live_for_weeks(
+            seed,
+            store,
+            episodes.to_vec(),
+        )));
     }
 }
 
-async fn live_for_weeks(seed: u64) {
-    let mut world = Box::pin(World::start(seed)).await;
-    let mut episodes = EPISODES;
+async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>) {
+    let mut world = Box::pin(World::start(seed, store)).await;
     world.random.shuffle(&mut episodes);
     for episode in episodes {
         eprintln!(
-            "seed {seed}, hour {}: {episode:?}",
+            "{store:?}, seed {seed}, hour {}: {episode:?}",
             world.age().as_secs() / 3600
         );
         world.write_all_keys().await;
@@ -108,7 +136,11 @@ async fn live_for_weeks(seed: u64) {
         .repository
         .pins()
         .listed(&backups.repository.catalog());
-    assert_ne!(pins, []);
+    assert_eq!(
+        pins.is_empty(),
+        store == StoreKind::DefaultInSandbox,
+        "{pins:?}"
+    );
     for pin in pins {
         assert_eq!(
             (pin.reason, pin.ends_at_ms),
@@ -200,7 +232,13 @@ impl World {
                 self.pass(2 * DAY).await;
                 self.release_volume(&saved);
             }
-            Episode::RestoreCluster => self.restore_cluster(&self.newest_backup()).await,
+            Episode::RestoreCluster => {
+                self.restore_cluster(&self.newest_backup()).await;
+            }
+            Episode::RunOfRestores => Box::pin(self.restore_again_and_again()).await,
+            Episode::FailingFile(file, outage) => {
+                Box::pin(self.move_while_file_fails(file, outage)).await
+            }
             Episode::RestoreClusterAfterLoss => {
                 let advised = self.lose_keys().await;
                 self.restore_cluster(&advised).await;

@@ -65,8 +65,8 @@ impl World {
         self.forget(backup);
     }
 
-    /// Replaces the cluster by one with the data of a backup or recovery point, and saves the replaced data.
-    pub(super) async fn restore_cluster(&mut self, source: &str) {
+    /// Replaces the cluster by one with the data of a backup or recovery point, and returns the safety backup.
+    pub(super) async fn restore_cluster(&mut self, source: &str) -> String {
         self.settle().await;
         let backups = self.backups();
         self.edit_view(|view| {
@@ -82,7 +82,10 @@ impl World {
             })
             .await;
         let replaced = self.current_cluster().await;
-        let replaced_data = self.archive_of(&self.newest_backup()).await;
+        // A cluster that was restored a moment ago has no backup yet, and still has the data of the same source.
+        let catalog = backups.repository.catalog();
+        let newest = catalog.newest_backup().map_or(source, |backup| &backup.id);
+        let replaced_data = self.archive_of(newest).await;
 
         self.edit_view(|view| {
             view.restore = RestoreView {
@@ -117,6 +120,31 @@ impl World {
             assert_eq!(self.count(prefix).await, count, "{prefix} from {source}");
         }
         self.expect_kept(source, 23 * HOUR, "a restore has read it");
+        safety
+    }
+
+    /// An operator tries one restore after the other. Clients write nothing meanwhile, so only the first safety backup has
+    /// their last writes.
+    pub(super) async fn restore_again_and_again(&mut self) {
+        let source = self.newest_backup();
+        self.write_all_keys().await;
+        self.pass(5 * HOUR).await;
+
+        let ends_at = self.age() + 14 * DAY;
+        let first = self.restore_cluster(&source).await;
+        self.expect_kept(
+            &first,
+            ends_at - self.age(),
+            "only it has the last writes of clients",
+        );
+        for _ in 0..self.random.u8(4..7) {
+            self.restore_cluster(&source).await;
+        }
+        self.pass(5 * HOUR).await;
+        self.restart_scheduler().await;
+        self.pass(7 * DAY).await;
+        self.pass(ends_at - self.age() - 5 * HOUR).await;
+        assert!(self.backups().repository.pins().has_backup(&first));
     }
 
     /// The next scheduler has none of the state, and adopts the cluster and its volumes.

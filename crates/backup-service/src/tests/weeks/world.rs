@@ -6,16 +6,19 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::path::PathBuf;
 use std::pin::pin;
 
 use etcd_api::backup_id::{self, Point};
 use etcd_backup::catalog::View;
 use etcd_client::{DeleteOptions, GetOptions, KvClient};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::faults::{FaultyStore, Line};
 use super::*;
 use crate::ClusterOrigin;
+use crate::tests::stand_ins::AgentFaults;
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -28,6 +31,15 @@ const PIECE_TIME: Duration = Duration::from_secs(20);
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Retention keeps one backup of each kind, trigger and quality, the newest verified one, and one base for the window.
 const MOST_UNPINNED_BACKUPS: usize = 12;
+
+/// Where the backups are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StoreKind {
+    /// `backup.store` names a directory.
+    Directory,
+    /// `backup.store` is not set, and the state directory is in a sandbox.
+    DefaultInSandbox,
+}
 
 pub(super) struct World {
     pub(super) random: fastrand::Rng,
@@ -53,6 +65,8 @@ struct Site {
     options: Options,
     view: watch::Sender<Arc<ClusterView>>,
     state: Arc<StandInStateStore>,
+    sandbox_machine: Option<String>,
+    agent_faults: Arc<Mutex<AgentFaults>>,
     directories: Vec<TempDir>,
 }
 
@@ -77,6 +91,8 @@ struct Promise {
 impl Site {
     fn start_scheduler(&self, store: &Arc<FaultyStore>) -> Scheduler {
         let mut host = StandInHost::new(self.clock, &self.state);
+        host.sandbox_machine.clone_from(&self.sandbox_machine);
+        host.agent_faults = Arc::clone(&self.agent_faults);
         let faults = Arc::clone(store);
         host.store_layer = Box::new(move |store| faults.around(store));
         let backups = Instance::start(&self.options, &self.view, host);
@@ -91,7 +107,7 @@ impl Site {
 }
 
 impl World {
-    pub(super) async fn start(seed: u64) -> Self {
+    pub(super) async fn start(seed: u64, store: StoreKind) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let etcd = Etcd::start("ours").await;
         let line = Line::to(etcd.port).await;
@@ -111,7 +127,11 @@ impl World {
 
         let [state, backups] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let mut options = samples::options_in(state.path());
-        options.backup.store = url(&backups);
+        let mut sandbox_machine = None;
+        match store {
+            StoreKind::Directory => options.backup.store = url(&backups),
+            StoreKind::DefaultInSandbox => sandbox_machine = Some("agent-1".to_owned()),
+        }
         options.backup.schedule = (4 * 3600).to_string();
         options.backup.keep_last = 1;
         options.backup.keep_hourly = 0;
@@ -126,6 +146,8 @@ impl World {
             options,
             view: watch::Sender::new(Arc::new(view)),
             state: Arc::default(),
+            sandbox_machine,
+            agent_faults: Arc::default(),
             directories: vec![state, backups],
         };
         let store = Arc::<FaultyStore>::default();
@@ -162,10 +184,21 @@ impl World {
 
     /// The next scheduler gets an empty state directory and state store.
     pub(super) fn discard_state(&mut self) {
-        let directory = tempfile::tempdir().unwrap();
         self.site.state = Arc::default();
-        self.site.options.scheduler.state_dir = directory.path().to_owned();
+        self.leave_state_directory();
+    }
+
+    /// The next scheduler gets an empty state directory. Returns the former one.
+    pub(super) fn leave_state_directory(&mut self) -> PathBuf {
+        let directory = tempfile::tempdir().unwrap();
+        let state_dir = &mut self.site.options.scheduler.state_dir;
+        let former = std::mem::replace(state_dir, directory.path().to_owned());
         self.site.directories.push(directory);
+        former
+    }
+
+    pub(super) fn set_agent_faults(&self, faults: AgentFaults) {
+        *self.site.agent_faults.lock() = faults;
     }
 
     /// What a backup of the state store would have now.

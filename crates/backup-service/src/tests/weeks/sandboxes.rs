@@ -1,0 +1,128 @@
+//! Restarts into a new sandbox, while one file of the former sandbox cannot be downloaded.
+
+use etcd_backup::catalog::Location;
+use etcd_backup::store::ARCHIVE;
+use futures_util::TryStreamExt;
+
+use super::*;
+use crate::tests::stand_ins::AgentFaults;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum BackupFile {
+    Archive,
+    Manifest,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Outage {
+    /// The file can be downloaded before Mesos collects the sandbox.
+    Temporary,
+    Permanent,
+}
+
+impl World {
+    pub(super) async fn move_while_file_fails(
+        &mut self,
+        file: BackupFile,
+        outage: Outage,
+    ) {
+        // The sandbox gets a restore's source, its safety backup, and a newer backup.
+        self.restore(&self.newest_backup(), PREFIXES[0].0).await;
+        self.pass(5 * HOUR).await;
+        let before = self.stored_backups();
+        let failing = self.random.choice(&before).unwrap().clone();
+        // With a pin, it is among the first to be fetched, and retention leaves it alone.
+        let backups = self.backups();
+        let other = before.iter().find(|id| **id != failing).unwrap();
+        for id in [&failing, other] {
+            self.run(backups.pin(id, Some(DAY))).await.unwrap();
+        }
+        self.settle().await;
+        let (before, pins) = (self.stored_backups(), backups.repository.pins());
+
+        let path = match file {
+            BackupFile::Archive => format!("{failing}/{ARCHIVE}"),
+            BackupFile::Manifest => format!("{failing}/manifest.json"),
+        };
+        self.set_agent_faults(AgentFaults {
+            broken_download: Some(path.clone()),
+            ..AgentFaults::default()
+        });
+        self.run(backups.persist()).await;
+        self.kill_scheduler().await;
+        let sandbox = self.leave_state_directory();
+        self.restart_scheduler().await;
+        let backups = self.backups();
+        self.run_until("a warning that names the file", || {
+            backups
+                .warnings()
+                .iter()
+                .any(|warning| warning.contains(&path))
+        })
+        .await;
+        for _ in 0..self.random.u8(..10) {
+            self.settle().await;
+            advance(MINUTE).await;
+        }
+        self.settle().await;
+        assert!(!self.stored_backups().contains(&failing));
+        assert_eq!(backups.host.losses().len(), 0);
+
+        match outage {
+            Outage::Temporary => {
+                self.set_agent_faults(AgentFaults::default());
+                self.finish_fetch().await;
+                std::fs::remove_dir_all(sandbox).unwrap();
+                assert_eq!(backups.host.losses().len(), 0);
+                self.assert_arrived(&failing).await;
+            }
+            Outage::Permanent => {
+                std::fs::remove_dir_all(sandbox).unwrap();
+                self.finish_fetch().await;
+                assert_eq!(backups.host.losses(), [[failing.as_str()]]);
+                self.forget(&failing);
+            }
+        }
+        let events = backups.host.events();
+        for id in before.iter().filter(|id| **id != failing) {
+            let has_expired = !pins.has_backup(id)
+                && events.contains(&What::BackupDeleted { id: id.clone() });
+            if !has_expired {
+                self.assert_arrived(id).await;
+            }
+        }
+    }
+
+    /// The IDs of the backups in the current store.
+    fn stored_backups(&self) -> Vec<String> {
+        let catalog = self.backups().repository.catalog();
+        let all = catalog.listing().backups.iter();
+        let stored = all.filter(|entry| {
+            entry.location == Location::Current && !entry.manifest.is_placeholder()
+        });
+        stored.map(|entry| entry.manifest.id.clone()).collect()
+    }
+
+    async fn assert_arrived(&self, id: &str) {
+        let backups = self.backups();
+        let (manifest, pieces) = self
+            .run(backups.read(id, 0))
+            .await
+            .unwrap_or_else(|error| panic!("{id} has not arrived: {error}"));
+        assert!(!manifest.is_in_sandbox(), "{id} has not arrived");
+        // The stream fails unless the archive matches its manifest.
+        self.run(pieces.try_collect::<Vec<_>>()).await.unwrap();
+    }
+
+    /// Lets minutes pass until the service has forgotten the former sandbox.
+    async fn finish_fetch(&mut self) {
+        for _ in 0..10 {
+            advance(MINUTE).await;
+            self.settle().await;
+            if self.backups().env.state().sandboxes.sources.is_empty() {
+                return;
+            }
+        }
+        panic!("the fetch does not end: {:?}", self.backups().warnings());
+    }
+}
