@@ -7,7 +7,7 @@ use etcd_launch::{ClusterId, SlotName, SupersededIdentity};
 use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, VolumeState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
-use etcd_planner::model::state::VolumeBackup;
+use etcd_planner::model::state::{Custody, VolumeBackup};
 use etcd_planner::view::volumes;
 
 use super::{World, lost_state};
@@ -40,6 +40,14 @@ pub(super) struct Saves {
     seen: BTreeSet<&'static str>,
 }
 
+/// Whether a copy is shown as unsaved although it has had a backup.
+fn has_lost_backup(row: &volumes::Row) -> bool {
+    let mut copies = row.volume.contents().copies.iter().zip(&row.copies);
+    copies.any(|(copy, shown)| {
+        copy.backup_id().is_some() && shown.custody == Some(Custody::Unsaved)
+    })
+}
+
 impl World {
     /// `backup create --retained`. Returns whether it is accepted.
     pub(super) fn save_volumes(&mut self, pod: SlotName) -> bool {
@@ -68,8 +76,11 @@ impl World {
         let left = volumes::rows(&self.model)
             .into_iter()
             .filter(|row| row.slot.is_none());
-        let unsaved = left
-            .filter(|row| row.volume.has_unsaved_data() || row.state.failure().is_some());
+        let unsaved = left.filter(|row| {
+            row.volume.has_unsaved_data()
+                || row.state.failure().is_some()
+                || has_lost_backup(row)
+        });
         unsaved.map(|row| row.volume.id().clone()).collect()
     }
 
