@@ -3,6 +3,7 @@
 use etcd_launch::health::HealthReport;
 
 use crate::changes::lifecycle::{adoption, comparison, rebuild, switching};
+use crate::changes::restore::saving;
 use crate::changes::update::trial;
 use crate::changes::volumes::{export, readers, save};
 use crate::changes::{defragment, replacement, restore, uninstall, verification};
@@ -371,6 +372,7 @@ impl Model {
         retries::forget_finished(self);
         // This comes before the effects, which take the offers away.
         proof_requests::record_pass(self);
+        saving::record_pass(self);
         let effects = decision
             .effects
             .into_iter()

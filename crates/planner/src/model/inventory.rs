@@ -77,6 +77,8 @@ pub(crate) struct Inventory {
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
     /// What the catalog has said of the backups that the table of volumes names.
     pub(crate) known_backups: KnownBackups,
+    /// Since when the initial members of a restore with `--delete-old-data` have waited for the proof of its safety backup.
+    pub(crate) awaits_proof_since: Option<Timestamp>,
     /// How many bytes of data the executor on each slot's volume has set aside.
     pub(crate) set_aside_bytes: BTreeMap<ReservationId, u64>,
     /// The volumes that Mesos was told to destroy.

@@ -1,14 +1,18 @@
 //! When the executors delete the data that a restore has replaced, once it has a safety backup.
 
+use std::time::Duration;
+
 use etcd_conditions::Code;
 use etcd_planner::changes::restore::disk_space;
 use etcd_planner::conditions;
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::state::Volume;
+use etcd_planner::model::state::{RestoreSource, Volume};
 use etcd_planner::view::volumes;
 
+use super::lost_hosts::offer_of_place;
 use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
@@ -268,4 +272,95 @@ fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
     );
     check_backups(&mut run, &BackupCheck::Lost("it is missing".to_owned()));
     assert!(!row(&run).is_deletable);
+}
+
+/// A restore with `--delete-old-data` has saved the replaced data, and none of its members has started.
+fn waiting_for_space() -> Run {
+    let mut run = Run::restoring(5000 * MB, |_| {});
+    drop(run.decides());
+    (0..3).for_each(|pod| run.ends(pod));
+    drop(run.decides());
+    run.model.state.edit_cluster().edit_restore().deletes_old = true;
+    let offers = (0..3).map(|pod| offer_of_place(SlotName::of(pod), NOW));
+    run.model.apply(Event::Offers(offers.collect()), NOW);
+    drop(run.decides());
+    for (pod, index) in [(0, 19), (1, 20), (2, 19)] {
+        let launch = run.model.state.slots()[SlotName::of(pod)].launch().unwrap();
+        let status = TaskStatus {
+            task_id: launch.task_id.clone(),
+            agent_id: None,
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: "TASK_RUNNING".into(),
+            report: None,
+        };
+        run.model.apply(Event::TaskStatus(status), run.now);
+        run.keeps(pod, (2, index));
+    }
+    assert_eq!(run.exporter(), Some(1));
+    run.upload_ends(Ok(()));
+    drop(run.decides());
+    run
+}
+
+#[test]
+fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
+    let fails: fn(&mut Run) =
+        |run| check_backups(run, &BackupCheck::Unconfirmed("no answer".to_owned()));
+    let is_slow: fn(&mut Run) = |run| {
+        let listing = super::hosts::listing(
+            &run.model,
+            Timestamp(run.now.0 - 70_000),
+            Duration::from_secs(70),
+            &DURABLE,
+        );
+        run.model.observe_at(listing, run.now);
+    };
+    let hangs: fn(&mut Run) = |_| {};
+    for (list, cause) in [
+        (fails, "no answer"),
+        (is_slow, "takes more than 50 s"),
+        (hangs, "takes more than 50 s"),
+    ] {
+        let mut run = waiting_for_space();
+        run.wait(100);
+        list(&mut run);
+        assert!(run.told_to_delete().is_empty());
+        assert_eq!(run.model.state.restore().unwrap().error, None);
+
+        run.wait(20);
+        assert!(run.told_to_delete().is_empty());
+        let restore = run.model.state.restore().unwrap();
+        assert!(
+            matches!(restore.source(), Some(RestoreSource::Rollback(member)) if member.slot.pod().0 == 1),
+            "{cause}: {restore:?}"
+        );
+        let error = restore.error.as_ref().unwrap();
+        assert!(error.contains(cause), "{error}");
+
+        // The store recovers too late.
+        check_backups(&mut run, &DURABLE);
+        run.lists_store(&DURABLE);
+        assert!(run.told_to_delete().is_empty());
+        assert!((0..3).all(|pod| run.copies(pod)[0].found.is_some()));
+    }
+}
+
+#[test]
+fn a_restore_does_not_roll_back_to_data_that_it_has_released() {
+    let mut run = waiting_for_space();
+    run.lists_store(&DURABLE);
+    assert_eq!(run.told_to_delete(), [0, 1, 2]);
+    assert!(
+        run.model
+            .state
+            .restore()
+            .unwrap()
+            .rollback_sources
+            .is_empty()
+    );
+
+    check_backups(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
+    drop(run.decides());
+    run.wait(120);
+    assert_eq!(run.decides().state.restore().unwrap().error, None);
 }

@@ -68,7 +68,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     fencing::leave_absent_hosts(draft);
     rollback::keep_source_usable(draft);
     staging::forget_unneeded(draft);
-    saving::forget_deleted(&mut draft.state);
+    saving::forget_deleted(draft);
     export::advance(draft);
     jobs::ask(draft);
 }

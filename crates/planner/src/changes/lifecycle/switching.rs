@@ -273,7 +273,7 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
         if !member.started {
             let own =
                 launch_config::failing(draft, pod).map(|why| format!("{pod}: {why}"));
-            failures.extend(own.or_else(|| saving::why_no_space(&draft.state)));
+            failures.extend(own.or_else(|| saving::why_no_space(draft)));
         }
     }
     if initial_members - failures.len() >= quorum::majority(initial_members) {

@@ -11,7 +11,7 @@ use crate::changes::volumes::export;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::effect::Effect;
-use crate::model::state::{Lifecycle, MembersPhase, SwitchStep};
+use crate::model::state::{Lifecycle, MembersPhase, Restore, SwitchStep};
 use crate::model::time::Timestamp;
 use crate::places::release_guard::{self, Backups, ReleasePermit, Subject, Voters};
 use crate::places::spare_copy;
@@ -97,7 +97,15 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     let Some(volume) = draft.state.volume_of(pod) else {
         return Vec::new();
     };
+    // A rollback needs the copies of its cluster until it has formed, even if their backup gets a proof meanwhile.
+    let is_rolling_back = matches!(draft.state.lifecycle(), Lifecycle::RollingBack(_));
+    let source = draft.state.restore().and_then(Restore::member);
     let permits = volume.contents().copies.iter().filter_map(|copy| {
+        let is_of_source =
+            source.is_some_and(|source| source.identity.cluster_id == copy.cluster_id);
+        if is_rolling_back && is_of_source {
+            return None;
+        }
         let voters = Voters::of(&draft.state, quorum::is_confirmed(draft.model));
         let backups = Backups::of(draft.model, draft.now());
         release_guard::permit(Subject::Copy(volume, copy), &backups, &voters).ok()

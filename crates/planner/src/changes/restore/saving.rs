@@ -3,6 +3,8 @@
 //! Stopped members acknowledge nothing, so their volumes have every acknowledged write. Executors keep
 //! that data and report where each WAL ends. The [exporter](crate::changes::volumes::export) then saves the newest copy.
 
+use std::time::Duration;
+
 use etcd_launch::volume_jobs::{JobState, KeptData};
 use etcd_launch::{ClusterId, SlotName};
 
@@ -13,16 +15,22 @@ use crate::health::readings::Readings;
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
+use crate::model::backup_proof::{BackupCheck, SLOW_LISTING};
 use crate::model::offer::ReservationId;
 use crate::model::state::{
     Lifecycle, Origin, PersistedState, PlacementStage, ReplacedCluster, Restore,
-    RestoreSource, Slot, Volume, VolumeFault,
+    RestoreSource, Slot, SwitchStep, Volume, VolumeFault,
 };
+use crate::model::time::Timestamp;
+use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 use crate::turn::draft::Draft;
 use crate::words::WaitingReason;
 
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
+
+/// Members that wait for the space of the old data give up once its safety backup has lacked a proof for this long.
+const UNPROVED_WHILE_DOWN: Duration = Duration::from_secs(120);
 
 /// A cluster that a restore is about to stop, and the volumes on which its data is expected.
 pub(crate) struct CurrentCluster {
@@ -223,7 +231,9 @@ pub(crate) fn record_reseed(state: &mut PersistedState) {
 }
 
 /// Forgets the replaced clusters whose data the slots no longer have, and rules out a rollback to data that is deleted.
-pub(crate) fn forget_deleted(state: &mut PersistedState) {
+pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
+    let (model, now) = (draft.model, draft.now());
+    let state = &mut draft.state;
     // Until the next cluster has formed, the list also tells which cluster was the last one.
     if state.cluster().is_formed() {
         for replaced in state.forget_replaced() {
@@ -234,9 +244,59 @@ pub(crate) fn forget_deleted(state: &mut PersistedState) {
             }
         }
     }
-    if deletes_old_data(state) && state.unsaved().next().is_none() {
+    // The rollback ends in the pass that first permits a deletion, so the state has that before an executor is told.
+    let may_be_deleted = deletes_old_data(state)
+        && state.unsaved().next().is_none()
+        && unproved_backup(model, state, now).is_none();
+    if may_be_deleted {
         state.cluster_mut().set_rollback_sources(Vec::new());
     }
+    if let Some(deadline) = proof_deadline(model).filter(|deadline| *deadline > now) {
+        draft.wake_at(deadline);
+    }
+}
+
+/// The safety backup for whose proof `--delete-old-data` waits. `None` once the executors may delete any of the data to
+/// which the restore could roll back.
+fn unproved_backup<'a>(
+    model: &Model,
+    state: &'a PersistedState,
+    now: Timestamp,
+) -> Option<&'a String> {
+    if !deletes_old_data(state) || state.cluster().is_formed() {
+        return None;
+    }
+    let restore = state.restore()?;
+    let (backups, voters) = (Backups::of(model, now), Voters::of(state, false));
+    let mut unproved = None;
+    for volume in state.slots().values().filter_map(Slot::volume) {
+        for copy in &volume.contents().copies {
+            if !restore.can_roll_back_to(copy.cluster_id) {
+                continue;
+            }
+            match release_guard::permit(Subject::Copy(volume, copy), &backups, &voters) {
+                Ok(_) => return None,
+                Err(Hold::Spare) => {}
+                Err(_) => unproved = unproved.or(copy.backup_id()),
+            }
+        }
+    }
+    unproved
+}
+
+/// Notes since when the initial members have waited for the proof of a safety backup.
+pub(crate) fn record_pass(model: &mut Model) {
+    let now = model.clock;
+    let is_waiting = model.state.lifecycle()
+        == Lifecycle::Switching(SwitchStep::Starting)
+        && unproved_backup(model, &model.state, now).is_some();
+    let since = &mut model.inventory.awaits_proof_since;
+    *since = is_waiting.then_some(since.unwrap_or(now));
+}
+
+fn proof_deadline(model: &Model) -> Option<Timestamp> {
+    let since = model.inventory.awaits_proof_since?;
+    Some(since.plus(UNPROVED_WHILE_DOWN))
 }
 
 /// Whether one of the members that the restore has stopped has left its copy behind.
@@ -284,8 +344,36 @@ pub(crate) fn waits_for_space(state: &PersistedState) -> bool {
 }
 
 /// Why initial members that wait for space will not get it.
-pub(crate) fn why_no_space(state: &PersistedState) -> Option<String> {
-    let data = state.unsaved().last().filter(|_| waits_for_space(state))?;
+pub(crate) fn why_no_space(draft: &Draft<'_>) -> Option<String> {
+    if !waits_for_space(&draft.state) {
+        return None;
+    }
+    why_unsaved(&draft.state).or_else(|| why_unproved(draft))
+}
+
+/// Why the safety backup has no proof, once the members have waited too long for one.
+fn why_unproved(draft: &Draft<'_>) -> Option<String> {
+    if draft.now() < proof_deadline(draft.model)? {
+        return None;
+    }
+    let id = unproved_backup(draft.model, &draft.state, draft.now())?;
+    let known = &draft.model.inventory.known_backups;
+    let why = match known.check(id).and_then(BackupCheck::defect) {
+        Some(why) => why.to_owned(),
+        None => format!(
+            "listing the backup store takes more than {} s",
+            SLOW_LISTING.as_secs()
+        ),
+    };
+    Some(format!(
+        "the current data cannot be deleted, because its safety backup {id} could not be confirmed for {} s: {why}",
+        UNPROVED_WHILE_DOWN.as_secs()
+    ))
+}
+
+/// Why the old data has no safety backup, once enough attempts have failed.
+fn why_unsaved(state: &PersistedState) -> Option<String> {
+    let data = state.unsaved().last()?;
     // Expendable copies are discarded once each has had its turn.
     let failures = data.failures.in_a_row;
     let copies = state.copies_of(data);
