@@ -127,14 +127,18 @@ pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
     sizes.retain(|volume, _| state.slot_with(volume).is_some());
 }
 
-/// Gives up the copies in slots whose backup was in a sandbox, and has now been deleted on purpose. That has ended its pin,
-/// and a new backup would take the space that the deletion was to free.
+/// Persists what follows from the deliberate deletion of a backup, which the next scheduler would take for a loss.
+///
+/// The copies in slots are given up if their backup was in a sandbox. The deletion has ended its pin, and a new backup would
+/// take the space that the deletion was to free. The volumes of former voters no longer rely on the backup.
 pub(crate) fn follow_deletions(model: &mut Model, checks: &BackupChecks) {
     for (id, check) in checks {
+        if *check != BackupCheck::Deleted {
+            continue;
+        }
+        model.state.forget_unreported_copies(id);
         let before = model.inventory.known_backups.check(id);
-        if *check == BackupCheck::Deleted
-            && before.is_some_and(BackupCheck::is_in_sandbox)
-        {
+        if before.is_some_and(BackupCheck::is_in_sandbox) {
             model.state.discard_set_aside(id);
         }
     }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use etcd_conditions::Code;
 use etcd_planner::changes::restore::disk_space;
-use etcd_planner::conditions;
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{RestoreSource, Volume};
 use etcd_planner::view::volumes;
+use etcd_planner::{Effect, conditions};
 
 use super::lost_hosts::offer_of_place;
 use super::resizing::Run;
@@ -247,8 +247,8 @@ fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
     );
 }
 
-#[test]
-fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
+/// A voter was replaced before the restore, its volume has not been offered since, and the safety backup is stored.
+fn with_earlier_voter() -> Run {
     let mut run = Run::restored();
     let member = etcd_launch::SupersededIdentity {
         cluster_id: ClusterId(1),
@@ -263,7 +263,39 @@ fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
     run.upload_ends(Ok(()));
     run.wait(10);
     drop(run.decides());
+    run
+}
 
+#[test]
+fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpose() {
+    let lost = BackupCheck::Lost("it is missing".to_owned());
+    for (check, goes) in [(BackupCheck::Deleted, true), (lost.clone(), false)] {
+        let mut run = with_earlier_voter();
+        run.lists_store(&DURABLE);
+        (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
+        drop(run.decides());
+        check_backups(&mut run, &check);
+        drop(run.decides());
+
+        // The next scheduler does not know why the backup is gone.
+        run.restart();
+        check_backups(&mut run, &lost);
+        for pod in (0..3).map(SlotName::of) {
+            run.model
+                .see(pod, |seen| seen.set_healthy_since(Some(Timestamp(1))));
+        }
+        let offer = offer_of_place(SlotName::of(5), run.now);
+        run.model.apply(Event::Offers(vec![offer]), run.now);
+        let decision = run.decides();
+        let mut effects = decision.effects.iter();
+        let is_released = effects.any(|effect| matches!(effect, Effect::Release { .. }));
+        assert_eq!(is_released, goes, "{check:?}: {decision}");
+    }
+}
+
+#[test]
+fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
+    let mut run = with_earlier_voter();
     let row = |run: &Run| volumes::rows(&run.model).pop().unwrap();
     assert!(
         row(&run).outlook.contains("a listing of the backup store"),

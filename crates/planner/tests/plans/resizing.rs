@@ -83,7 +83,7 @@ impl Run {
     }
 
     /// A restarted scheduler knows its state, and then sees that all run.
-    fn restart(&mut self) {
+    pub(super) fn restart(&mut self) {
         let stored = self.model.state.clone();
         let json = serde_json::to_string(&stored).unwrap();
         let stored: PersistedState = serde_json::from_str(&json).unwrap();

@@ -391,6 +391,16 @@ impl PersistedState {
         }
     }
 
+    /// Undoes [`Self::supersede_former_voters`] for a backup that was deleted on purpose. A copy that no executor has
+    /// reported does not pin its backup, so its volume must not wait for an operator once the retention has deleted that.
+    pub(crate) fn forget_unreported_copies(&mut self, backup: &str) {
+        let custody = Custody::Superseded(Successor::Backup(backup.to_owned()));
+        for volume in &mut self.left_volumes {
+            let copies = &mut volume.contents.copies;
+            copies.retain(|copy| copy.found.is_some() || copy.custody != custody);
+        }
+    }
+
     /// As in a Raft election, a log with a later last entry has all that was committed of another. A copy without its WAL
     /// may have more than it shows.
     fn apply_successors(&mut self) {
