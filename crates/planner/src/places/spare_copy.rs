@@ -12,9 +12,10 @@ use etcd_launch::{RoomReport, SlotName};
 
 use crate::model::Model;
 use crate::model::backup_proof::{BackupCheck, BackupChecks, Storage};
-use crate::model::offer::ReservationId;
+use crate::model::observed::DiskRoom;
+use crate::model::offer::{Megabytes, ReservationId};
 use crate::model::state::{
-    Custody, DataCopy, Lifecycle, PersistedState, RestoreSource, Slot,
+    Custody, DataCopy, Lifecycle, PersistedState, Placement, RestoreSource, Slot, Volume,
 };
 
 /// The free space that a member needs beside a second copy of its database. It covers new WAL files, and the growth of the
@@ -75,15 +76,46 @@ pub(crate) fn needs_space(model: &Model, pod: SlotName) -> bool {
     let (Some(volume), Some(disk)) = (slot.volume(), model.seen(pod).disk_room) else {
         return false;
     };
-    let set_aside = model.inventory.set_aside_bytes.get(volume.id());
-    // An executor of an earlier release does not report it.
-    let used = disk.data_bytes + set_aside.copied().unwrap_or(disk.data_bytes);
-    let volume_bytes = volume.placement().volume_size().0 << 20;
-    let free = disk.free_bytes.min(volume_bytes.saturating_sub(used));
+    let free = disk.free_bytes.min(unused_bytes(model, volume, &disk));
     // A defragmentation, a snapshot from the leader and a reseed each write a second copy of the database.
     let for_member = disk.data_bytes + MARGIN_BYTES;
     // A restore may have to copy its download.
     free < for_member + 2 * next_backup_bytes(model)
+}
+
+/// The size of a volume, or the smaller one to which an update is going to shrink it.
+fn smallest_size(model: &Model, placement: &Placement) -> Megabytes {
+    if model.resizes_volume(placement) {
+        placement.volume_size().min(model.target.needs.volume)
+    } else {
+        placement.volume_size()
+    }
+}
+
+/// What the member's data and the data that is set aside leave of a volume at its smallest size.
+fn unused_bytes(model: &Model, volume: &Volume, disk: &DiskRoom) -> u64 {
+    let set_aside = model.inventory.set_aside_bytes.get(volume.id());
+    // An executor of an earlier release does not report it.
+    let used = disk.data_bytes + set_aside.copied().unwrap_or(disk.data_bytes);
+    (smallest_size(model, volume.placement()).0 << 20).saturating_sub(used)
+}
+
+/// Whether a volume that is to shrink still has a copy with a backup, which may not fit into the new size.
+///
+/// Mesos shrinks a volume whatever is on it, and may then kill the member for exceeding its disk quota. That would fail the
+/// update, so the member keeps running until its executor has deleted the copy.
+pub(crate) fn delays_shrinking(model: &Model, pod: SlotName) -> bool {
+    let Some(volume) = model.state.volume_of(pod) else {
+        return false;
+    };
+    let shrinks =
+        smallest_size(model, volume.placement()) < volume.placement().volume_size();
+    let mut copies = volume.contents().copies.iter();
+    let has_copy = copies.any(|copy| copy.backup_id().is_some());
+    let disk = model.seen(pod).disk_room;
+    let fits =
+        disk.is_some_and(|disk| unused_bytes(model, volume, &disk) >= MARGIN_BYTES);
+    shrinks && has_copy && !fits
 }
 
 /// With `--delete-old-data`, a member that lacks space does not start before the replaced data is deleted.

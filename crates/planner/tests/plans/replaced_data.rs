@@ -184,6 +184,41 @@ fn the_spare_copy_goes_when_its_member_needs_the_space() {
 }
 
 #[test]
+fn the_spare_copy_goes_before_its_volume_shrinks() {
+    const POD: SlotName = SlotName::of(1);
+    let waits = |run: &mut Run| {
+        let decision = run.decides();
+        let reason = decision.waiting.get(&POD).map(ToString::to_string);
+        reason.is_some_and(|reason| reason.contains("the new node.disk"))
+    };
+    // The member's data and the spare copy have 1000 MB each.
+    for (size, goes, is_awaited) in [
+        (4000, false, false),
+        (3000, true, false),
+        (1800, true, true),
+    ] {
+        let mut run = with_spare_copy();
+        report_disk(&mut run, 100_000, 1000, 1000);
+        // The other members have the new size already.
+        for pod in [0, 2].map(SlotName::of) {
+            let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
+            slot.edit_placement().needs.volume = Megabytes(size);
+        }
+        run.wants(|target| target.needs.volume = Megabytes(size));
+        assert_eq!(waits(&mut run), is_awaited, "{size}");
+        assert_eq!(run.model.needs_listing_after().is_some(), goes, "{size}");
+        if is_awaited {
+            run.lists_store(&PINNED_IN_SANDBOX);
+            let request = run.requests().remove(&1).unwrap();
+            assert!(request.needs_space && request.releases.len() == 1);
+            assert!(waits(&mut run));
+            run.reports(1, |report| report.kept = Some(Vec::new()));
+            assert!(!waits(&mut run));
+        }
+    }
+}
+
+#[test]
 fn another_volume_keeps_the_spare_copy_if_the_best_has_no_space() {
     let mut run = saved();
     report_disk(&mut run, 100, 1000, 1000);

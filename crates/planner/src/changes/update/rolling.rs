@@ -18,7 +18,7 @@ use crate::model::member_status::Gap;
 use crate::model::overrides::PlanName;
 use crate::model::state::{PersistedState, Slot, StopCause, UpdateInput, UpdateRestart};
 use crate::model::target::LaunchConfig;
-use crate::places::amounts;
+use crate::places::{amounts, spare_copy};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
 use crate::words::{Cause, WaitingReason};
@@ -244,6 +244,12 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // healthy.
     if !draft.status(next).is_serving() {
         return None;
+    }
+    if spare_copy::delays_shrinking(draft.model, next) {
+        return Some(cause!(
+            "waiting until {next} has deleted the data from before the last restore, which may not fit into \
+             the new node.disk. That needs a listing of the backup store"
+        ));
     }
     for index in draft.wanted_pods().chain(draft.slot_names()) {
         let slot = draft.state.slots().get(index);
