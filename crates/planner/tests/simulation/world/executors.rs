@@ -488,6 +488,9 @@ impl World {
             let disk = held.and_then(|held| held.volumes.get(&task.placement.volume_id));
             let wal = disk.and_then(|disk| disk.wal.as_ref());
             let is_full = is_troubled && self.chance.once_in(4);
+            if serves && !task.spec.generation.is_reader() {
+                self.store.forget_offers(&task.placement.reservation_id);
+            }
             let is_short = self
                 .store
                 .is_short_of_space(&task.placement.reservation_id, self.tick);
@@ -498,7 +501,7 @@ impl World {
                 volume_free_bytes: if is_full {
                     0
                 } else if is_short {
-                    400 << 20
+                    super::store::SHORT_FREE_BYTES
                 } else {
                     1 << 40
                 },

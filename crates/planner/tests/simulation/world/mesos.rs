@@ -102,6 +102,9 @@ impl World {
             offers.push(self.offer_of(number, id.clone()));
             self.agents[number].offered = Some(id);
         }
+        for offer in &offers {
+            self.store.record_offer(offer, self.now);
+        }
         if !offers.is_empty() {
             self.inbox.push(Event::Offers(offers));
         }

@@ -210,6 +210,7 @@ impl World {
         if cluster != ClusterId(0) {
             self.restores.stopped_at = self.tick;
             self.store.last_replaced = Some(cluster);
+            self.store.last_restore = next.restore().map(|restore| restore.number);
         }
         let restore = next.restore().filter(|it| !it.without_saving);
         if restore.and_then(Restore::source).is_some() {
@@ -472,18 +473,24 @@ impl World {
             let guard = disk.guard.as_ref();
             is_reader || guard.is_some_and(|(found, _)| own.is_unknown() || *found == own)
         };
-        let kept = self.disk_of(id).filter(is_settled).map(|disk| {
-            let guard = disk.guard.as_ref().filter(|_| is_reader);
-            let in_place = guard.map(|(identity, _)| match &disk.wal {
-                Some(wal) if wal.term > 1 => kept_data(wal),
-                _ => KeptData {
-                    owner: lost_state::ids(identity),
-                    log_end: LogPosition::default(),
-                    lacks_wal: false,
-                },
+        let kept: Option<Vec<KeptData>> =
+            self.disk_of(id).filter(is_settled).map(|disk| {
+                let guard = disk.guard.as_ref().filter(|_| is_reader);
+                let in_place = guard.map(|(identity, _)| match &disk.wal {
+                    Some(wal) if wal.term > 1 => kept_data(wal),
+                    _ => KeptData {
+                        owner: lost_state::ids(identity),
+                        log_end: LogPosition::default(),
+                        lacks_wal: false,
+                    },
+                });
+                disk.kept.iter().map(kept_data).chain(in_place).collect()
             });
-            disk.kept.iter().map(kept_data).chain(in_place).collect()
-        });
+        let volume = &self.tasks[id].placement.reservation_id;
+        for copy in kept.iter().flatten() {
+            self.store
+                .record_report(volume, copy.owner.cluster_id, self.now);
+        }
         let [stage, export] = self.restores.jobs.get(id).cloned().unwrap_or_default();
         self.inbox.push(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,

@@ -100,7 +100,7 @@ impl World {
     ) -> VolumeBackup {
         let id = format!("safety-{}", self.saves.safety_backups);
         self.saves.safety_backups += 1;
-        self.store.add(&id, cluster, writes, true);
+        self.store.add(&id, cluster, writes, true, self.now);
         VolumeBackup {
             id,
             is_database_only: false,
@@ -180,8 +180,13 @@ impl World {
             let id = format!("volume-{:04}", self.saves.next_id);
             let result = match backup {
                 Some(backup) => {
-                    self.store
-                        .add(&id, backup.member.cluster_id, backup.writes, false);
+                    self.store.add(
+                        &id,
+                        backup.member.cluster_id,
+                        backup.writes,
+                        false,
+                        self.now,
+                    );
                     self.saves.catalog.insert(id.clone(), backup);
                     Ok(VolumeBackup {
                         id,

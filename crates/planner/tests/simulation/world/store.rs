@@ -1,7 +1,8 @@
 //! The backup store, its listings and its faults, and the property that a deletion which rests on a backup loses no write.
 //!
 //! No scheduler can know of a loss after the start of its last listing. So a lost backup counts as a copy if that listing
-//! has shown it and is less than 60 s old, and in no other case.
+//! has shown it and is less than 60 s old, and in no other case. Whether the backup is lost or not, the listing must have
+//! begun after the backup was stored, and after the agent had offered the volume or reported the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use etcd_planner::model::backup_proof::{
     BackupCheck, BackupChecks, BackupProof, Storage,
 };
 use etcd_planner::model::observation::Observation;
-use etcd_planner::model::offer::ReservationId;
+use etcd_planner::model::offer::{Offer, ReservationId};
 
 use super::World;
 use super::lineage::wals;
@@ -27,9 +28,13 @@ const STORE_LISTED_EVERY: u64 = 600;
 /// It repeats a failed listing after so many seconds.
 const RETRY_SECONDS: u64 = 4;
 
+/// The free space of a volume that is short of space.
+pub(super) const SHORT_FREE_BYTES: u64 = 400 << 20;
+
 struct Backup {
     cluster: ClusterId,
     writes: u64,
+    stored_at: Timestamp,
     /// Whether a restore has made it, and its pin has not ended.
     is_pinned: bool,
     fate: Fate,
@@ -71,8 +76,14 @@ pub(super) struct Store {
     last: Option<Listing>,
     /// The volumes that have been short of space, and until when.
     short_of_space: BTreeMap<ReservationId, u64>,
+    /// When this scheduler was first offered each volume since a member has run on it.
+    offered_at: BTreeMap<ReservationId, Timestamp>,
+    /// When an executor first told this scheduler of a cluster's data on a volume.
+    reported_at: BTreeMap<(ReservationId, ClusterId), Timestamp>,
     /// The cluster that a restore has stopped last.
     pub(super) last_replaced: Option<ClusterId>,
+    /// The number of that restore.
+    pub(super) last_restore: Option<u32>,
     /// The situations that the checks have seen.
     seen: BTreeSet<&'static str>,
 }
@@ -84,10 +95,12 @@ impl Store {
         cluster: ClusterId,
         writes: u64,
         is_pinned: bool,
+        stored_at: Timestamp,
     ) {
         let backup = Backup {
             cluster,
             writes,
+            stored_at,
             is_pinned,
             fate: Fate::Stored,
         };
@@ -111,6 +124,32 @@ impl Store {
     /// A scheduler starts, and has not listed the store.
     pub(super) fn forget_listings(&mut self) {
         (self.running, self.last) = (None, None);
+        self.offered_at.clear();
+        self.reported_at.clear();
+    }
+
+    pub(super) fn record_offer(&mut self, offer: &Offer, now: Timestamp) {
+        for (volume, reserved) in &offer.reserved {
+            if !reserved.volumes.is_empty() {
+                self.offered_at.entry(volume.clone()).or_insert(now);
+            }
+        }
+    }
+
+    /// A member runs on the volume, so its earlier offers no longer count.
+    pub(super) fn forget_offers(&mut self, volume: &ReservationId) {
+        self.offered_at.remove(volume);
+    }
+
+    pub(super) fn record_report(
+        &mut self,
+        volume: &ReservationId,
+        cluster: ClusterId,
+        now: Timestamp,
+    ) {
+        self.reported_at
+            .entry((volume.clone(), cluster))
+            .or_insert(now);
     }
 
     pub(super) fn is_short_of_space(&self, volume: &ReservationId, tick: u64) -> bool {
@@ -298,6 +337,12 @@ impl World {
         if self.faults.store == 0 || self.is_given_up(volume, wal) {
             return;
         }
+        if self.lacks_fresh_listing(volume, cluster, deleter) {
+            self.broken = Some(format!(
+                "{volume} has lost its data of {cluster} on the strength of a backup that no fresh listing has shown"
+            ));
+            return;
+        }
         let acknowledged = self.acknowledged_in(wal);
         let on_volumes = self.agents.iter().flat_map(|agent| wals(agent, true));
         let of_cluster = on_volumes.filter(|other| other.identity.cluster_id == cluster);
@@ -311,12 +356,10 @@ impl World {
             return;
         }
 
-        let is_space_needed =
-            self.store.short_of_space.contains_key(volume) || self.stored.is_restoring();
         let must_stay = self.faults.is_store_in_sandbox
             && deleter == Deleter::Executor
             && self.store.last_replaced == Some(cluster)
-            && !is_space_needed;
+            && !self.is_space_needed(volume);
         let counts = |backup: &&Backup| match backup.fate {
             Fate::Deleted => true,
             _ if must_stay && backup.is_pinned => false,
@@ -335,6 +378,53 @@ impl World {
                 "{volume} had the last copy of {acknowledged} acknowledged writes of {cluster}, beside backups that are lost or in a sandbox"
             ));
         }
+    }
+
+    /// Whether the deletion of a cluster's data rests on a backup, and the last listing has failed, has expired, or began
+    /// before that deletion had become possible.
+    fn lacks_fresh_listing(
+        &self,
+        volume: &ReservationId,
+        cluster: ClusterId,
+        deleter: Deleter,
+    ) -> bool {
+        let Some(row) = self.stored.volume(volume) else {
+            return false;
+        };
+        let copies = row.contents().copies.iter();
+        // The earliest backup counts, since a volume can have several copies of one cluster.
+        let stored_at = copies
+            .filter(|copy| copy.cluster_id == cluster)
+            .map(|copy| Some(self.store.backups.get(copy.backup_id()?)?.stored_at))
+            .min();
+        let Some(Some(stored_at)) = stored_at else {
+            return false;
+        };
+        let within_reach_at = match deleter {
+            Deleter::Executor => self.store.reported_at.get(&(volume.clone(), cluster)),
+            Deleter::Agent => self.store.offered_at.get(volume),
+        };
+        let (Some(listing), Some(within_reach_at)) = (self.store.last, within_reach_at)
+        else {
+            return true;
+        };
+        listing.has_failed
+            || listing.began_at <= stored_at.max(*within_reach_at)
+            || self.now.since(listing.began_at).as_secs() >= PROOF_SECONDS
+    }
+
+    /// Whether the member on a volume, or a later restore than the one that has replaced the data, may take the space of
+    /// the spare copy.
+    fn is_space_needed(&self, volume: &ReservationId) -> bool {
+        // The scheduler learns of the end of a shortage only from the executor's next report.
+        let pod = self.stored.slot_with(volume);
+        let reported = pod.and_then(|pod| self.model.seen(pod).disk_room);
+        let is_short = self.store.is_short_of_space(volume, self.tick)
+            || reported.is_some_and(|disk| disk.free_bytes <= SHORT_FREE_BYTES);
+        let restore = self.stored.restore().map(|restore| restore.number);
+        let is_later_restore =
+            self.stored.is_restoring() && restore != self.store.last_restore;
+        is_short || is_later_restore
     }
 
     /// The situations that this run has had.
