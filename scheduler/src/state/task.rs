@@ -56,7 +56,8 @@ mod tests {
     fn long_lived_work_is_not_detached() {
         let mut callers = occurrences("spawn_detached");
         callers.retain(|path| {
-            let owners = ["adapters/", "api/", "cycle/", "http/"];
+            // The task of a fact ends as soon as the queue has taken it.
+            let owners = ["adapters/", "api/", "cycle/", "http/", "state/facts.rs"];
             !owners.iter().any(|owner| path.starts_with(owner))
         });
         assert_eq!(callers, [""; 0]);
