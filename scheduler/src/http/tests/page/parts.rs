@@ -23,6 +23,7 @@ async fn the_next_step_follows_the_headline() {
         let answer = probe.answer.as_mut().unwrap();
         answer.errors = vec!["memberID:177 alarm:NOSPACE ".into()];
         answer.version = "3.7.5".into();
+        answer.db_size_bytes = samples::target().tuning.quota_backend_bytes;
     }
     let service = Service::of(&model);
     let body = writer(&service).get("/page/").await.body;
