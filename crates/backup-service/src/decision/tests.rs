@@ -330,3 +330,40 @@ fn a_new_backup_is_verified_before_a_retry() {
         );
     }
 }
+
+#[test]
+fn the_advice_for_a_full_store_names_the_oldest_safety_backup_last() {
+    let sized = |id, revision, kind| Manifest {
+        archive_bytes: 100,
+        kind: Some(kind),
+        ..backup(id, revision)
+    };
+    let backups = [
+        sized("a", 10, BackupKind::Safety),
+        sized("b", 20, BackupKind::Safety),
+        sized("c", 30, BackupKind::Regular),
+    ];
+    let catalog = catalog(&backups, 4 * HOUR_MS);
+    let keep = Keep {
+        last: 3,
+        ..Keep::default()
+    };
+    let advice = |missing_bytes| {
+        let advice = advise_deletion(
+            &catalog,
+            keep,
+            missing_bytes,
+            &Pins::default(),
+            &InUse::default(),
+        )?;
+        Some((advice.backups.join(" "), advice.irreplaceable.join(" ")))
+    };
+    let named = |backups: &str, irreplaceable: &str| {
+        Some((backups.to_owned(), irreplaceable.to_owned()))
+    };
+    assert_eq!(advice(0), None);
+    assert_eq!(advice(100), named("c", ""));
+    assert_eq!(advice(101), named("c b", "b"));
+    assert_eq!(advice(300), named("c b a", "b a"));
+    assert_eq!(advice(301), None);
+}

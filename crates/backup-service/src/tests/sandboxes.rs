@@ -427,3 +427,19 @@ async fn sandboxes_that_fail_alike_have_one_warning() {
         assert_eq!(warning.matches(once).count(), 1, "{warning}");
     }
 }
+
+#[tokio::test]
+async fn a_further_attempt_brings_back_no_pin_that_an_operator_has_ended() {
+    let site = Site::new();
+    let manifests = site.fill(2).await;
+    site.set_faults(AgentFaults {
+        broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
+        ..AgentFaults::default()
+    });
+    let backups = site.next_scheduler().await;
+    let is_pinned = || backups.repository.pins().has_backup(&manifests[0].id);
+    assert!(is_pinned());
+    backups.unpin(&manifests[0].id).await.unwrap();
+    Box::pin(backups.repository.fetch_once()).await;
+    assert!(!is_pinned());
+}
