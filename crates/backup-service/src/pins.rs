@@ -36,7 +36,7 @@ pub(crate) fn restore_source(id: &str, now_ms: u64) -> Option<BackupPin> {
     Some(pin)
 }
 
-/// The pin of the data that a restore, reseed or migration has replaced.
+/// The pin of the data that a restore, prefix restore, reseed or migration has replaced.
 pub(crate) fn safety_backup(backup: &Manifest) -> BackupPin {
     let ends_at_ms = Some(backup.begun_at_ms + TWO_WEEKS_MS);
     BackupPin::new(&backup.id, PinReason::SafetyBackup, ends_at_ms)

@@ -23,6 +23,7 @@ use crate::error::{BackupError, KeyspaceError, catch_panic};
 use crate::host::{BackupEvent, PrefixRestoreResult};
 use crate::jobs::{Job, JobKind};
 use crate::keyspace::KeyReader;
+use crate::pins;
 use crate::snapshots::Snapshots;
 use etcd_keys::Database;
 
@@ -361,6 +362,9 @@ impl PrefixRestore {
         if saved.revision < restore.order.revision {
             return Err(KeyspaceError::Ahead(restore.order.revision, saved.revision));
         }
+        // It alone has the values that are about to be overwritten, so later safety backups must not displace it.
+        self.repository.pin(pins::safety_backup(&saved));
+        self.env.persist().await;
         restore.saved_as = Some(saved.id);
         self.save(&restore).await?;
         self.note(|it| it.saved_as = restore.saved_as);

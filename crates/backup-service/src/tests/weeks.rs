@@ -395,6 +395,11 @@ impl World {
             }
         }
         self.expect_kept(source, 23 * HOUR, "a restore has read it");
+        self.expect_kept(
+            &restore().saved_as.unwrap(),
+            13 * DAY,
+            "it has the values from before a prefix restore",
+        );
     }
 
     async fn crash_member_under_backup(&mut self) {
