@@ -91,6 +91,9 @@ pub(super) async fn unpin(state: &ApiState, id: &str) -> Answer {
             backup.id
         )
     }];
+    backup
+        .notes
+        .extend(super::backups::spare_copy_note(state, &backup.id));
     Ok(answer::result(&backup, true))
 }
 

@@ -36,6 +36,7 @@ use etcd_backup_service::{CheckedBackup, RestoreChoices};
 
 use crate::state::commands::{Actor, Command};
 use etcd_backup_service::BackupError;
+use etcd_planner::view::volumes::Row;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -99,11 +100,34 @@ async fn create(
     Ok(jobs::track(&state, by, request, work, response).await)
 }
 
+/// Warns that a member's volume keeps the data of this backup only as long as the backup is pinned.
+pub(super) fn spare_copy_note(state: &ApiState, id: &str) -> Option<String> {
+    if !state.has_temporary_sandbox() || state.backups.facts().options().store.is_some() {
+        return None;
+    }
+    let published = state.published();
+    let keeps_it = |row: &&Row| {
+        let mut copies = row.volume.contents().copies.iter();
+        copies.any(|copy| copy.backup_id().is_some_and(|backup| backup == id))
+    };
+    let pod = published
+        .volumes
+        .iter()
+        .filter(keeps_it)
+        .find_map(|row| row.slot)?;
+    Some(format!(
+        "The volume of {pod} has a second copy of this data, since the backup is only in the scheduler's sandbox. That copy is \
+         deleted when the backup is unpinned or deleted."
+    ))
+}
+
 async fn show(
     Authorized(GetBackup { id }): Authorized<GetBackup>,
     State(state): State<ApiState>,
 ) -> Answer {
-    Ok(answer::ok(&state.backups.show(&id).await?))
+    let mut backup = state.backups.show(&id).await?;
+    backup.notes.extend(spare_copy_note(&state, &backup.id));
+    Ok(answer::ok(&backup))
 }
 
 async fn delete(
@@ -207,7 +231,8 @@ async fn unpin(
     if dry_run {
         return backup_previews::unpin(&state, &id).await;
     }
-    let backup = state.backups.unpin(&id).await?;
+    let mut backup = state.backups.unpin(&id).await?;
+    backup.notes.extend(spare_copy_note(&state, &backup.id));
     info!(%by, id = backup.id, "unpinned a backup");
     let request = format!("unpin backup {}", backup.id);
     Ok(jobs::record(&state, by, request, answer::ok(&backup)).await)

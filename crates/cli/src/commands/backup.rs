@@ -87,7 +87,7 @@ async fn delete(
             );
             return Err(Failure::NotDone(why));
         }
-        let pins = pins_of(&overview, &backup.id);
+        let pins = pins_of(&overview, &backup.id) + &notes_of(&backup);
         return output.dry_run(&backup, |backup| {
             let cost = backup
                 .deletion_cost
@@ -103,7 +103,8 @@ async fn delete(
     }
     if can_ask() && !yes.is_set {
         let backup = get(client, &request.id).await?;
-        let mut reasons = pins_of(&overview(client).await, &backup.id);
+        let mut reasons =
+            pins_of(&overview(client).await, &backup.id) + &notes_of(&backup);
         if let Some(cost) = backup.deletion_cost {
             reasons += &format!("These will no longer be restorable: {cost}.");
         }
@@ -124,6 +125,15 @@ async fn delete(
 async fn overview(client: &Client) -> BackupOverview {
     let overview = client.call(&ListBackups {}).await;
     overview.unwrap_or_default()
+}
+
+/// One line for each of the scheduler's notes on a backup.
+fn notes_of(backup: &Backup) -> String {
+    backup
+        .notes
+        .iter()
+        .map(|note| format!("note: {note}\n"))
+        .collect()
 }
 
 /// One line for each pin of a backup.
