@@ -214,26 +214,32 @@ impl RestoreChecker {
     /// Checks that the store would take a safety backup beside `source`, the backup or recovery point to restore.
     ///
     /// Without `must_save`, the replaced data can stay on the volumes until the store takes it. The restore is then refused only
-    /// if the operator can make space at once, and the cluster serves meanwhile.
+    /// if the operator can make space at once, and the cluster serves meanwhile. Any other lack of space gives a warning.
     pub(crate) async fn check_can_save(
         &self,
         source: Option<&str>,
         must_save: bool,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Option<String>, BackupError> {
         if !must_save {
             if !self.is_serving() {
-                return Ok(());
+                return Ok(None);
             }
             return match self.check_space_to_save(source).await {
                 Err(refusal @ BackupError::NoSpaceForSafetyBackup { .. }) => Err(refusal),
-                _ => Ok(()),
+                Err(
+                    full @ (BackupError::NoSpace { .. } | BackupError::DiskLimit { .. }),
+                ) => Ok(Some(format!(
+                    "The backup store has no space for the safety backup, so the current data stays on the volumes until it has: {full}."
+                ))),
+                Ok(_) | Err(_) => Ok(None),
             };
         }
         let store = self.check_space_to_save(source).await?;
         store
             .try_writing()
             .await
-            .map_err(|error| BackupError::NotSaved(vec![error.to_string()]))
+            .map_err(|error| BackupError::NotSaved(vec![error.to_string()]))?;
+        Ok(None)
     }
 
     async fn check_space_to_save(

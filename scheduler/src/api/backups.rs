@@ -282,7 +282,7 @@ async fn check(
         fenced: request.fenced,
     })
     .map_err(Refused::bad_request)?;
-    let (remarks, running) =
+    let (mut remarks, running) =
         asking::preview_in_parts(&state, by, command.clone()).await?;
     if let Command::Restore {
         deletes_old,
@@ -299,10 +299,15 @@ async fn check(
         restore_disks::check(&state.published, asked_at, checked.database_bytes, flags)
             .await
             .map_err(|why| Refusal::NotNow(format!("Cannot restore data: {why}")))?;
-        if !without_saving {
-            backups
+        if !without_saving
+            && let Some(warning) = backups
                 .check_can_save(source.as_deref(), deletes_old)
-                .await?;
+                .await?
+        {
+            remarks = Some(match remarks {
+                Some(remarks) => format!("{remarks} {warning}"),
+                None => warning,
+            });
         }
     }
     Ok(answer::ok(&RestoreCheck {

@@ -32,12 +32,12 @@ impl BackupService {
     }
 
     /// Checks that the store would take the safety backup of a restore from `source`. Without `must_save`, the replaced
-    /// data may stay on the volumes, and only a lack of space that an operator can end at once is refused.
+    /// data may stay on the volumes, and only a lack of space that an operator can end at once is refused. Any other gives a warning.
     pub async fn check_can_save(
         &self,
         source: Option<&str>,
         must_save: bool,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Option<String>, BackupError> {
         self.restore.check_can_save(source, must_save).await
     }
 

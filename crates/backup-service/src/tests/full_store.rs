@@ -238,7 +238,8 @@ async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_non
 
     // No deletion makes space for this database, so its data stays on the volumes.
     set_database(50);
-    check().await.unwrap();
+    let warning = check().await.unwrap().unwrap();
+    assert!(warning.contains("stays on the volumes"), "{warning}");
 
     set_database(1);
     set_healthy(false);
