@@ -7,18 +7,18 @@
 //! does, and so does the simulated world in this crate's tests.
 //!
 //! `plan.rs` has the order of one turn. The other files are in layers. A file uses only
-//! its own layer and the layers below: `commands`, `view`, `changes`, `procedure`, `members`,
-//! `places`, `floor`, `copies`, `health`, `turn`, `words`, `model`.
+//! its own layer and the layers below: `status`, `commands`, `plans`, `view`, `changes`, `procedure`, `members`,
+//! `places`, `floor`, `copies`, `health`, `turn`, `waiting`, `model`.
 
 #![forbid(unsafe_code)]
 
 #[macro_use]
-pub mod words;
+pub mod waiting;
 
 mod apply;
 pub mod changes;
 pub mod commands;
-pub mod conditions;
+
 mod copies;
 pub mod cycle;
 mod floor;
@@ -28,9 +28,11 @@ pub mod model;
 mod offers;
 mod places;
 mod plan;
+pub mod plans;
 mod procedure;
+pub mod status;
 pub mod turn;
-pub mod view;
+mod view;
 
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
 pub use changes::lifecycle::rebuild::awaits_backup;
@@ -48,4 +50,4 @@ pub use places::placing::{impossible, room_for_members};
 pub use places::release_guard::ReleaseGround;
 pub use plan::plan;
 pub use turn::decision::Decision;
-pub use words::WaitingReason;
+pub use waiting::WaitingReason;

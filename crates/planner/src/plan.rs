@@ -25,7 +25,7 @@ use crate::places::{giving_back, placing, reserving, surplus};
 use crate::turn::decision::Decision;
 use crate::turn::draft::Draft;
 use crate::view::{explain, other_clusters};
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The event loop plans at least this often. So a forgotten timer costs seconds and not a
 /// whole night.

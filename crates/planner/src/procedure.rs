@@ -10,7 +10,7 @@ use crate::model::plan_command::{PlanCommand, PlanRefusal};
 use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::{LaunchConfig, Target};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// A procedure that operators see as a plan. What it does not say is as in most plans.
 pub(crate) trait Procedure {

@@ -36,7 +36,7 @@ use etcd_backup_service::{CheckedBackup, RestoreChoices};
 
 use crate::state::commands::{Actor, Command};
 use etcd_backup_service::BackupError;
-use etcd_planner::view::volumes::Row;
+use etcd_planner::status::volumes::Row;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()

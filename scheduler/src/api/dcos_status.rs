@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use etcd_api::requests::service::GetDcosStatus;
 use etcd_conditions::{Code, Condition, Verdict};
-use etcd_planner::view::plans::{PlanView, Status};
+use etcd_planner::plans::{PlanView, Status};
 
 use super::{ApiState, Authorized, conditions};
 use crate::state::freshness;

@@ -9,7 +9,7 @@ use etcd_api::debug::{
 use etcd_api::requests::debug::{
     GetDebugPlans, GetOffers, GetOffersV1, GetTaskStatuses, ListReservations,
 };
-use etcd_planner::view::plans::{PlanView, Status, StepView};
+use etcd_planner::plans::{PlanView, Status, StepView};
 
 use super::plans::progress;
 use super::pods::newest_launch;

@@ -6,7 +6,7 @@
 
 use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
-use etcd_planner::view::plans::{PlanView, Status, StepView};
+use etcd_planner::plans::{PlanView, Status, StepView};
 
 use crate::state::published::Published;
 

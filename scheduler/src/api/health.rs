@@ -12,7 +12,7 @@ use etcd_api::requests::service::{GetHealth, GetLiveness, GetQuorum};
 use etcd_conditions::{Code, Condition, explanation};
 use etcd_planner::model::observed::MesosLink;
 use etcd_planner::model::state::MembersPhase;
-use etcd_planner::view::plans::{PlanView, Status};
+use etcd_planner::plans::{PlanView, Status};
 
 use super::{ApiState, Authorized, answer, conditions, status};
 use crate::state::freshness;

@@ -12,7 +12,7 @@ use etcd_api::{DryRun, Message};
 use etcd_conditions::Pod;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanRefusal, PlanVerb};
-use etcd_planner::view::plans::PlanView;
+use etcd_planner::plans::PlanView;
 
 use super::access::judge_scope;
 use super::plans::{DEPLOY, plan_info};

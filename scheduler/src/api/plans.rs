@@ -6,7 +6,7 @@ use axum::response::Response;
 use etcd_api::requests::plans::{GetDeployPlan, GetPlan, ListPlans};
 
 use etcd_api::{PhaseInfo, PlanInfo, StepInfo};
-use etcd_planner::view::plans::{PhaseView, PlanView, Status, StepView};
+use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
 
 use super::refusal::{Answer, Refused};
 use super::routes::Routes;

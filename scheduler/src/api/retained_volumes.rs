@@ -7,7 +7,7 @@ use etcd_api::requests::agents::{ListRetainedVolumes, SaveRetainedVolumes};
 use etcd_api::{Message, retained_volumes as api};
 use etcd_conditions::Pod;
 use etcd_planner::changes::volumes::save::{SaveError, VolumeState};
-use etcd_planner::view::volumes::Row;
+use etcd_planner::status::volumes::Row;
 
 use super::refusal::{Answer, Refusal, Refused};
 use super::{ApiState, Authorized, answer, asking};

@@ -20,7 +20,7 @@ use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::state::{
     Cluster, MembersPhase, Membership, Slot, SnapshotTaken,
 };
-use etcd_planner::view::plans::PlanView;
+use etcd_planner::plans::PlanView;
 
 use super::plans::progress;
 use super::{ApiState, Authorized, alarms, answer, conditions};

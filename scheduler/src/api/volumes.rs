@@ -4,7 +4,7 @@ use axum::extract::State;
 use etcd_api::requests::agents::ListVolumes;
 use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
 use etcd_planner::model::state::{Custody, Owner, Successor};
-use etcd_planner::view::volumes::{Row, ShownCopy};
+use etcd_planner::status::volumes::{Row, ShownCopy};
 
 use super::refusal::Answer;
 use super::{ApiState, Authorized, answer};

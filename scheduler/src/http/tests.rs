@@ -11,7 +11,7 @@ use etcd_launch::SlotName;
 use etcd_planner::model::observed::{MesosLink, Probe, TaskState};
 use etcd_planner::model::refusal::OfferRefusal;
 use etcd_planner::model::state::{Cluster, EndKind, LaunchEnd, Volume};
-use etcd_planner::words::OffersRefused;
+use etcd_planner::waiting::OffersRefused;
 use etcd_planner::{Model, Timestamp, WaitingReason};
 use serde_json::{Value, json};
 use tempfile::TempDir;

@@ -22,8 +22,8 @@ use etcd_planner::model::observed::{
 use etcd_planner::model::offer::{AgentFacts, AgentId};
 use etcd_planner::model::seen::Restarts;
 use etcd_planner::model::state::{EndKind, OperationId, Slot, TargetId};
-use etcd_planner::view::plans::{PlanView, plans};
-use etcd_planner::view::volumes::{self, Row};
+use etcd_planner::plans::{PlanView, plans};
+use etcd_planner::status::volumes::{self, Row};
 use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
 
@@ -228,7 +228,7 @@ impl Published {
         let healthy = serving.map(|(pod, _)| *pod).collect();
         let plans = plans(model, &waiting);
         Published {
-            conditions: etcd_planner::conditions::all(
+            conditions: etcd_planner::status::checks::all(
                 model,
                 &waiting,
                 service_waiting.as_ref(),

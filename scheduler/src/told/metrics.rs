@@ -12,7 +12,7 @@ use etcd_conditions::Condition;
 use etcd_planner::model::alarm::{Alarm, AlarmKind};
 use etcd_planner::model::effect::Operation;
 use etcd_planner::model::observed::{MesosLink, OfferStream};
-use etcd_planner::view::plans::Status;
+use etcd_planner::plans::Status;
 use etcd_planner::{Effect, Outcome};
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;

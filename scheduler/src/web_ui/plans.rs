@@ -4,7 +4,7 @@ use etcd_api::requests::Scope;
 use etcd_conditions::{Code, Subject};
 use etcd_planner::WaitingReason;
 use etcd_planner::model::overrides::PlanName;
-use etcd_planner::view::plans::{PhaseView, PlanView, Status, StepView};
+use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
 use maud::{Markup, html};
 
 use super::actions::button;

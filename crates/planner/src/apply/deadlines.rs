@@ -12,7 +12,7 @@ use crate::model::Model;
 use crate::model::overrides::PlanName;
 use crate::model::state::RestoreSource;
 use crate::model::waits::{Overdue, ProgressMark, Wait};
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// A reason that is gone for less is only between two attempts. Passes are at most 5 s apart, so after a longer gap
 /// the scheduler itself has been suspended.

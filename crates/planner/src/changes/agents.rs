@@ -19,7 +19,7 @@ use crate::model::state::{
     ReplaceCause, ReplaceOptions, Slot, Volume,
 };
 use crate::model::time::Timestamp;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// Why a command for an agent is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -19,7 +19,7 @@ use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Older hashes say nothing about an alarm that is raised now.
 const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);

@@ -25,7 +25,7 @@ use crate::model::overrides::PlanName;
 use crate::model::state::{Failures, PersistedState, RoundEnd, Stage, Step};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 mod asking;
 mod disk_room;

@@ -10,7 +10,7 @@ use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
 use crate::model::state::{PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 pub(crate) struct Plan;
 

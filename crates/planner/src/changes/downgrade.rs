@@ -19,7 +19,7 @@ use crate::model::programs::EtcdVersion;
 use crate::model::retries::Call;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// Asks etcd to downgrade, and returns what members still have to do for it.
 pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {

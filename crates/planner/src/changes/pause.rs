@@ -14,7 +14,7 @@ use crate::model::Model;
 use crate::model::observed::TaskState;
 use crate::model::state::{Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
-use crate::words::{WaitingReason, WouldLoseQuorum};
+use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a pod cannot be paused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

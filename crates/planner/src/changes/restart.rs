@@ -14,7 +14,7 @@ use crate::model::state::{
     MembersPhase, NewPlace, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
 };
 use crate::turn::draft::Draft;
-use crate::words::{WaitingReason, WouldLoseQuorum};
+use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a restart would never end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

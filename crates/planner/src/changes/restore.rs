@@ -22,7 +22,7 @@ use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::state::{Lifecycle, PersistedState, RestoreSource, RestoreStage};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 pub(crate) struct Plan;
 

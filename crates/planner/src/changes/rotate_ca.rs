@@ -25,7 +25,7 @@ use crate::model::state::{Authority, PersistedState, Rotation, RotationStage, Sl
 use crate::model::time::Timestamp;
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Mesos may lose the message.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);

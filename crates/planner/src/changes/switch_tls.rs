@@ -22,7 +22,7 @@ use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::LaunchConfig;
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 pub(crate) struct Plan;
 

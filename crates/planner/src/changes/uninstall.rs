@@ -20,7 +20,7 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// How long lost agents are waited for. Only a running agent can unreserve its resources.
 const WAIT_FOR_LOST_AGENTS: Duration = Duration::from_secs(600);

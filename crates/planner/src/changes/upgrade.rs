@@ -20,7 +20,7 @@ use crate::model::target::LaunchConfig;
 use crate::model::versions;
 use crate::model::versions::Way;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// An older snapshot is taken again before the first member is changed, since it lacks
 /// recent writes. Taking a snapshot and moving the leadership take less time than this.

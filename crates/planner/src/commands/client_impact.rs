@@ -8,7 +8,7 @@ use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Network;
-use crate::words::RENEWS_LEASES;
+use crate::waiting::RENEWS_LEASES;
 
 /// Where clients reach a voter, unless that is a name which moves with the pod.
 fn address(slot: &Slot) -> Option<String> {

@@ -24,7 +24,7 @@ use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
     MaintenanceRequest, NewPlace, ReplaceCause, ReplaceOptions, TargetId,
 };
-use crate::words::WouldLoseQuorum;
+use crate::waiting::WouldLoseQuorum;
 
 impl Command {
     /// Judges the command. Returns the event that carries it out, and what the operator should
@@ -237,7 +237,7 @@ fn preview_replacement(
     let mut text =
         preview.text + &addresses + &client_impact::of_stop(model, [pod].into_iter());
     if model.state.is_authentication_enabled() {
-        text = format!("{text} {}", crate::words::ENDS_PASSWORD_SESSIONS);
+        text = format!("{text} {}", crate::waiting::ENDS_PASSWORD_SESSIONS);
     }
     text
 }

@@ -28,8 +28,8 @@ pub use crate::model::plan_command::PlanRefusal;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
-use crate::view::plans;
-use crate::view::plans::{PhaseView, PlanView, Status, StepView};
+use crate::plans;
+use crate::plans::{PhaseView, PlanView, Status, StepView};
 
 /// Judges a command by the SDK's rules.
 ///

@@ -11,7 +11,7 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Drains the member that stops next during the last seconds of settling.
 pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {

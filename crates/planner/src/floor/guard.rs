@@ -17,7 +17,7 @@ use crate::model::observed::MemberSeen;
 use crate::model::offer::{AgentId, TaskId};
 use crate::model::state::{MembersPhase, RestartRequest, Slot, StopCause};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Why a stop costs no quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

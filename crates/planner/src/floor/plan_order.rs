@@ -9,7 +9,7 @@ use etcd_launch::SlotName;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
 use crate::model::state::{EndKind, PersistedState};
 use crate::model::target::Target;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The plan that the pod belongs to now: recovery once its deployment is complete.
 pub(crate) fn plan_of(state: &PersistedState, index: SlotName) -> PlanName {

@@ -5,7 +5,7 @@ use etcd_launch::SlotName;
 use crate::health::{certificates, clocks, links};
 use crate::model::Model;
 use crate::model::state::StopCause;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Why the member would stay down. One that `is_unresponsive` has nothing left to lose.
 pub(crate) fn obstacle(

@@ -14,7 +14,7 @@ use crate::model::member_status::{Gap, MemberStatus, Symptom};
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::state::{PersistedState, Slot, StopCause};
 use crate::turn::draft::Draft;
-use crate::words::{WaitingReason, WouldLoseQuorum};
+use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// The member is stopped after this time even if it still leads. etcd also hands over the
 /// leadership when it gets SIGTERM.

@@ -13,7 +13,7 @@ use crate::model::retries::Call;
 use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Whether a member reports its own data as corrupt, or corrupt data of an unknown
 /// member.

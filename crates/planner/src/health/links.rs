@@ -14,7 +14,7 @@ use crate::health::planned;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::time::Timestamp;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// etcd dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);

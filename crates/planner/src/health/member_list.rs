@@ -12,7 +12,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::state::Membership;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// etcd refuses a membership change unless its peers have been connected for five seconds
 /// (`HealthInterval`). An earlier request would only fill its log.

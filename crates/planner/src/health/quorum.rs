@@ -9,7 +9,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::PersistedState;
 use crate::turn::draft::Draft;
-use crate::words::StopWouldCostQuorum;
+use crate::waiting::StopWouldCostQuorum;
 
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(

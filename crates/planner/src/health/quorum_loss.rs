@@ -17,7 +17,7 @@ use crate::model::offer::{AgentId, Hostname};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::state::{PersistedState, Placement, Slot, VolumeFault};
 use crate::model::time::Timestamp;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Members with the largest databases start and elect a leader within this time.
 const DEADLOCKED_AFTER: Duration = Duration::from_secs(300);

@@ -18,7 +18,7 @@ use crate::model::retries::Call;
 use crate::model::state::{Enrolled, Membership, PlacementStage};
 use crate::places::placing;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// The agent of a pod that waits to join offers its volume again every few seconds.
 const OFFERED_WITHIN: Duration = Duration::from_secs(10);

@@ -8,7 +8,7 @@ use crate::model::programs::Programs;
 use crate::model::state::{EndKind, PersistedState, Slot, UpdateFailure};
 use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// After this many failed starts in a row a launch configuration counts as failed, before its time limit.
 pub(crate) const FAILED_STARTS: u32 = 3;

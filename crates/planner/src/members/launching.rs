@@ -20,7 +20,7 @@ use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
 use crate::places::{amounts, lent_memory, reserving, surplus, volume_size};
 use crate::turn::draft::{Draft, DraftAccept};
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Launches every pod that has a member id, an offer of its reserved resources, and no
 /// running task.

@@ -16,7 +16,7 @@ use crate::model::effect::Effect;
 use crate::model::finding::ProbeResult;
 use crate::model::state::Enrolled;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 impl Draft<'_> {
     /// The peer URL of a pod at its present place.

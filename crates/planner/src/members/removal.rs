@@ -10,7 +10,7 @@ use crate::health::member_list;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The members that have to leave although they may be healthy, with the reason for operators.
 pub(crate) type DueRemovals = BTreeMap<SlotName, String>;

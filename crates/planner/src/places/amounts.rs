@@ -10,7 +10,7 @@ use crate::model::state::{Placement, Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// If offers lack a requested reservation for this long, it was not made.
 pub(super) const NOT_RESERVED_AFTER: Duration = Duration::from_secs(10);

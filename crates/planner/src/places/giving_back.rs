@@ -22,7 +22,7 @@ use crate::model::offer::{OfferId, OperationId, ReservationId};
 use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{Lifecycle, Membership, PersistedState, Slot, Volume};
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// A member that barely works gives a good answer now and then. So only one that was healthy in
 /// every answer for this long may displace another member, or its data.

@@ -15,7 +15,7 @@ use crate::model::retries::OperationKind;
 use crate::model::state::{EndKind, Slot};
 use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Time between two requests for the same memory.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);

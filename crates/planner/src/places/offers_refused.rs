@@ -7,7 +7,7 @@ use crate::model::offer::{AgentFacts, AgentId, PortRange, ReservationId, Reserve
 use crate::model::refusal::{self, OfferRefusal};
 use crate::model::state::{MembersPhase, PersistedState};
 use crate::turn::draft::Draft;
-use crate::words::{OffersRefused, PortCause};
+use crate::waiting::{OffersRefused, PortCause};
 
 /// The refusals of a pod, with what is known of their causes.
 pub(crate) fn explained(

@@ -41,7 +41,7 @@ use crate::places::constraints::Spot;
 use crate::places::{constraints, earlier_service, fallback, offers_refused};
 use crate::turn::decision::OfferOutcome;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// How many results are described in a turn. The others are only counted.
 const OUTCOMES_IN_FULL: usize = 100;

@@ -14,7 +14,7 @@ use crate::places::amounts::{
     NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
 };
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The same for an agent that makes no offers at all.
 const SILENT_AFTER: Duration = Duration::from_secs(60);

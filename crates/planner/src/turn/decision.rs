@@ -11,7 +11,7 @@ use crate::model::offer::{AgentId, Hostname, ReservationId};
 use crate::model::refusal::OfferRefusal;
 use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The next safe effects, and why other things wait.
 #[must_use = "a decision that nobody carries out or shows is lost"]

@@ -15,7 +15,7 @@ use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{PersistedState, Placement, Slot};
 use crate::model::time::{FreshNames, Timestamp, Turn};
 use crate::turn::decision::{Decision, Judged};
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// The unchanged model, and the state, effects and reasons as they develop.
 pub(crate) struct Draft<'m> {

@@ -18,7 +18,7 @@ use crate::model::state::{Membership, PlacementStage, Slot};
 use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::view::{other_clusters, risks};
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// etcd accepts no client any more when it has so many files less than its limit. It opens some for a
 /// moment only.

@@ -20,7 +20,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);
     let decision = run.decides();
     let plans = plans(&run.model, &decision.waiting);
-    etcd_planner::conditions::all(
+    etcd_planner::status::checks::all(
         &run.model,
         &decision.waiting,
         decision.service_waiting.as_ref(),

@@ -13,7 +13,7 @@ use etcd_planner::model::state::{
     AvoidedAgent, Membership, NewPlace, ReplaceMethod, ReplaceOptions, Replacement,
     Volume,
 };
-use etcd_planner::words::Cause;
+use etcd_planner::waiting::Cause;
 
 use super::changes::settle;
 use super::lost_hosts::{facts, offer_of, take_turn};

@@ -11,7 +11,6 @@ use etcd_launch::{
     ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, Report, RoomReport, SlotName,
     SupersededIdentity,
 };
-use etcd_planner::conditions::{self, command_for};
 use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound};
 use etcd_planner::model::backup_proof::{BackupCheck, BackupProof, Storage};
 use etcd_planner::model::effect::Operation;
@@ -21,7 +20,8 @@ use etcd_planner::model::observed::{TaskEnd, TaskState};
 use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::model::state::{Holds, VolumeBackup};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::view::plans::plans;
+use etcd_planner::plans::plans;
+use etcd_planner::status::checks::{self, command_for};
 use etcd_planner::{Effect, Event, Model, Outcome, Timestamp, adopt_remaining};
 
 use super::lost_hosts::{facts, offer_of_place};

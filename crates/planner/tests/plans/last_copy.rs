@@ -106,7 +106,7 @@ fn it_stays_if_the_voters_have_lost_their_data_and_is_reseeded_from() {
     hosts.power_on(OLD_AGENT);
     assert!(hosts.destroyed.is_empty());
     assert_eq!(advised(&hosts), [Action::Reseed { pod: Pod(POD) }]);
-    let rows = etcd_planner::view::volumes::rows(&hosts.run.model).into_iter();
+    let rows = etcd_planner::status::volumes::rows(&hosts.run.model).into_iter();
     let shown = rows.flat_map(|row| row.copies).map(|copy| copy.custody);
     assert!(
         shown.eq([Some(Custody::Unsaved)]),

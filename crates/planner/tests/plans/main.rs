@@ -85,7 +85,7 @@ use etcd_planner::model::state::{
     PersistedState, Placement, PlacementStage, Slot, SlotFields, TargetId, UpdateFailure,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
-use etcd_planner::view::plans::plans;
+use etcd_planner::plans::plans;
 use etcd_planner::{Event, Model, Target, Timestamp, Turn, plan};
 
 const NOW: Timestamp = Timestamp(1_000_000);

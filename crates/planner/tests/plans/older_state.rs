@@ -89,7 +89,7 @@ fn conditions(run: &mut Run) -> Vec<Condition> {
     let decision = run.decide_without_absorbing();
     let plans = plans(&run.model, &decision.waiting);
     let service = decision.service_waiting.as_ref();
-    etcd_planner::conditions::all(&run.model, &decision.waiting, service, &plans)
+    etcd_planner::status::checks::all(&run.model, &decision.waiting, service, &plans)
 }
 
 #[test]

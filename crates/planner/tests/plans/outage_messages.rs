@@ -33,8 +33,12 @@ fn a_new_scheduler_does_not_call_the_members_down() {
     let old = Service::healthy(3).model;
     let model = Model::new(old.target_id, old.target, old.state);
     let waiting = BTreeMap::new();
-    let conditions =
-        etcd_planner::conditions::all(&model, &waiting, None, &plans(&model, &waiting));
+    let conditions = etcd_planner::status::checks::all(
+        &model,
+        &waiting,
+        None,
+        &plans(&model, &waiting),
+    );
     assert_eq!(
         Verdict::of(&conditions),
         Verdict::Changing,

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use etcd_conditions::Code;
+use etcd_planner::Effect;
 use etcd_planner::changes::restore::disk_space;
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{RestoreSource, Volume};
-use etcd_planner::view::volumes;
-use etcd_planner::{Effect, conditions};
+use etcd_planner::status::checks;
+use etcd_planner::status::volumes;
 
 use super::lost_hosts::offer_of_place;
 use super::resizing::Run;
@@ -45,7 +46,7 @@ fn check_backups(run: &mut Run, check: &BackupCheck) {
 
 fn codes(run: &Run) -> Vec<Code> {
     let waiting = BTreeMap::new();
-    let all = conditions::all(&run.model, &waiting, None, &plans(&run.model, &waiting));
+    let all = checks::all(&run.model, &waiting, None, &plans(&run.model, &waiting));
     all.iter().map(|condition| condition.code).collect()
 }
 

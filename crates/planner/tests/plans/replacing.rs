@@ -134,7 +134,7 @@ fn elsewhere_or_not_at_all() {
     assert!(pod.launch().unwrap().stop_asked.is_none());
     let why = pod.replacement().given_up().unwrap();
     assert!(why.contains("Add an agent"), "{why}");
-    let plans = etcd_planner::view::plans::plans(&model, &Default::default());
+    let plans = etcd_planner::plans::plans(&model, &Default::default());
     let recovery = plans.iter().find(|plan| plan.name == "recovery").unwrap();
     let undone = format!("etcd-2 was not replaced: {why}");
     assert_eq!(recovery.left_undone, [undone]);

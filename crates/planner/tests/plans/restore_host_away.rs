@@ -1,12 +1,13 @@
 //! Restores with a host that is off, or with little space, and what they leave behind.
 
+use etcd_planner::Effect;
 use etcd_planner::changes::restore::disk_space::{self, Flags};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::state::{
     Initiator, MembersPhase, Paused, RestoreSource, StopCause, Volume,
 };
-use etcd_planner::view::plans::Status;
-use etcd_planner::{Effect, conditions};
+use etcd_planner::plans::Status;
+use etcd_planner::status::checks;
 
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
@@ -95,15 +96,14 @@ fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
     let decision = run.decides();
     let plans = plans(&run.model, &decision.waiting);
     let service_waiting = decision.service_waiting.as_ref();
-    let conditions =
-        conditions::all(&run.model, &decision.waiting, service_waiting, &plans);
+    let conditions = checks::all(&run.model, &decision.waiting, service_waiting, &plans);
     let stop = conditions
         .iter()
         .flat_map(|condition| &condition.remedies)
         .flat_map(|remedy| &remedy.actions)
         .find(|action| action.to_string() == "`plan stop restore`");
     let stop = stop.unwrap_or_else(|| panic!("{conditions:?}"));
-    send(&mut run, conditions::command_for(stop).unwrap());
+    send(&mut run, checks::command_for(stop).unwrap());
     drop(run.decides());
     assert_eq!(run.restore_plan().errors.len(), 1);
 }

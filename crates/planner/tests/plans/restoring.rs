@@ -288,7 +288,7 @@ fn a_backup_that_cannot_be_restored_changes_nothing() {
     run.model.apply(Event::EffectDone { id, outcome }, NOW);
     let decision = plan(&run.model, &turn_at(NOW));
     assert_eq!(decision.state.cluster(), run.model.state.cluster());
-    let plans = etcd_planner::view::plans::plans(&run.model, &decision.waiting);
+    let plans = etcd_planner::plans::plans(&run.model, &decision.waiting);
     let shown = plans.iter().find(|plan| plan.name == "restore").unwrap();
     assert_eq!((shown.phases.len(), shown.errors.len()), (0, 1));
     let stage = decision.state.restore().unwrap().stage.clone();

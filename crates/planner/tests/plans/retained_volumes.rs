@@ -68,7 +68,7 @@ fn discard(hosts: &mut Hosts) -> Option<String> {
 }
 
 fn state(hosts: &Hosts) -> VolumeState {
-    etcd_planner::view::volumes::rows(&hosts.run.model)
+    etcd_planner::status::volumes::rows(&hosts.run.model)
         .into_iter()
         .find(|row| row.slot.is_none())
         .unwrap()
@@ -283,7 +283,7 @@ fn the_next_scheduler_continues_a_save_and_destroys_nothing_before_its_end() {
 #[test]
 fn the_list_shows_the_custody_that_holds_now() {
     let custodies = |hosts: &Hosts| -> Vec<Option<Custody>> {
-        let rows = etcd_planner::view::volumes::rows(&hosts.run.model).into_iter();
+        let rows = etcd_planner::status::volumes::rows(&hosts.run.model).into_iter();
         rows.flat_map(|row| row.copies)
             .map(|copy| copy.custody)
             .collect()
@@ -298,7 +298,7 @@ fn the_list_shows_the_custody_that_holds_now() {
         custodies(&hosts),
         [None, None, None, Some(Custody::Unsaved)]
     );
-    let row = etcd_planner::view::volumes::rows(&hosts.run.model)
+    let row = etcd_planner::status::volumes::rows(&hosts.run.model)
         .pop()
         .unwrap();
     assert_eq!(
@@ -407,7 +407,7 @@ fn released() -> Hosts {
 }
 
 fn outlook(hosts: &Hosts) -> &'static str {
-    let rows = etcd_planner::view::volumes::rows(&hosts.run.model);
+    let rows = etcd_planner::status::volumes::rows(&hosts.run.model);
     rows.last().unwrap().outlook
 }
 
@@ -494,7 +494,7 @@ fn the_release_of_a_volume_says_that_its_backup_is_only_in_a_sandbox() {
 #[test]
 fn a_destroyed_volume_is_no_longer_shown_unless_it_is_offered_again() {
     let is_shown = |hosts: &Hosts| {
-        let rows = etcd_planner::view::volumes::rows(&hosts.run.model);
+        let rows = etcd_planner::status::volumes::rows(&hosts.run.model);
         let has_condition = hosts
             .conditions
             .iter()

@@ -11,7 +11,7 @@ use etcd_planner::model::state::{
     Custody, DataCopy, Initiator, MemberData, Paused, RestoreSource, RestoreStage,
     Volume, VolumeBackup,
 };
-use etcd_planner::view::notes::notes;
+use etcd_planner::status::checks::notes::notes;
 use etcd_planner::{Decision, Effect};
 
 use super::resizing::{Run, whole};
@@ -182,7 +182,7 @@ impl Run {
         }
     }
 
-    pub(super) fn restore_plan(&self) -> etcd_planner::view::plans::PlanView {
+    pub(super) fn restore_plan(&self) -> etcd_planner::plans::PlanView {
         let plans = plans(&self.model, &BTreeMap::new());
         plans.into_iter().find(|it| it.name == "restore").unwrap()
     }
@@ -789,7 +789,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
     assert!(requests[&2].export.is_some());
     run.upload_ends(Ok(()));
     assert!(
-        etcd_planner::view::notes::notes(&run.model)
+        etcd_planner::status::checks::notes::notes(&run.model)
             .concat()
             .contains("newer log entries")
     );

@@ -126,7 +126,7 @@ impl Service {
                 self.effects.push(effect);
             }
             let plans = plans(&self.model, &waiting);
-            self.conditions = etcd_planner::conditions::all(
+            self.conditions = etcd_planner::status::checks::all(
                 &self.model,
                 &waiting,
                 service_waiting.as_ref(),

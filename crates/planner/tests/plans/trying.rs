@@ -4,7 +4,7 @@ use etcd_launch::{FORMAT, PodGeneration, TrialAnswer, TrialVerdict};
 use etcd_planner::Effect;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
-use etcd_planner::words::WaitingReason;
+use etcd_planner::waiting::WaitingReason;
 
 use super::changes::untried;
 use super::*;

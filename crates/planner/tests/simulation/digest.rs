@@ -11,7 +11,7 @@ use std::io::Write as _;
 
 use etcd_conditions::{Condition, Verdict};
 use etcd_launch::SlotName;
-use etcd_planner::view::plans::{PlanView, Status};
+use etcd_planner::plans::{PlanView, Status};
 use etcd_planner::{Effect, Event, WaitingReason};
 
 mod effects;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_admin::{EtcdError, TlsFiles};
 use etcd_planner::model::evidence::ClientCheckError;
-use etcd_planner::words::UNKNOWN_ISSUER;
+use etcd_planner::waiting::UNKNOWN_ISSUER;
 use x509_parser::prelude::parse_x509_certificate;
 
 use super::client::{Client, Connection};

@@ -10,7 +10,7 @@ use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{MemberAnswer, MemberSeen, NoAnswer, Probe};
 use etcd_planner::model::programs::EtcdVersion;
-use etcd_planner::words::{Cause, WaitingReason};
+use etcd_planner::waiting::{Cause, WaitingReason};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;

@@ -12,7 +12,7 @@ use etcd_launch::SlotName;
 use etcd_launch::spec::bare_host;
 use etcd_planner::model::observed::{CertificateSeen, CertificatesSeen};
 use etcd_planner::model::state::Authority;
-use etcd_planner::words::UNKNOWN_ISSUER;
+use etcd_planner::waiting::UNKNOWN_ISSUER;
 use etcd_planner::{Event, Timestamp};
 use rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,

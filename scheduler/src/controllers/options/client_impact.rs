@@ -5,7 +5,7 @@ use etcd_launch::SlotName;
 use etcd_planner::Target;
 use etcd_planner::changes::rollout::{Outage, Prerequisite, Rollout};
 use etcd_planner::model::target::LaunchConfig;
-use etcd_planner::words::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
+use etcd_planner::waiting::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
 
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;

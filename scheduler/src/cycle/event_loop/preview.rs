@@ -3,7 +3,7 @@
 use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::words::RENEWS_LEASES;
+use etcd_planner::waiting::RENEWS_LEASES;
 use etcd_planner::{Event, Model, WaitingReason, plan};
 
 use super::{EventLoop, turn_at};

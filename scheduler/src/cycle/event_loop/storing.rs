@@ -94,7 +94,7 @@ impl EventLoop {
             let reason = WaitingReason::NoStore { why };
             let mut conditions = shown.conditions.clone();
             conditions.retain(|condition| condition.code != reason.condition_code());
-            conditions.splice(..0, etcd_planner::conditions::of_service(&reason));
+            conditions.splice(..0, etcd_planner::status::checks::of_service(&reason));
             *shown = Arc::new(Published {
                 at: clock::now(),
                 taken: Instant::now(),

@@ -2,7 +2,7 @@
 
 use etcd_api::What;
 use etcd_planner::model::state::TargetId;
-use etcd_planner::words::Cause;
+use etcd_planner::waiting::Cause;
 
 use super::*;
 use crate::adapters::store::StoredTarget;

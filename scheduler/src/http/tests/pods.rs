@@ -3,7 +3,7 @@
 use etcd_planner::changes::pause::PauseRefusal;
 use etcd_planner::changes::replacement::{CancelRefusal, ReplaceRefusal};
 use etcd_planner::model::state::{Initiator, NewPlace, Paused, ReplaceOptions};
-use etcd_planner::words::WouldLoseQuorum;
+use etcd_planner::waiting::WouldLoseQuorum;
 
 use super::*;
 use crate::state::commands::Taken;

@@ -13,7 +13,7 @@ use etcd_planner::model::state::{
     Cluster, EndKind, Launch, MembersPhase, Membership, PersistedState, Placement,
     PlacementStage, Slot, Stage, StopCause,
 };
-use etcd_planner::words::Cause;
+use etcd_planner::waiting::Cause;
 
 use super::NewEvent;
 use super::faults::Faults;

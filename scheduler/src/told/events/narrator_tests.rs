@@ -468,7 +468,7 @@ fn sentences_of_wait(model: &Model, reason: WaitingReason) -> Vec<String> {
 #[test]
 fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
     use etcd_planner::model::state::{Round, Stage, Step};
-    use etcd_planner::words::Cause;
+    use etcd_planner::waiting::Cause;
     let texts = |stage: Stage, what: Cause| {
         let mut model = samples::healthy_model();
         let step = Step {

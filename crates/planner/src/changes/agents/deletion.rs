@@ -11,7 +11,7 @@ use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Turn;
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// Why a host may not be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

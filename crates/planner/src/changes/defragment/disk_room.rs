@@ -15,7 +15,7 @@ use crate::model::Model;
 use crate::model::observed::DiskRoom;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// Free space needed beside the second file. etcd continues to write its log, and
 /// allocates a whole segment of 64 MB at a time.

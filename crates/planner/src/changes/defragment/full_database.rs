@@ -13,7 +13,7 @@ use crate::model::effect::{CompactionScope, Effect};
 use crate::model::state::Stage;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// The size of live data must not change for this long before a compaction counts as
 /// done. etcd confirms a compaction at once and removes the data later.

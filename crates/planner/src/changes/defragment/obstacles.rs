@@ -13,7 +13,7 @@ use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
 use crate::model::state::{Failures, Stage};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Whether the next attempt at a `request` has to wait. Reports the reason.
 pub(super) fn has_to_wait(

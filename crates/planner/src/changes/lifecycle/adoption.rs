@@ -36,7 +36,7 @@ use crate::model::state::{
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// The state of a service that was found.
 ///

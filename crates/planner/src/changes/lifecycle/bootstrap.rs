@@ -20,7 +20,7 @@ use crate::model::state::{
 };
 use crate::model::target::MissingProtection;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// More than etcd commits. A raft index derived from the clock is therefore above those of all earlier
 /// clusters, also of those that the persisted state does not know.

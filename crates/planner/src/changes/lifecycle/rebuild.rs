@@ -16,7 +16,7 @@ use crate::model::state::{
 };
 use crate::model::target::Target;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(15);
 

@@ -16,7 +16,7 @@ use crate::model::state::{
 };
 use crate::places::giving_back;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Whichever of the two voters stays down for this long leaves.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,7 +10,7 @@ use crate::model::state::{
     LossCause, Membership, ReplaceInput, ReplaceMethod, Slot, StopCause,
 };
 use crate::turn::draft::Draft;
-use crate::words::{StopWouldCostQuorum, WaitingReason};
+use crate::waiting::{StopWouldCostQuorum, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_up, obstacle) =

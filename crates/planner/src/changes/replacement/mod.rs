@@ -44,7 +44,7 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// How long offers of other agents are awaited.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);

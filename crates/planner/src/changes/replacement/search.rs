@@ -10,7 +10,7 @@ use crate::health::member_list;
 use crate::model::state::{ReplaceCause, ReplaceInput, ReplaceRequest};
 use crate::places::offers_refused;
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequest) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);

@@ -10,7 +10,7 @@ use crate::model::assessment::Assessment;
 use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
-use crate::words::{WaitingReason, WouldLoseQuorum};
+use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -24,7 +24,7 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;

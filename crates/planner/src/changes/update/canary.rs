@@ -6,7 +6,7 @@ use crate::members::launch_config;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::state::{PersistedState, Slot};
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// Why no further member is updated: the canary has yet to prove healthy, or to be approved.
 pub(super) fn obstacle(

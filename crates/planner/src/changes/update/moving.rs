@@ -14,7 +14,7 @@ use crate::model::state::{
 };
 use crate::places::placing;
 use crate::turn::draft::Draft;
-use crate::words::Cause;
+use crate::waiting::Cause;
 
 /// A pod whose old member has left looks for this long for an agent that fits the new options.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);

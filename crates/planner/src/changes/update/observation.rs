@@ -10,7 +10,7 @@ use crate::members::launch_config;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::state::{Slot, UpdateInput};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// No update times out this soon after a subscription, while Mesos may still be reporting the tasks.
 const RECONCILIATION_TIME: Duration = Duration::from_secs(30);

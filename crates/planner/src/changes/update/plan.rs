@@ -14,7 +14,7 @@ use crate::model::state::{PersistedState, Slot, Slots, UpdateInput};
 use crate::model::target::{LaunchConfig, Target};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 pub(crate) struct Plan;
 

@@ -22,7 +22,7 @@ use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 use crate::places::{amounts, offers_refused, placing, reserving};
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// An older offer does not show what the agent has free now.
 const OFFER_IS_FRESH: Duration = Duration::from_secs(60);

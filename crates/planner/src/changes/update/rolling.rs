@@ -21,7 +21,7 @@ use crate::model::target::LaunchConfig;
 use crate::places::{amounts, spare_copy};
 use crate::procedure::{Next, Procedure};
 use crate::turn::draft::Draft;
-use crate::words::{Cause, WaitingReason};
+use crate::waiting::{Cause, WaitingReason};
 
 /// A pod that has to be restarted.
 pub(crate) struct Due {

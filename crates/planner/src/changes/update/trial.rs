@@ -25,7 +25,7 @@ use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
 use crate::turn::draft::Draft;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// A check takes seconds, mostly to download another etcd.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);

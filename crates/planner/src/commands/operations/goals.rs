@@ -16,7 +16,7 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
 use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
-use crate::view::plans::{self, PlanView, Status};
+use crate::plans::{self, PlanView, Status};
 
 /// How far an operation is that still runs.
 #[derive(Clone, Debug, PartialEq, Eq)]

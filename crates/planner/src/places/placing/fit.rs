@@ -16,7 +16,7 @@ use crate::model::state::Placement;
 use crate::model::target::Target;
 use crate::places::constraints::Spot;
 use crate::places::offers_refused;
-use crate::words::PortCause;
+use crate::waiting::PortCause;
 
 /// The CPUs, memory and ROOT disk of each agent, whoever uses them. An agent without an entry counts as large enough.
 pub type AgentTotals = BTreeMap<AgentId, Bundle>;

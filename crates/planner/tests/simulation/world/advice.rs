@@ -3,8 +3,8 @@
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save;
-use etcd_planner::conditions::command_for;
 use etcd_planner::model::state::VolumeFault;
+use etcd_planner::status::checks::command_for;
 
 use super::shut_out::OBEDIENT;
 use super::{TaskPhase, World};
@@ -181,7 +181,8 @@ impl World {
                 self.has_wal(pod.0)
             }
             Action::SaveVolume { pod } => {
-                let volumes = etcd_planner::view::volumes::rows(&self.model).into_iter();
+                let volumes =
+                    etcd_planner::status::volumes::rows(&self.model).into_iter();
                 let left = volumes
                     .filter(|row| row.slot.is_none())
                     .map(|row| row.volume);

@@ -8,9 +8,9 @@ use etcd_conditions::Action;
 use etcd_launch::{
     ClusterId, LaunchSpec, LogPosition, MemberId, SlotName, SupersededIdentity,
 };
-use etcd_planner::conditions::command_for;
 use etcd_planner::model::offer::ReservationId;
 use etcd_planner::model::state::{MemberData, Membership, PersistedState};
+use etcd_planner::status::checks::command_for;
 
 use super::{Agent, World};
 use crate::etcd::Wal;

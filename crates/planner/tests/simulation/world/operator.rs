@@ -778,7 +778,7 @@ impl World {
             release.judge(&self.model, String::new()),
             Err(CommandRefusal::Release(_))
         );
-        let has_failed = etcd_planner::view::volumes::rows(&self.model)
+        let has_failed = etcd_planner::status::volumes::rows(&self.model)
             .iter()
             .any(|row| row.volume.pod().slot() == pod && row.state.failure().is_some());
         if is_refused || has_failed {

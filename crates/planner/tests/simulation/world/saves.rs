@@ -8,7 +8,7 @@ use etcd_planner::Event;
 use etcd_planner::changes::volumes::save::{self, VolumeState};
 use etcd_planner::model::offer::{ReservationId, TaskId};
 use etcd_planner::model::state::{Custody, VolumeBackup};
-use etcd_planner::view::volumes;
+use etcd_planner::status::volumes;
 
 use super::{World, lost_state};
 use crate::etcd::Wal;

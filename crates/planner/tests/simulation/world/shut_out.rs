@@ -2,11 +2,11 @@
 
 use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
-use etcd_planner::conditions::command_for;
 use etcd_planner::model::command::Command;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::state::{MemberData, MembersPhase};
+use etcd_planner::status::checks::command_for;
 
 use super::*;
 

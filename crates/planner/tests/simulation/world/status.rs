@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::SlotName;
+use etcd_planner::WaitingReason;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::view::plans;
-use etcd_planner::{WaitingReason, conditions};
+use etcd_planner::plans;
+use etcd_planner::status::checks;
 
 use super::World;
 use super::hidden_faults::SEEN_WITHIN_TICKS;
@@ -54,14 +55,14 @@ impl World {
 
     fn conditions_of(&self, (waiting, service_waiting): &Reasons) -> Vec<Condition> {
         let plans = plans::plans(&self.model, waiting);
-        conditions::all(&self.model, waiting, service_waiting.as_ref(), &plans)
+        checks::all(&self.model, waiting, service_waiting.as_ref(), &plans)
     }
 
     /// No pass of a history with only planned work reports a fault.
     pub(super) fn check_pass(&mut self, reasons: &Reasons) -> Result<(), String> {
         let (waiting, service_waiting) = (&reasons.0, reasons.1.as_ref());
         let plans = plans::plans(&self.model, waiting);
-        let conditions = conditions::all(&self.model, waiting, service_waiting, &plans);
+        let conditions = checks::all(&self.model, waiting, service_waiting, &plans);
         if let Some(digest) = &mut self.digest {
             digest.add_waiting(waiting, service_waiting);
             digest.add_status(self.tick, &conditions);

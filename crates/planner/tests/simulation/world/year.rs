@@ -1,7 +1,7 @@
 //! A year in a data centre with three zones. The operator types only what `status` names. Between two
 //! events the clock jumps.
 
-use etcd_planner::view::notes::notes;
+use etcd_planner::status::checks::notes::notes;
 
 use super::*;
 

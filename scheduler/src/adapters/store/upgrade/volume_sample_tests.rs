@@ -2,7 +2,7 @@
 
 use etcd_planner::changes::volumes::save::VolumeState;
 use etcd_planner::model::state::Custody;
-use etcd_planner::view::volumes::{self, Row};
+use etcd_planner::status::volumes::{self, Row};
 use etcd_planner::{Model, PersistedState};
 use serde_json::{Value, json};
 

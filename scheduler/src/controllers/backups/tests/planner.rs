@@ -9,7 +9,7 @@ use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{
     Custody, DataCopy, RestoreSource, Volume, VolumeBackup,
 };
-use etcd_planner::view::volumes;
+use etcd_planner::status::volumes;
 use mesos_v1::v1::{self, TaskState};
 use tokio::time::timeout;
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use etcd_conditions::Remedy;
 use etcd_launch::{ClusterId, LogPosition, SlotName};
 
-use super::kept_volumes;
 use crate::changes::volumes::release;
 use crate::changes::volumes::save::{self, VolumeState};
 use crate::health::quorum;
@@ -15,6 +14,7 @@ use crate::model::state::{
     VolumeFault,
 };
 use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
+use crate::view::kept_volumes;
 
 /// One volume of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::{PhaseView, PlanView, Status, StepView, Strategy};
 use crate::model::Model;
 use crate::model::overrides::{PhaseName, PlanName};
 use crate::model::state::Uninstall;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The plan. Steps that are done are not listed.
 pub(super) fn plan(

@@ -12,8 +12,8 @@ use crate::model::assessment::Assessment;
 use crate::model::state::{Initiator, NewPlace, Slot};
 use crate::places::placing::fit;
 use crate::places::{earlier_service, lent_memory};
-use crate::view::plans::PlanView;
-use crate::words::WaitingReason;
+use crate::plans::PlanView;
+use crate::waiting::WaitingReason;
 
 fn condition(subject: impl Into<Subject>, reason: &WaitingReason) -> Condition {
     let (cause, remedies) = reason.cause_and_remedies();

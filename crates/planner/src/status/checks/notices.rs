@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
+use super::notes;
 use crate::changes::replacement;
 use crate::changes::volumes::save;
 use crate::model::Model;
@@ -13,8 +14,9 @@ use crate::model::state::{
     NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
 use crate::places::{exclusion, placing};
-use crate::view::plans::left_undone;
-use crate::view::{kept_volumes, notes, volumes};
+use crate::plans::left_undone;
+use crate::status::volumes;
+use crate::view::kept_volumes;
 
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions = notes::conditions(model);

@@ -10,7 +10,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::state::{PersistedState, Round, Stage, Step};
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 const PLAN: PlanName = PlanName::Maintenance;
 

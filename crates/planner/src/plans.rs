@@ -17,7 +17,7 @@ use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 pub(crate) mod left_undone;
 mod maintenance;

@@ -6,7 +6,7 @@
 /// A [`WaitingReason`]: its code, then its sentence as for `format!`.
 macro_rules! waits {
     ($code:ident, $($text:tt)+) => {
-        $crate::words::WaitingReason::Said {
+        $crate::waiting::WaitingReason::Said {
             code: etcd_conditions::Code::$code.name(),
             text: format!($($text)+),
         }
@@ -16,7 +16,7 @@ macro_rules! waits {
 /// A [`Cause`], as for `format!`.
 macro_rules! cause {
     ($($text:tt)+) => {
-        $crate::words::Cause::Said(format!($($text)+))
+        $crate::waiting::Cause::Said(format!($($text)+))
     };
 }
 

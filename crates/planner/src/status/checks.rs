@@ -6,6 +6,7 @@ mod failed_update;
 mod failing;
 mod flapping;
 mod members;
+pub mod notes;
 mod notices;
 mod open_files;
 mod overdue;
@@ -35,9 +36,9 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
 use crate::model::state::{Lifecycle, NewPlace};
-use crate::view::plans::PlanView;
+use crate::plans::PlanView;
 use crate::view::{kept_volumes, other_clusters, risks};
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// Every condition that holds, the most urgent first.
 ///

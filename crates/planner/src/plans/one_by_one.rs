@@ -15,7 +15,7 @@ use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::state::Slot;
 use crate::view::kept_volumes;
-use crate::words::WaitingReason;
+use crate::waiting::WaitingReason;
 
 /// The phase of a plan that restarts one member after the other.
 pub(super) fn restarting(

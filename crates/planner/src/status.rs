@@ -1,0 +1,4 @@
+//! What operators see of the service.
+
+pub mod checks;
+pub mod volumes;
