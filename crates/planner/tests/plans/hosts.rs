@@ -319,7 +319,7 @@ impl Hosts {
         let effects = self.run.model.absorb(decision, self.run.now);
         let model = &self.run.model;
         self.conditions =
-            conditions::all(model, &waiting, outage.as_ref(), &plans(model, &waiting));
+            checks::all(model, &waiting, outage.as_ref(), &plans(model, &waiting));
         for (id, effect) in effects {
             if effect.awaits_result() {
                 self.apply(Event::EffectDone {
