@@ -74,7 +74,8 @@ impl Digest {
         service: Option<&WaitingReason>,
     ) {
         if let Some(reason) = service {
-            self.add_line(format_args!("service waits: {} {reason}", reason.code()));
+            // Its text is that of a condition, which is added with the status.
+            self.add_line(format_args!("service waits: {}", reason.code()));
         }
         for (pod, reason) in pods {
             self.add_line(format_args!("{pod} waits: {} {reason}", reason.code()));
