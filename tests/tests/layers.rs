@@ -60,10 +60,7 @@ fn check(heading: &str, directory: &str) {
         let code = code.filter(|line| !line.trim_start().starts_with("//"));
         for used in code.flat_map(|line| line.split("crate::").skip(1)) {
             imports += 1;
-            // The model holds this state without access to it: only so can its fields be private to their writer.
-            let is_held =
-                module == "model::seen.rs" && used.starts_with("health::history::");
-            if !is_held && depth(used).is_none_or(|used| used < own) {
+            if depth(used).is_none_or(|used| used < own) {
                 upward.push(format!("{module} uses crate::{used}"));
             }
         }
@@ -95,6 +92,67 @@ fn executor() {
 #[test]
 fn cli() {
     check("## CLI layers", "crates/cli/src");
+}
+
+/// The production code of a directory, by the paths of its files.
+fn production_code(directory: &str) -> Vec<(String, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("..")
+        .join(directory);
+    let mut files = Vec::new();
+    for file in sources(root.clone()) {
+        let path = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        if path.ends_with(".rs") && !path.contains("test") {
+            let text = fs::read_to_string(&file).unwrap();
+            let code = text.split("mod tests {").next().unwrap();
+            files.push((path.to_owned(), code.to_owned()));
+        }
+    }
+    files
+}
+
+/// One probe does not say whether a member serves, so decisions use the assessment of `health/`.
+#[test]
+fn only_health_reads_single_probes() {
+    for (path, code) in production_code("crates/planner/src") {
+        if path == "model/history.rs" {
+            continue;
+        }
+        let writes = code.contains(".probes.") || code.contains(".unavailable_since =");
+        assert!(!writes || path == "health/history.rs", "{path}");
+        assert!(
+            !code.contains("last_probe()") || path.starts_with("health/"),
+            "{path}"
+        );
+        assert!(
+            !code.contains("last_answers()") || path.starts_with("status/"),
+            "{path}"
+        );
+    }
+}
+
+/// A component that made a condition would bypass the simulation, and one that read a condition would steer by advice.
+#[test]
+fn only_status_makes_conditions_and_only_interfaces_read_them() {
+    let makes = |code: &str| {
+        code.contains("Condition::new(") || code.contains("Condition::of_service(")
+    };
+    for (path, code) in production_code("crates/planner/src") {
+        assert!(
+            path.starts_with("status") || !code.contains("Condition"),
+            "{path}"
+        );
+    }
+    for (path, code) in production_code("scheduler/src") {
+        assert!(!makes(&code), "{path} makes a condition");
+        let is_interface = ["api/", "web_ui/", "told/"]
+            .iter()
+            .any(|layer| path.starts_with(layer));
+        assert!(
+            is_interface || !code.contains(".conditions"),
+            "{path} reads conditions"
+        );
+    }
 }
 
 /// These calls would resolve host names with libc, which asks all name servers at once in the

@@ -1,6 +1,6 @@
 //! What an operator should do first. `dcos-etcd status` and the page show it below the headline.
 
-use etcd_conditions::{Code, Condition, Pod, Remedy, accepted, advice};
+use etcd_conditions::{Condition, accepted, advice};
 
 use crate::status::ServiceStatus;
 
@@ -53,20 +53,10 @@ pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
     })
 }
 
-/// The condition of a member whose WAL fsyncs take this long.
-#[must_use]
-pub fn slow_disk(pod: Pod, host: &str, fsync_ms: u64) -> Condition {
-    let cause = format!(
-        "The disk of {pod} was slow in the last minute: a WAL fsync took {fsync_ms} ms on average, and should take less than 10 ms"
-    );
-    let remedy = format!(
-        "Stop other work on the disk of agent {host}, or give members dedicated disks with node.disk_type"
-    );
-    Condition::new(Code::SlowDisk, pod.0, cause).with([Remedy::manual(remedy)])
-}
-
 #[cfg(test)]
 mod tests {
+    use etcd_conditions::{Code, Remedy};
+
     use super::*;
     use crate::summary::tests::status;
 

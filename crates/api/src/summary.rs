@@ -695,10 +695,11 @@ pub(crate) mod tests {
         );
         check(
             |status| {
-                let pod = "etcd-0".to_owned().try_into().unwrap();
-                status
-                    .conditions
-                    .push(crate::next_step::slow_disk(pod, "a", 200));
+                let pod: etcd_conditions::Pod = "etcd-0".to_owned().try_into().unwrap();
+                status.conditions.push(
+                    Condition::new(Code::SlowDisk, pod.0, "slow")
+                        .with([etcd_conditions::Remedy::manual("Stop other work")]),
+                );
             },
             Safety::AtRisk,
         );

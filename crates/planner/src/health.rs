@@ -18,6 +18,7 @@ pub mod planned;
 pub mod quorum;
 pub(crate) mod quorum_loss;
 pub(crate) mod readings;
+pub(crate) mod risks;
 pub mod serving;
 pub mod tolerance;
 mod witness_table;

@@ -7,13 +7,10 @@
 //! does, and so does the simulated world in this crate's tests.
 //!
 //! `plan.rs` has the order of one turn. The other files are in layers. A file uses only
-//! its own layer and the layers below: `status`, `commands`, `plans`, `view`, `changes`, `procedure`, `members`,
+//! its own layer and the layers below: `status`, `commands`, `plans`, `changes`, `procedure`, `members`,
 //! `places`, `floor`, `copies`, `health`, `turn`, `waiting`, `model`.
 
 #![forbid(unsafe_code)]
-
-#[macro_use]
-pub mod waiting;
 
 mod apply;
 pub mod changes;
@@ -21,6 +18,7 @@ pub mod commands;
 
 mod copies;
 pub mod cycle;
+mod explain;
 mod floor;
 pub mod health;
 mod members;
@@ -32,9 +30,10 @@ pub mod plans;
 mod procedure;
 pub mod status;
 pub mod turn;
-mod view;
+pub mod waiting;
 
 pub use changes::lifecycle::adoption::{adopt, adopt_remaining};
+pub use changes::lifecycle::backup_comparison::clusters_to_compare;
 pub use changes::lifecycle::rebuild::awaits_backup;
 pub use changes::update::rolling::restart_order;
 pub use health::newer_members::is_unknown_member_task;

@@ -41,6 +41,7 @@ pub mod effect;
 pub mod event;
 pub mod evidence;
 pub(crate) mod finding;
+pub(crate) mod history;
 pub(crate) mod interruptions;
 pub mod inventory;
 pub mod member_status;

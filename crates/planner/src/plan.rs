@@ -20,12 +20,11 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::observed::MesosLink;
 use crate::model::time::Turn;
-use crate::offers;
 use crate::places::{giving_back, placing, reserving, surplus};
 use crate::turn::decision::Decision;
 use crate::turn::draft::Draft;
-use crate::view::{explain, other_clusters};
-use crate::waiting::WaitingReason;
+use crate::waiting::{ServiceFault, WaitingReason};
+use crate::{explain, offers};
 
 /// The event loop plans at least this often. So a forgotten timer costs seconds and not a
 /// whole night.
@@ -89,18 +88,19 @@ fn decide(draft: &mut Draft<'_>) {
 fn report_without_master(draft: &mut Draft<'_>, why: &str) {
     draft.service_waiting = Some(match draft.model.observed.not_adopted.clone() {
         Some(why) => WaitingReason::NotAdopted { why },
-        None => waits!(NotConnected, "not connected to a Mesos master: {why}"),
+        None => WaitingReason::NotConnected {
+            why: why.to_owned(),
+        },
     });
     explain::explain(draft);
 }
 
 /// Why the state may be older than the cluster's members.
 fn outdated_state(model: &Assessment<'_>) -> Option<WaitingReason> {
-    if let Some(condition) = other_clusters::of_newer_members(model) {
-        return Some(condition.into());
+    if newer_members::tasks(model).next().is_some() {
+        return Some(WaitingReason::Fault(ServiceFault::OutdatedState));
     }
-    newer_members::awaits_tasks(model)
-        .then(|| waits!(Reconciling, "waiting for Mesos to list the service's tasks"))
+    newer_members::awaits_tasks(model).then_some(WaitingReason::AwaitingTaskList)
 }
 
 /// Every procedure would act on members and volumes that are no longer what the state says, so the planner only reports.
@@ -179,7 +179,6 @@ fn restart_members(draft: &mut Draft<'_>) {
 fn maintain_databases(draft: &mut Draft<'_>) {
     defragment::maintain(draft);
     alarms::disarm_where_there_is_room(draft);
-    alarms::explain_full_databases(draft);
 }
 
 /// Last, since the earlier phases decide who is launched, and with what. Members come before readers and a verification.

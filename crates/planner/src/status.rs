@@ -1,4 +1,113 @@
 //! What operators see of the service.
+//!
+//! [`status`] is pure. The API, the web UI, the metrics, the events and the simulation all show its result, so the
+//! simulation tests the advice that operators get. No decision reads that result.
+//!
+//! | file | job |
+//! |---|---|
+//! | `facts.rs` | the typed facts that the scheduler adds to the model |
+//! | `checks.rs` | the list of all checks, each of which finds conditions |
+//! | `explanations.rs` | the table of which condition explains which |
+//! | `advice.rs` | validates the remedies, and gives each fault a next step |
+//! | `health.rs` | the members' health, which expires |
 
-pub mod checks;
+mod advice;
+mod candidates;
+mod checks;
+mod explanations;
+pub mod facts;
+pub mod health;
+mod input;
+mod remedies;
 pub mod volumes;
+
+use std::collections::BTreeMap;
+
+pub use checks::backups::STORE_NOT_IN_FILE;
+pub use checks::role::quota_shortage;
+use etcd_conditions::{Code, Condition, Verdict};
+use etcd_launch::SlotName;
+pub use facts::SchedulerFacts;
+pub use remedies::command_for;
+
+use self::health::Health;
+use self::input::Input;
+use crate::commands::judging::refused_advice;
+use crate::health::assess;
+use crate::model::Model;
+use crate::plans::{self, PlanView};
+use crate::waiting::WaitingReason;
+
+/// The state of the service, as every interface shows it.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// The worst impact of all conditions.
+    pub verdict: Verdict,
+    /// Every condition that holds, the most urgent first.
+    pub conditions: Vec<Condition>,
+    /// Why the service as a whole waits.
+    pub service_wait: Option<ServiceWait>,
+    /// The plans, `deploy` first.
+    pub plans: Vec<PlanView>,
+    /// The health of the members and of their quorum.
+    pub health: Health,
+    /// For each waiting pod, the commands that would be refused now, each with the reason.
+    pub refused_commands: BTreeMap<SlotName, BTreeMap<String, String>>,
+}
+
+/// The service's waiting reason, with the cause and the advice of its condition if a check has those.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceWait {
+    /// The code of the waiting reason.
+    pub code: Code,
+    /// The sentences for operators.
+    pub text: String,
+}
+
+/// Computes all that operators see, from the model after a pass and from what only the scheduler knows.
+#[must_use]
+pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
+    let model = &assess(model);
+    let plans = plans::plans(model, &facts.waiting);
+    let input = Input::new(model, facts, &plans);
+    let found = checks::run(&input);
+    let conditions = advice::complete(&input, explanations::apply(&input, &found));
+    let waiting_pods = facts.waiting.keys();
+    Status {
+        verdict: Verdict::of(&conditions),
+        service_wait: facts
+            .service_waiting
+            .as_ref()
+            .map(|reason| ServiceWait::of(reason, &conditions)),
+        health: Health::of(model, facts.assessment_age),
+        refused_commands: waiting_pods
+            .map(|pod| (*pod, refused_advice(model, *pod)))
+            .collect(),
+        conditions,
+        plans,
+    }
+}
+
+impl Status {
+    /// The faults of a pod.
+    pub fn faults_of(&self, pod: SlotName) -> impl Iterator<Item = &Condition> {
+        let conditions = self.conditions.iter();
+        conditions
+            .filter(move |condition| condition.is_fault() && condition.pod() == Some(pod))
+    }
+}
+
+impl ServiceWait {
+    fn of(reason: &WaitingReason, conditions: &[Condition]) -> Self {
+        let described = match reason {
+            WaitingReason::Fault(fault) => conditions
+                .iter()
+                .find(|condition| fault.is_described_by(condition.code)),
+            _ => None,
+        };
+        ServiceWait {
+            code: reason.condition_code(),
+            text: described.map_or_else(|| reason.to_string(), ToString::to_string),
+        }
+    }
+}

@@ -1,43 +1,40 @@
 //! Why something waits. Nothing waits without one of these.
 //!
-//! A sentence that only one place says is written there, with `waits!` or `cause!`. Those here are said
-//! in several places, or the code asks for them. The scheduler's `sentences.txt` lists all.
+//! A procedure states a fact, and this module has its sentence. The scheduler's `sentences.txt` lists them all.
 
-/// A [`WaitingReason`]: its code, then its sentence as for `format!`.
-macro_rules! waits {
-    ($code:ident, $($text:tt)+) => {
-        $crate::waiting::WaitingReason::Said {
-            code: etcd_conditions::Code::$code.name(),
-            text: format!($($text)+),
-        }
-    };
-}
-
-/// A [`Cause`], as for `format!`.
-macro_rules! cause {
-    ($($text:tt)+) => {
-        $crate::waiting::Cause::Said(format!($($text)+))
-    };
-}
-
+mod adoption;
 mod advice;
 mod cause;
+mod codes;
+mod details;
 mod offers_refused;
 mod quorum_cost;
+mod retained_volume;
+mod service_fault;
 
 use std::collections::BTreeMap;
 
+pub(crate) use adoption::silent_with_restored_cas;
+pub(crate) use advice::group_by_error;
 pub use cause::Cause;
-use etcd_conditions::{Code, Condition};
-use etcd_launch::SlotName;
+pub use details::{
+    ClockSkew, LaunchStep, LinkFailure, MemoryShortage, RestoreStep, SaveProgress,
+    StagingProgress,
+};
+use etcd_launch::{ClusterId, MemberId, SlotName};
 pub use offers_refused::{OffersRefused, PortCause};
 pub use quorum_cost::{StopWouldCostQuorum, WouldLoseQuorum};
+pub use retained_volume::{
+    ReleaseChoice, RetainedState, RetainedVolume, SaveChoice, SaveResult,
+};
+pub use service_fault::ServiceFault;
 use thiserror::Error;
 
 use crate::model::adoption::NotAdopted;
-use crate::model::offer::Hostname;
+use crate::model::offer::{Hostname, Megabytes, TaskId};
 use crate::model::overrides::{Interruption, PlanName, PlanPart};
 use crate::model::refusal::{self, OfferRefusal};
+use crate::model::state::Initiator;
 use crate::model::target::MissingProtection;
 use crate::model::time::Timestamp;
 
@@ -45,8 +42,6 @@ use crate::model::time::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum WaitingReason {
-    #[error("{text}")]
-    Said { code: &'static str, text: String },
     // Mesos and its offers.
     #[error("{why}. The members keep running, and nothing is started or stopped")]
     NoStore { why: String },
@@ -84,23 +79,54 @@ pub enum WaitingReason {
          it is active again"
     )]
     AgentDeactivated { hostname: Hostname },
+    #[error("not connected to a Mesos master: {why}")]
+    NotConnected { why: String },
+    #[error("waiting for Mesos to list the service's tasks")]
+    AwaitingTaskList,
+    #[error(
+        "Mesos has drained agent {hostname}. The member starts there again when the agent is active again"
+    )]
+    AgentDrained { hostname: Hostname },
+    #[error("Mesos does not list agent {hostname}, which has the pod's reservation")]
+    AgentNotListed { hostname: Hostname },
+    #[error("waiting for agent {hostname} to confirm the reservation")]
+    ReservationUnconfirmed { hostname: Hostname },
+    #[error("waiting to repeat a Mesos operation: {why}")]
+    RetryingOperation { why: String },
+    #[error("{}", self.explanation())]
+    EarlierService { hosts: Vec<Hostname> },
 
     // What operators have told plans and pods.
     #[error("{}", self.explanation())]
     Interrupted { part: PlanPart, by: String },
-    #[error(
-        "{by} has paused the pod, and etcd does not run. Resume it with `debug pod resume`"
-    )]
-    Paused { by: String },
+    #[error("{}", self.explanation())]
+    Paused {
+        pod: SlotName,
+        by: Initiator,
+        /// The task that runs without etcd, once there is one.
+        task: Option<TaskId>,
+    },
     #[error("{}", self.explanation())]
     NotStarted { plan: PlanName },
     #[error("waiting for the step of {pod}, which comes first")]
     EarlierStep { pod: SlotName },
     #[error("{}", self.explanation())]
     AwaitsApproval { part: PlanPart },
+    #[error("{}", self.explanation())]
+    ClientsSwitch { scheme: &'static str },
+    #[error("{}", self.explanation())]
+    ClientsRenew,
+    #[error("{}", self.explanation())]
+    RetainedVolume(Box<RetainedVolume>),
 
     #[error("the member gets no certificates: {why}")]
     NoCertificates { why: String },
+    #[error(
+        "the member would get no certificates, since the scheduler's clock is {skew} that of its host"
+    )]
+    ClockSkew { skew: ClockSkew },
+    #[error("the member's binaries cannot be fetched: {why}")]
+    BinariesMissing { why: String },
 
     // Other members.
     #[error("waiting for {busy}: one member at a time")]
@@ -117,6 +143,8 @@ pub enum WaitingReason {
     },
     #[error("waiting for an agent for {}: all initial members start together", listed(.pods))]
     OtherInitialMembers { pods: Vec<SlotName> },
+    #[error("moving leadership to member {to}")]
+    MovingLeader { to: MemberId },
 
     // New options.
     #[error("{}", self.explanation())]
@@ -125,6 +153,16 @@ pub enum WaitingReason {
     UpdateFailed { why: String, is_rolled_back: bool },
     #[error("before the upgrade: {why}")]
     BeforeAnotherEtcd { why: Cause },
+    #[error("the update stopped at {pod}: {why}")]
+    UpdateStopped { pod: SlotName, why: String },
+    #[error("the new options need another agent, and the member cannot move: {refusal}")]
+    CannotMove { refusal: String },
+    #[error("the member cannot get the wanted etcd: {why}")]
+    EtcdRefused { why: String },
+    #[error(
+        "waiting for etcd's authentication to match the options, which needs all voters"
+    )]
+    SwitchingAuthentication,
 
     // Other sizes.
     #[error("{}", self.explanation())]
@@ -149,6 +187,20 @@ pub enum WaitingReason {
     RoomUnknown { hostname: Hostname },
     #[error("reserving {wanted} more on agent {hostname}")]
     Growing { hostname: Hostname, wanted: String },
+    #[error(
+        "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. The member cannot move now: \
+         {why}"
+    )]
+    CannotGrowOrMove {
+        hostname: Hostname,
+        wanted: String,
+        lacking: String,
+        why: String,
+    },
+    #[error("agent {hostname} did not reserve more resources, and is asked again: {why}")]
+    GrowthRefused { hostname: Hostname, why: String },
+    #[error("waiting for agent {hostname} to resize the volume to {size}")]
+    ResizingVolume { hostname: Hostname, size: Megabytes },
 
     // Another member in its place.
     #[error(
@@ -165,14 +217,18 @@ pub enum WaitingReason {
     MembershipUnsettled { why: Cause },
     #[error("the member cannot be removed yet: {why}")]
     RemovalBlocked { why: Cause },
+    #[error("learner, {behind} log entries behind the leader")]
+    LearnerCatchingUp { behind: u64 },
+    #[error("removing the member from the cluster: {why}")]
+    RemovingMember { why: String },
 
     // Its own task.
     #[error("starting: {phase}")]
-    Launching { phase: String },
+    Launching { phase: LaunchStep },
     #[error("etcd is stopping")]
     Stopping,
     #[error("etcd is not healthy: {why}")]
-    NotHealthy { why: String },
+    NotHealthy { why: Cause },
     #[error("failed {}, and is tried again within 5 minutes: {last}", times(.failures))]
     BackOff {
         until: Timestamp,
@@ -183,6 +239,45 @@ pub enum WaitingReason {
     DataBehind { why: String, failures: u32 },
     #[error("data damaged: reset or replace the pod (failed {}: {why})", times(.failures))]
     DataDamaged { why: String, failures: u32 },
+    #[error("launching again after a failure: {why}")]
+    LaunchingAgain { why: String },
+    #[error("the member is joining, and still answers as a learner")]
+    StillLearner,
+    #[error("the volume is checked again within 5 minutes: it has no data")]
+    VolumeEmpty,
+    #[error("the volume is checked again within 5 minutes: {why}")]
+    DataMissing { why: String },
+    #[error("stale data, and no quorum to copy it from: {why}")]
+    DataBehindWithoutQuorum { why: String },
+    #[error("data damaged, and no quorum to copy it from: {why}")]
+    DataDamagedWithoutQuorum { why: String },
+    #[error("the member could not start again, since its data files were deleted")]
+    DataDeleted,
+    #[error("not started, since cluster {cluster} may be newer")]
+    LaterClusterRuns { cluster: ClusterId },
+    #[error("{}", self.explanation())]
+    TooLittleMemory(MemoryShortage),
+
+    // A restore.
+    #[error("checking the newest backup, for backup.restore_from")]
+    CheckingNewestBackup,
+    #[error("{step}. Nothing has stopped yet")]
+    PreparingRestore { step: RestoreStep },
+    #[error("waiting for the restore, whose data the members are staging")]
+    RestoreIsStaging,
+    #[error(
+        "{pod} has just been started, and may bring the quorum back. The current data is not saved, so the \
+         restore waits some seconds"
+    )]
+    QuorumMayReturn { pod: SlotName },
+    #[error(
+        "finding out which volumes have the newest data. The members with it start first"
+    )]
+    ComparingVolumes,
+    #[error("saving the data from before the restore: {progress}")]
+    SavingReplacedData { progress: SaveProgress },
+    #[error("waiting for the backup to restore")]
+    AwaitingBackup { has_check_failed: bool },
 
     // The whole cluster.
     #[error("all members stop, and the cluster is re-bootstrapped: {why}")]
@@ -191,90 +286,16 @@ pub enum WaitingReason {
     NoBackupToRestore { why: String },
     #[error("{}", self.explanation())]
     Unprotected { missing: Vec<MissingProtection> },
-    #[error("no quorum: {what}")]
-    NoQuorum { what: String },
     #[error("{}", self.explanation())]
-    ShutOut { is_served: bool, members: String },
-    #[error("{why}")]
-    DataDiffers { why: Cause },
+    ShutOut {
+        is_served: bool,
+        /// The members that do not answer, each with the error of its probe.
+        silent: Vec<(SlotName, String)>,
+    },
     #[error("{what}")]
     Maintenance { what: Cause },
-    #[error("{what}")]
-    NoSpace { what: String },
-}
-
-impl WaitingReason {
-    /// A short fixed name, for metrics and JSON.
-    pub fn code(&self) -> &'static str {
-        match self {
-            WaitingReason::Said { code, .. } => code,
-            _ => self.condition_code().name(),
-        }
-    }
-
-    /// Its row in the table of conditions.
-    pub fn condition_code(&self) -> Code {
-        match self {
-            WaitingReason::Said { code, .. } => Code::named(code),
-            WaitingReason::NoStore { .. } => Code::NoStore,
-            WaitingReason::Reconciling => Code::Reconciling,
-            WaitingReason::NotAdopted { .. } => Code::NotAdopted,
-            WaitingReason::NoOffer { .. } => Code::NoOffer,
-            WaitingReason::AgentsNotListed => Code::AgentsNotListed,
-            WaitingReason::CollectingOffers { .. } => Code::CollectingOffers,
-            WaitingReason::Uninstalling { .. } => Code::Uninstalling,
-            WaitingReason::Uninstalled { .. } => Code::Uninstalled,
-            WaitingReason::CannotBePlaced { .. } => Code::CannotBePlaced,
-            WaitingReason::OffersRefused(_) => Code::NoSuitableOffer,
-            WaitingReason::OwnResourcesNotOffered { .. } => Code::OwnResourcesNotOffered,
-            WaitingReason::Interrupted { .. } => Code::Interrupted,
-            WaitingReason::Paused { .. } => Code::Paused,
-            WaitingReason::WaitingForOthers { .. } => Code::OthersNotWell,
-            WaitingReason::TryingOptions { .. } => Code::TryingOptions,
-            WaitingReason::NoRoomToGrow { .. } => Code::NoRoomToGrow,
-            WaitingReason::NoPlaceToMove { .. } => Code::NoPlaceToMove,
-            WaitingReason::LookingElsewhere { .. } => Code::LookingElsewhere,
-            WaitingReason::NoAgentLeft { .. } => Code::NoAgentLeft,
-            WaitingReason::RoomUnknown { .. } => Code::RoomUnknown,
-            WaitingReason::Growing { .. } => Code::Growing,
-            WaitingReason::UpdateFailed { .. } => Code::UpdateFailed,
-            WaitingReason::NotStarted { .. } => Code::NotStarted,
-            WaitingReason::EarlierStep { .. } => Code::EarlierStep,
-            WaitingReason::AwaitsApproval { .. } => Code::AwaitsApproval,
-            WaitingReason::NoCertificates { .. } => Code::NoCertificates,
-            WaitingReason::OtherInitialMembers { .. } => Code::OtherFounders,
-            WaitingReason::BackOff { .. } => Code::BackOff,
-            WaitingReason::DataBehind { .. } => Code::DataBehind,
-            WaitingReason::DataDamaged { .. } => Code::DataDamaged,
-            WaitingReason::DataDiffers { .. } => Code::DataDiffers,
-            WaitingReason::BeforeAnotherEtcd { .. } => Code::BeforeAnotherEtcd,
-            WaitingReason::Launching { .. } => Code::Launching,
-            WaitingReason::NoBackupToRestore { .. } => Code::NoBackupToRestore,
-            WaitingReason::Unprotected { .. } => Code::Unprotected,
-            WaitingReason::NoQuorum { .. } => Code::NoQuorum,
-            WaitingReason::ShutOut { .. } => Code::ShutOut,
-            WaitingReason::NotHealthy { .. } => Code::NotHealthy,
-            WaitingReason::AgentUnreachable { .. } => Code::AgentUnreachable,
-            WaitingReason::AgentDeactivated { .. } => Code::AgentDeactivated,
-            WaitingReason::StopWouldCostQuorum { .. } => Code::StopWouldCostQuorum,
-            WaitingReason::OneAtATime { .. } => Code::OneAtATime,
-            WaitingReason::Maintenance { .. } => Code::Maintenance,
-            WaitingReason::NoSpace { .. } => Code::NoSpace,
-            WaitingReason::Stopping => Code::Stopping,
-            WaitingReason::AbandoningBirth { .. } => Code::AbandoningBirth,
-            WaitingReason::RemovalBlocked { .. } => Code::RemovalBlocked,
-            WaitingReason::MembershipUnsettled { .. } => Code::MembershipUnsettled,
-        }
-    }
-}
-
-impl From<Condition> for WaitingReason {
-    fn from(condition: Condition) -> Self {
-        WaitingReason::Said {
-            code: condition.code.name(),
-            text: condition.to_string(),
-        }
-    }
+    #[error("{0}")]
+    Fault(ServiceFault),
 }
 
 impl From<StopWouldCostQuorum> for WaitingReason {

@@ -26,6 +26,7 @@ use etcd_planner::model::state::{
     Cluster, Enrolled, IdLabel, Incarnation, Launch, Membership, Placement,
     PlacementStage, Slot, SlotFields,
 };
+use etcd_planner::status::{SchedulerFacts, status};
 use etcd_planner::{Event, Model, Timestamp};
 
 use crate::observing::ObserveAt;
@@ -50,7 +51,9 @@ fn check(voters: &str, expected: &str) {
     let now = T0.plus(Duration::from_secs(10));
     model.apply(Event::Tick, now);
     let decision = decide(&model, now);
-    let said = decision.service_waiting.map(|reason| reason.to_string());
+    let said = status(&model, &SchedulerFacts::after(&decision))
+        .service_wait
+        .map(|wait| wait.text);
     assert_eq!(said.unwrap_or_default(), expected, "{voters}");
     let stops = |effect: &etcd_planner::Effect| {
         use etcd_planner::Effect::{Kill, Release, RemoveMember};

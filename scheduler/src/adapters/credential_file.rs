@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use etcd_conditions::{Code, Condition, Remedy};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::{oneshot, watch};
@@ -81,15 +80,6 @@ impl Changes {
     pub(crate) async fn next_or_retry(&mut self) {
         let _ = tokio::time::timeout(RETRY_INTERVAL, self.next()).await;
     }
-}
-
-/// The condition of a file whose previous content stays in force. `why` names the file and its option.
-pub(crate) fn unusable(why: &str) -> Condition {
-    let cause = format!("The scheduler still uses the previous credentials: {why}");
-    let remedy = Remedy::manual(
-        "Correct the file before the scheduler restarts. It is read again by itself",
-    );
-    Condition::of_service(Code::CredentialsUnusable, cause).with([remedy])
 }
 
 /// Lets schedulers compare their secrets. It stays in ZooKeeper, and is never shown.
@@ -209,10 +199,6 @@ impl<T> CredentialFile<T> {
     pub(crate) fn failure(&self) -> Option<String> {
         self.current();
         lock(&self.state).failure.clone()
-    }
-
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        self.failure().as_deref().map(unusable)
     }
 }
 

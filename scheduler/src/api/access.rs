@@ -408,7 +408,7 @@ mod tests {
                 );
             }
             assert_eq!(
-                access.token_file().unwrap().condition().is_none(),
+                access.token_file().unwrap().failure().is_none(),
                 is_usable,
                 "{content:?}"
             );

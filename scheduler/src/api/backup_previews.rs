@@ -18,7 +18,7 @@ pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Ans
         ));
     }
     let published = state.published();
-    if published.healthy.is_empty() {
+    if published.status.health.healthy.is_empty() {
         notes.push(
             "No member is healthy now, and the backup needs one. See `status`."
                 .to_owned(),

@@ -67,7 +67,7 @@ pub(crate) async fn status(
 
 /// The authorities of the members. Those of an earlier service have others than this scheduler has made.
 fn in_use(published: &Published) -> Result<Authority, Refusal> {
-    match &published.service_waiting {
+    match &published.facts.service_waiting {
         Some(why @ WaitingReason::NotAdopted { .. }) => {
             Err(Refusal::NoCertificate(why.to_string()))
         }

@@ -11,7 +11,7 @@ use etcd_api::requests::service::GetDcosStatus;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::plans::{PlanView, Status};
 
-use super::{ApiState, Authorized, conditions};
+use super::{ApiState, Authorized};
 use crate::state::freshness;
 use crate::state::published::Published;
 
@@ -47,7 +47,7 @@ pub(super) async fn show(
     // Each update restarts the scheduler, which must not look like an outage.
     freshness::wait_for_probes(&state.published).await;
     let published = state.published();
-    classify(&published, &conditions::all(&state, &published))
+    classify(&published, &state.status_of(&published).conditions)
 }
 
 fn classify(published: &Published, conditions: &[Condition]) -> DcosStatus {

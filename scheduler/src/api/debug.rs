@@ -41,7 +41,7 @@ impl Selection {
         let fits = |wanted: &Option<String>, name: &str| {
             wanted.as_ref().is_none_or(|wanted| wanted == name)
         };
-        let mut plans = published.plans.clone();
+        let mut plans = published.status.plans.clone();
         plans.retain(|plan| fits(&self.plan, plan.name));
         for plan in &mut plans {
             plan.phases.retain(|phase| fits(&self.phase, &phase.name));
@@ -72,7 +72,11 @@ async fn plans(
 ) -> Answer {
     let selection = Selection { plan, phase, step };
     let published = state.published();
-    let active = published.plans.iter().filter(|plan| plan.is_active());
+    let active = published
+        .status
+        .plans
+        .iter()
+        .filter(|plan| plan.is_active());
     Ok(answer::ok(&DebugPlans {
         plans: selection
             .of(&published)?
@@ -81,7 +85,7 @@ async fn plans(
             .collect(),
         scheduler_state: scheduler_state(&published),
         active_plans: active.map(|plan| plan.name.to_owned()).collect(),
-        service_topology: published.plans.iter().map(topology).collect(),
+        service_topology: published.status.plans.iter().map(topology).collect(),
     }))
 }
 

@@ -71,7 +71,12 @@ pub(crate) async fn show(
         let mut answers = answers.iter();
         !answers.any(|it| it.pod == *pod && it.status.is_some())
     };
-    let voters = published.serving.iter().filter(|(pod, _)| is_silent(pod));
+    let voters = published
+        .status
+        .health
+        .serving
+        .iter()
+        .filter(|(pod, _)| is_silent(pod));
     let silent = voters.map(|(pod, known)| SilentMember {
         pod: pod.to_string(),
         serves: status::serves(known),

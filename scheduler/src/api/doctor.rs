@@ -5,7 +5,7 @@ use axum::response::Response;
 use etcd_api::doctor::DoctorReport;
 use etcd_api::requests::service::GetDoctorReport;
 
-use super::{ApiState, Authorized, answer, conditions};
+use super::{ApiState, Authorized, answer};
 
 /// How commands in findings call the CLI.
 pub(crate) const CLI: &str = "dcos-etcd";
@@ -15,7 +15,7 @@ pub(crate) async fn show(
     State(state): State<ApiState>,
 ) -> Response {
     answer::ok(&DoctorReport::of(
-        conditions::all(&state, &state.published()),
+        state.status_of(&state.published()).conditions,
         CLI,
     ))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ApiState, conditions};
+use super::ApiState;
 use crate::state::clock;
 use crate::told::events::faults::Faults;
 
@@ -19,9 +19,9 @@ pub(crate) async fn announce(state: ApiState) {
 
 pub(crate) fn announce_once(state: &ApiState, faults: &mut Faults) {
     let published = state.published();
-    let mut own = conditions::all(state, &published);
+    let mut own = state.status_of(&published).conditions;
     own.retain(|condition| {
-        let mut of_planner = published.conditions.iter();
+        let mut of_planner = published.status.conditions.iter();
         !of_planner.any(|known| {
             (known.code, &known.subject) == (condition.code, &condition.subject)
         })

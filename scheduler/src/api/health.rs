@@ -14,7 +14,7 @@ use etcd_planner::model::observed::MesosLink;
 use etcd_planner::model::state::MembersPhase;
 use etcd_planner::plans::{PlanView, Status};
 
-use super::{ApiState, Authorized, answer, conditions, status};
+use super::{ApiState, Authorized, answer, status};
 use crate::state::freshness;
 use crate::state::published::Published;
 
@@ -27,7 +27,7 @@ pub(crate) async fn health(
     State(state): State<ApiState>,
 ) -> Response {
     let published = state.published();
-    let mut faults = conditions::all(&state, &published);
+    let mut faults = state.status_of(&published).conditions;
     faults.retain(Condition::is_fault);
     let (code, mut reasons) = judge(&published, &faults);
     reasons.extend(
@@ -103,6 +103,7 @@ fn questions(
     let recovery = Steps::of(published.plan("recovery"));
     let update = Steps::of(published.plan("update"));
     let failed: Vec<&str> = published
+        .status
         .plans
         .iter()
         .filter(|plan| plan.status == Status::Error || !plan.errors.is_empty())
@@ -113,6 +114,7 @@ fn questions(
     let waits_for_user = faults
         .any(|fault| fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code))
         || published
+            .status
             .plans
             .iter()
             .any(|plan| plan.status == Status::Waiting && plan.is_active());
@@ -160,7 +162,7 @@ fn questions(
 
 /// The plans with errors, and the errors.
 fn with_errors(published: &Published, failed: &[&str]) -> String {
-    let errors = published.plans.iter().flat_map(|plan| &plan.errors);
+    let errors = published.status.plans.iter().flat_map(|plan| &plan.errors);
     let errors = errors.fold(String::new(), |text, error| format!("{text}; {error}"));
     format!("Plans with errors: [{}]{errors}", failed.join(", "))
 }

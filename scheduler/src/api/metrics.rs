@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::pods::known_pod;
 use super::refusal::{Answer, Refused};
-use super::{ApiState, Authorized, answer, conditions};
+use super::{ApiState, Authorized, answer};
 use crate::adapters::members::client;
 use crate::adapters::members::probing::running_members;
 use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
@@ -65,7 +65,7 @@ pub(crate) async fn openmetrics(
     let published = state.published();
     match state
         .metrics
-        .page(&published, &conditions::all(&state, &published))
+        .page(&published, &state.status_of(&published).conditions)
     {
         Ok(page) => ([(header::CONTENT_TYPE, OPENMETRICS)], page).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
@@ -82,7 +82,7 @@ pub(crate) async fn codahale(
         "is_suppressed".to_owned(),
         json!({"value": is_suppressed(&published)}),
     );
-    for plan in &published.plans {
+    for plan in &published.status.plans {
         gauges.insert(
             format!("plan_status.{}", plan.name),
             json!({"value": plan_status_number(plan.status)}),

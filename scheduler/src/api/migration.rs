@@ -5,13 +5,11 @@ use etcd_api::Message;
 use etcd_api::requests::restores::{
     BeginMigration, DismissMigration, EndMigrationHeartbeat, SendMigrationHeartbeat,
 };
-use etcd_conditions::{Code, Condition, Remedy};
 
 use super::refusal::Answer;
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, jobs};
 use crate::state::commands::Actor;
-use etcd_backup_service::BackupFacts;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -56,14 +54,13 @@ async fn dismiss(
         return Err(super::refusal::Refusal::NotNow(why.to_owned()).into());
     }
     if dry_run {
-        return Ok(answer::would(match condition(&state.backups.facts()) {
-            Some(_) => {
+        return Ok(answer::would(
+            if state.backups.facts().is_migration_incomplete {
                 "The warning about an incomplete migration would end. The data stays as it is."
-            }
-            None => {
+            } else {
                 "There is no warning about an incomplete migration, so nothing would change."
-            }
-        }));
+            },
+        ));
     }
     let response = record(&state, false).await?;
     Ok(jobs::record(&state, by, "dismiss the migration".to_owned(), response).await)
@@ -79,13 +76,4 @@ async fn record(state: &ApiState, is_incomplete: bool) -> Answer {
     Ok(answer::ok(&Message {
         message: message.to_owned(),
     }))
-}
-
-pub(crate) fn condition(backups: &BackupFacts) -> Option<Condition> {
-    backups.is_migration_incomplete.then(|| {
-        let cause = "A migration is running, was interrupted, or has found differences. This service may lack data of the source";
-        let remedy = "Keep the source, and move no clients until `migrate` has exited with 0. To give the migration up, run \
-                      `debug dismiss-migration`";
-        Condition::of_service(Code::MigrationIncomplete, cause).with([Remedy::manual(remedy)])
-    })
 }

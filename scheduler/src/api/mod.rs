@@ -28,7 +28,7 @@ mod backup_previews;
 pub(crate) mod backups;
 mod certificates;
 pub(crate) mod commands;
-mod conditions;
+mod component_facts;
 pub(crate) mod configurations;
 pub(crate) mod dcos_status;
 mod debug;
@@ -70,6 +70,8 @@ use std::sync::{Arc, OnceLock};
 use access::Access;
 pub(crate) use authorized::Authorized;
 use etcd_config::Options;
+use etcd_planner::Model;
+use etcd_planner::status::{SchedulerFacts, Status};
 use mesos_v1::OperatorClient;
 use refusal::Refusal;
 use routes::Routes;
@@ -87,7 +89,7 @@ use crate::controllers::backups::restore_source::RestoreSources;
 use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
-use crate::controllers::findings::{Findings, TaskFaults};
+use crate::controllers::findings::{CrashedTasks, Findings};
 use crate::controllers::options::rollback::Rollback;
 use crate::controllers::options::start_options::StartOptions;
 use crate::state::commands::Actor;
@@ -120,7 +122,7 @@ pub(crate) struct ApiState {
     /// What controllers report for `status`. The API writes only the alternative to `update cancel`.
     pub(crate) findings: watch::Sender<Findings>,
     /// The tasks that the supervisor is restarting.
-    pub(crate) task_faults: watch::Receiver<TaskFaults>,
+    pub(crate) crashed_tasks: watch::Receiver<CrashedTasks>,
     /// It is `None` without `scheduler.mesos_credential`.
     pub(crate) mesos_credential: Option<MesosCredentialStatus>,
     /// What happened.
@@ -154,6 +156,8 @@ pub(crate) struct ApiState {
     pub(crate) snapshots: Arc<snapshot::Slots>,
     /// The JSON of `/v1/status`, for the requests that wait for it together.
     pub(crate) status: shared_answer::SharedAnswer<Option<bytes::Bytes>>,
+    /// The planner's `status`. The test of the interfaces replaces it, to show a condition of every code at once.
+    pub(crate) compute_status: fn(&Model, &SchedulerFacts) -> Status,
     /// The certificate authorities.
     pub(crate) certificates: Arc<Certificates>,
     /// The certificate of this API, if it has TLS.
@@ -181,7 +185,7 @@ impl ApiState {
     /// Makes `status` advise this rollback if the update to the current target fails.
     pub(crate) fn set_rollback(&self, rollback: &Rollback) {
         self.findings.send_modify(|findings| {
-            findings.alternative_to_cancel = rollback.alternative()
+            findings.manual_rollback = rollback.manual().cloned();
         });
     }
 
@@ -205,6 +209,16 @@ impl ApiState {
     /// The latest cluster state, without the answers of members that have expired since.
     pub(crate) fn published(&self) -> Arc<Published> {
         freshness::current(&self.published)
+    }
+
+    /// What operators see of this state, with the current facts of all components.
+    pub(crate) fn status_of(&self, published: &Published) -> Status {
+        let facts = SchedulerFacts {
+            publication_age: published.taken.elapsed(),
+            components: Some(component_facts::collect(self, published)),
+            ..published.facts.clone()
+        };
+        (self.compute_status)(&published.model, &facts)
     }
 }
 

@@ -185,7 +185,7 @@ fn progress(published: &Published, id: OperationId) -> Option<OperationProgress>
         let mut steps = plan?.phases.iter().flat_map(|phase| &phase.steps);
         steps.find_map(|step| Some(format!("{}: {}", step.pod, step.waiting.as_ref()?)))
     };
-    let of_service = || published.service_waiting.as_ref().map(ToString::to_string);
+    let of_service = || Some(published.status.service_wait.as_ref()?.text.clone());
     Some(OperationProgress {
         stage: match progress.stage {
             Stage::Working => OperationStage::Working,

@@ -27,7 +27,12 @@ pub(crate) fn routes() -> Routes {
 
 async fn list(_: Authorized<ListPlans>, State(state): State<ApiState>) -> Response {
     let published = state.published();
-    let mut names: Vec<&str> = published.plans.iter().map(|plan| plan.name).collect();
+    let mut names: Vec<&str> = published
+        .status
+        .plans
+        .iter()
+        .map(|plan| plan.name)
+        .collect();
     names.sort_unstable();
     answer::ok(&names)
 }

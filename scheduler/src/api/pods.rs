@@ -155,7 +155,7 @@ fn task_status(
         // Whole milliseconds of this century fit a double exactly enough.
         timestamp: Duration::from_millis(at.0).as_secs_f64(),
         message: message.clone(),
-        healthy: published.healthy.contains(&pod),
+        healthy: published.status.health.healthy.contains(&pod),
         container_status: ContainerStatus {},
     })
 }

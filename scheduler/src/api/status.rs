@@ -10,7 +10,7 @@ use etcd_api::status::{
     MesosStatus, PlanSummary, PodFailures, PodStatus, Role, SnapshotFile,
     UnmanagedMember, Waiting,
 };
-use etcd_conditions::{Category, Code, Condition, Verdict};
+use etcd_conditions::{Category, Code, Condition};
 use etcd_launch::{MemberId, Phase, SlotName};
 use etcd_planner::WaitingReason;
 use etcd_planner::health::serving::Serving;
@@ -21,9 +21,10 @@ use etcd_planner::model::state::{
     Cluster, MembersPhase, Membership, Slot, SnapshotTaken,
 };
 use etcd_planner::plans::PlanView;
+use etcd_planner::status::Status;
 
 use super::plans::progress;
-use super::{ApiState, Authorized, alarms, answer, conditions};
+use super::{ApiState, Authorized, alarms, answer};
 use crate::state::published::{Published, PublishedMember};
 
 pub(crate) async fn status(
@@ -38,7 +39,7 @@ pub(crate) async fn status(
 /// The whole service.
 pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     let published = state.published();
-    let mut status = service_status(&published, conditions::all(state, &published));
+    let mut status = service_status(&published, state.status_of(&published));
     for (index, pod) in published.pods().into_iter().zip(&mut status.pods) {
         pod.slow_write_ms = state.history.slow_write_ms(index);
     }
@@ -54,10 +55,7 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     status
 }
 
-pub(super) fn service_status(
-    published: &Published,
-    conditions: Vec<Condition>,
-) -> ServiceStatus {
+pub(super) fn service_status(published: &Published, status: Status) -> ServiceStatus {
     ServiceStatus {
         service: published.target.service.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -65,7 +63,7 @@ pub(super) fn service_status(
         framework_id: published.state.framework_id().cloned().map(|id| id.0),
         mesos: mesos_status(&published.mesos),
         cluster: cluster_status(published.state.cluster()),
-        leader: published.leader.map(|member_id| Leader {
+        leader: published.status.health.leader.map(|member_id| Leader {
             member_id: member_id.to_string(),
             pod: pod_of(published, member_id).map(|pod| pod.to_string()),
         }),
@@ -75,6 +73,7 @@ pub(super) fn service_status(
             .map(|pod| pod_status(published, pod))
             .collect(),
         plans: published
+            .status
             .plans
             .iter()
             .map(|plan| plan_summary(published, plan))
@@ -83,7 +82,7 @@ pub(super) fn service_status(
         newest_backup_at_ms: None,
         recovery_point_ms: None,
         standbys: Vec::new(),
-        tolerated_failures: published.tolerated_failures,
+        tolerated_failures: published.status.health.tolerated_failures,
         unmanaged_members: published
             .state
             .unmanaged()
@@ -96,13 +95,20 @@ pub(super) fn service_status(
                 } else {
                     Role::Learner
                 },
-                connected: published.connected_unmanaged.contains(&member.member_id),
+                connected: published
+                    .status
+                    .health
+                    .connected_unmanaged
+                    .contains(&member.member_id),
             })
             .collect(),
-        waiting: published.service_waiting.as_ref().map(waiting),
-        warnings: warnings(&conditions),
-        verdict: Verdict::of(&conditions),
-        conditions,
+        waiting: status.service_wait.map(|wait| Waiting {
+            code: wait.code.to_string(),
+            text: wait.text,
+        }),
+        warnings: warnings(&status.conditions),
+        verdict: status.verdict,
+        conditions: status.conditions,
     }
 }
 
@@ -173,9 +179,9 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
         executor: report.map(|report| report.phase.to_string()),
         member_id: member_id.map(|id| id.to_string()),
         role: role(pod.membership(), published.state.cluster()),
-        healthy: published.healthy.contains(&index),
-        serves: published.serving.get(&index).and_then(serves),
-        leader: member_id.is_some() && member_id == published.leader,
+        healthy: published.status.health.healthy.contains(&index),
+        serves: published.status.health.serving.get(&index).and_then(serves),
+        leader: member_id.is_some() && member_id == published.status.health.leader,
         probed_at_ms: probe.map(|probe| probe.at.0),
         etcd_version: answer.map(|answer| answer.version.clone()),
         db_size_bytes: answer.map(|answer| answer.db_size_bytes),
@@ -195,9 +201,10 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
             .map(|error| alarms::in_words(error))
             .collect(),
         probe_error: probe.and_then(|it| Some(it.answer.as_ref().err()?.why.clone())),
-        waiting: published.waiting.get(&index).map(waiting),
+        waiting: published.facts.waiting.get(&index).map(waiting),
         refused_commands: published
-            .refused_advice
+            .status
+            .refused_commands
             .get(&index)
             .cloned()
             .unwrap_or_default(),
@@ -212,15 +219,20 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
             .get(&index)
             .and_then(|member| member.replaced_at)
             .map(|at| at.0),
-        member: published
-            .members
-            .get(&index)
-            .map(|member| member_health(member, report.map(|report| &report.phase))),
+        member: published.members.get(&index).map(|member| {
+            member_health(published, index, member, report.map(|report| &report.phase))
+        }),
     }
 }
 
-fn member_health(member: &PublishedMember, launch: Option<&Phase>) -> MemberHealth {
-    let state = match member.status {
+fn member_health(
+    published: &Published,
+    pod: SlotName,
+    member: &PublishedMember,
+    launch: Option<&Phase>,
+) -> MemberHealth {
+    let health = &published.status.health;
+    let state = match health.members[&pod] {
         MemberStatus::Serving => MemberState::Serving,
         MemberStatus::OutOfService { .. } => MemberState::OutOfService,
         MemberStatus::Failing { .. } => MemberState::Failing,
@@ -231,7 +243,7 @@ fn member_health(member: &PublishedMember, launch: Option<&Phase>) -> MemberHeal
         since_ms: member.fault_since.map(|since| since.0),
         restarts: member.restarts.count,
         last_restart_ms: member.restarts.last_at.map(|at| at.0),
-        lag_entries: member.lag,
+        lag_entries: health.lag.get(&pod).copied(),
         replacement_cancelled_by: member.replacement_cancelled_by.clone(),
         restore_phase: super::progress::restore_phase(
             launch,

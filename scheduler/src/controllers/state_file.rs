@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
+use etcd_planner::status::facts::DeletedState;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::error;
@@ -69,23 +69,19 @@ impl StateFileWatcher {
         let is_uninstalling = self.published.borrow().state.uninstall().is_some();
         let fault = self.fault().filter(|_| !is_uninstalling);
         self.findings.send_modify(|findings| {
-            if let (Some(fault), None) = (&fault, &findings.state_file) {
+            if let (Some(fault), None) = (&fault, &findings.deleted_state) {
                 error!("{fault}");
             }
-            findings.state_file = fault;
+            findings.deleted_state = fault;
         });
     }
 
-    fn fault(&self) -> Option<Condition> {
+    fn fault(&self) -> Option<DeletedState> {
         if self.store.zookeeper().is_some() {
             return None;
         }
         let lost_key = self.follow_key();
         let (path, descriptor) = self.store.unlinked_file()?;
-        let cause = format!(
-            "The state file {} was deleted or replaced. Only this scheduler's process still has the state, with the CAs",
-            path.display()
-        );
         let pid = std::process::id();
         let mut command = lost_key
             .map(|key| copy_command(key, &self.key_path) + " && ")
@@ -95,13 +91,10 @@ impl StateFileWatcher {
             "kill -STOP {pid} && {} && kill -KILL {pid} || kill -CONT {pid}",
             copy_command(descriptor, path)
         );
-        let remedy = format!(
-            "Do not restart the scheduler yet. On its host and as its user, copy its open files back with `{command}`, and start it again"
-        );
-        Some(
-            Condition::of_service(Code::StateDeleted, cause)
-                .with([Remedy::manual(remedy)]),
-        )
+        Some(DeletedState {
+            path: path.to_owned(),
+            rescue_command: command,
+        })
     }
 
     /// Keeps the newest key file open. Returns its descriptor if it has been deleted.
@@ -159,8 +152,7 @@ mod tests {
 
         fs::remove_dir_all(&directory).unwrap();
         store.save(&samples::healthy_model().state, 0).unwrap();
-        let advice = watcher.fault().unwrap().to_string();
-        let command = &advice[advice.find("mkdir").unwrap()..advice.rfind('`').unwrap()];
+        let command = watcher.fault().unwrap().rescue_command;
         // The signals would hit this test.
         let copied = Command::new("sh")
             .args(["-c", &format!("kill() {{ :; }}; {command}")])

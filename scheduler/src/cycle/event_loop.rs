@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_launch::SlotName;
 use etcd_planner::commands::operations;
 use etcd_planner::cycle::{self, Shell};
 use etcd_planner::health::expiry::AnswerAge;
@@ -14,6 +13,7 @@ use etcd_planner::model::effect::{CompactionScope, Outcome};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::offer::Offer;
 use etcd_planner::model::state::MembersPhase;
+use etcd_planner::status::SchedulerFacts;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, PersistedState, Timestamp, Turn,
     WaitingReason,
@@ -178,7 +178,7 @@ pub(crate) struct EventLoop {
     inverse_offers: InverseOffers,
     refused_certificates: Refusals,
     /// Why pods and the service wait, as the newest decision says.
-    waiting: (BTreeMap<SlotName, WaitingReason>, Option<WaitingReason>),
+    last_pass: SchedulerFacts,
     wake_at: Instant,
     /// The state was deleted. The scheduler only answers questions from then on.
     has_left: bool,
@@ -207,7 +207,7 @@ impl EventLoop {
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
             refused_certificates: Refusals::default(),
-            waiting: Default::default(),
+            last_pass: SchedulerFacts::default(),
             wake_at: Instant::now(),
             has_left: false,
             awake_at: clock::monotonic_time(),
@@ -396,13 +396,12 @@ impl EventLoop {
             self.wiring.backups.cancel_restore_check();
         }
         let early = self.give_back_early_offers(now);
-        let (waiting, service_waiting) = std::mem::take(&mut self.waiting);
         self.answer_inverse_offers();
-        let mut published =
-            Published::of(&self.model, waiting, service_waiting.or(early), now)
-                .expiring(&self.model, assessed_at);
-        published.conditions.extend(self.inverse_offers.condition());
-        let published = Arc::new(published);
+        let mut facts = std::mem::take(&mut self.last_pass);
+        facts.service_waiting = facts.service_waiting.or(early);
+        facts.is_maintenance_hidden = self.inverse_offers.is_schedule_hidden();
+        let published =
+            Arc::new(Published::of(&self.model, facts, now).assessed_at(assessed_at));
         let before = self.wiring.published.send_replace(Arc::clone(&published));
         // Only now, so that a client that reads after its command sees that command.
         self.answer();
@@ -512,7 +511,7 @@ impl Shell for EventLoop {
         self.wiring
             .offer_history
             .note(&decision.judged, clock::now());
-        self.waiting = (decision.waiting.clone(), decision.service_waiting.clone());
+        self.last_pass = SchedulerFacts::after(decision);
         Ok(())
     }
 

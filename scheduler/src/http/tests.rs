@@ -144,7 +144,7 @@ impl Service {
                 readers: Default::default(),
                 secrets: Default::default(),
                 findings: Default::default(),
-                task_faults: watch::channel(Default::default()).1,
+                crashed_tasks: watch::channel(Default::default()).1,
                 mesos_credential: None,
                 events: Arc::new(EventLog::starting("0.1.0", samples::NOW)),
                 offer_history: Arc::default(),
@@ -170,6 +170,7 @@ impl Service {
                 restore_sources: Arc::new(restore_sources),
                 snapshots: Arc::default(),
                 status: Default::default(),
+                compute_status: etcd_planner::status::status,
                 started: Arc::new(StartOptions {
                     options: samples::options(),
                     given: GivenOptions::default(),
@@ -245,7 +246,7 @@ fn deploying() -> Service {
         ..OffersRefused::default()
     });
     let waiting = BTreeMap::from([(third, reason)]);
-    Service::showing(Published::of(&model, waiting, None, samples::NOW))
+    Service::showing(samples::published_with(&model, waiting, None))
 }
 
 /// All were complete, and etcd-1 has failed.

@@ -29,7 +29,7 @@ use crate::controllers::backups::host::{self, SchedulerHost};
 use crate::controllers::backups::restore_source::RestoreSources;
 use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::{self, Certificates};
-use crate::controllers::findings::TaskFaults;
+use crate::controllers::findings::CrashedTasks;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::{self, InitialState};
 use crate::controllers::options::{binaries, rollback};
@@ -68,7 +68,7 @@ pub(super) async fn build(
     started: StartOptions,
     credentials: &Credentials,
     store: Arc<Store>,
-    task_faults: watch::Receiver<TaskFaults>,
+    crashed_tasks: watch::Receiver<CrashedTasks>,
 ) -> Result<Components, StartError> {
     let (commands, command_receiver) = mpsc::channel(QUEUE_LENGTH);
     let (facts, fact_receiver) = facts::channel();
@@ -88,13 +88,8 @@ pub(super) async fn build(
     let certificates =
         certificates(&store, options, marathon, &secrets, &mut beginning.model)?;
     let now = clock::now();
-    let first = Published::of(
-        &beginning.model,
-        Default::default(),
-        None,
-        clock::monotonic(),
-    )
-    .expiring(&beginning.model, clock::monotonic_time());
+    let first = Published::of(&beginning.model, Default::default(), clock::monotonic())
+        .assessed_at(clock::monotonic_time());
     let (publisher, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
     let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
@@ -168,7 +163,7 @@ pub(super) async fn build(
         readers,
         secrets,
         findings: watch::Sender::default(),
-        task_faults,
+        crashed_tasks,
         mesos_credential: credentials.mesos.as_ref().map(MesosCredentialFile::status),
         events,
         offer_history: Arc::default(),
@@ -186,6 +181,7 @@ pub(super) async fn build(
 
         snapshots: Arc::default(),
         status: Default::default(),
+        compute_status: etcd_planner::status::status,
         certificates,
         tls: credentials.tls.clone(),
         started: Arc::new(started),

@@ -10,7 +10,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use etcd_backoff::Backoff;
-use etcd_conditions::{Code, Condition, Remedy};
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -19,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::StartError;
-use crate::controllers::findings::TaskFaults;
+use crate::controllers::findings::CrashedTasks;
 use crate::cycle::failpoint;
 
 const RESTART_BACKOFF: Backoff = Backoff::from_secs(1, 60);
@@ -39,7 +38,7 @@ enum Failure {
 /// Dropping it ends all tasks.
 pub(crate) struct Supervisor {
     tasks: Mutex<JoinSet<()>>,
-    faults: watch::Sender<TaskFaults>,
+    faults: watch::Sender<CrashedTasks>,
     shutdown: CancellationToken,
     failure_sender: mpsc::UnboundedSender<Failure>,
     failures: tokio::sync::Mutex<mpsc::UnboundedReceiver<Failure>>,
@@ -52,7 +51,7 @@ impl Default for Supervisor {
 }
 
 impl Supervisor {
-    pub(crate) fn new(faults: watch::Sender<TaskFaults>) -> Self {
+    pub(crate) fn new(faults: watch::Sender<CrashedTasks>) -> Self {
         let (failure_sender, failures) = mpsc::unbounded_channel();
         Supervisor {
             tasks: Mutex::default(),
@@ -123,7 +122,7 @@ impl Supervisor {
     }
 
     /// The tasks that are being restarted, for `status`.
-    pub(crate) fn faults(&self) -> watch::Sender<TaskFaults> {
+    pub(crate) fn faults(&self) -> watch::Sender<CrashedTasks> {
         self.faults.clone()
     }
 
@@ -144,7 +143,7 @@ pub(super) fn run_essential<F: Future>(
 /// The restarts of one task.
 struct Restarts {
     name: &'static str,
-    faults: watch::Sender<TaskFaults>,
+    faults: watch::Sender<CrashedTasks>,
     shutdown: CancellationToken,
 }
 
@@ -159,7 +158,7 @@ impl Restarts {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     self.faults
-                        .send_if_modified(|faults| faults.remove(self.name).is_some());
+                        .send_if_modified(|faults| faults.remove(self.name));
                     (&mut task).await
                 }
             };
@@ -186,15 +185,8 @@ impl Restarts {
             task = name,
             failures, "a background task has ended unexpectedly, and is restarted"
         );
-        let cause = format!(
-            "The scheduler's task {name} has ended unexpectedly, and is being restarted"
-        );
-        let remedy = Remedy::manual(
-            "The scheduler's log has the cause. This is a bug, so please report it. If the task keeps failing, restart the scheduler",
-        );
-        let fault = Condition::of_service(Code::TaskCrashed, cause).with([remedy]);
         self.faults.send_modify(|faults| {
-            faults.insert(name, fault);
+            faults.insert(name);
         });
     }
 }
@@ -220,11 +212,7 @@ mod tests {
         });
         sleep(Duration::from_secs(37)).await;
         assert_eq!(*starts.lock().unwrap(), [0, 1, 3, 8]);
-        assert!(
-            supervisor.faults().borrow()["unsteady"]
-                .to_string()
-                .contains("task unsteady")
-        );
+        assert!(supervisor.faults().borrow().contains("unsteady"));
         sleep(Duration::from_secs(2)).await;
         assert!(supervisor.faults().borrow().is_empty());
     }

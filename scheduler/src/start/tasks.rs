@@ -15,7 +15,6 @@ use crate::controllers::backups::proofs::ProofReporter;
 use crate::controllers::backups::reports::BackupReporter;
 use crate::controllers::backups::{comparison, revisions};
 use crate::controllers::certificates::{self, Certificates};
-use crate::controllers::findings::PROBER_TASK;
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::state_file::StateFileWatcher;
@@ -23,6 +22,7 @@ use crate::http::ApiState;
 use crate::told::past::Keeper;
 use crate::told::statsd;
 use etcd_backup_service::BackgroundTask;
+use etcd_planner::status::facts::PROBER_TASK;
 
 /// What a state store in ZooKeeper needs beside its lock.
 pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {

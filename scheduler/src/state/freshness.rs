@@ -6,81 +6,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_conditions::{Code, Condition, Verdict};
-use etcd_launch::SlotName;
-use etcd_planner::Model;
-use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::member_status;
-use etcd_planner::health::serving::Serving;
-use etcd_planner::model::member_status::{Gap, MemberStatus};
 use etcd_planner::model::observation::MonotonicTime;
+use etcd_planner::status::{SchedulerFacts, health};
 
 use super::clock;
 use super::published::{Published, PublishedReceiver};
 
-/// The event loop makes a pass at least every 5 s.
-const PASS_OVERDUE_AFTER: Duration = Duration::from_secs(6);
-
-/// How current the assessment of one member is.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Freshness {
-    assessed_at: MonotonicTime,
-    /// At the assessment. `None` if the member had not answered.
-    answer_age: Option<AnswerAge>,
-    awaits_first_probe: bool,
-}
-
-impl Freshness {
-    fn has_expired(self, now: MonotonicTime) -> bool {
-        self.answer_age
-            .is_some_and(|age| age.has_expired_after(now.since(self.assessed_at)))
-    }
-}
-
 impl Published {
-    /// Lets the members' health expire. `model` is the one that this state was made of, and `at` the time of its pass.
-    pub(crate) fn expiring(mut self, model: &Model, at: MonotonicTime) -> Self {
-        for (pod, member) in &mut self.members {
-            member.freshness = Some(Freshness {
-                assessed_at: at,
-                answer_age: AnswerAge::of(model, *pod),
-                awaits_first_probe: member_status::awaits_first_probe(model, *pod),
-            });
-        }
+    /// Lets the members' health expire. `at` is the time of the pass that this state was made of.
+    pub(crate) fn assessed_at(mut self, at: MonotonicTime) -> Self {
+        self.assessed_at = Some(at);
         self
     }
 
-    fn freshness(&self) -> impl Iterator<Item = (SlotName, Freshness)> {
-        self.members
-            .iter()
-            .filter_map(|(pod, member)| Some((*pod, member.freshness?)))
+    /// The time since the members were assessed, if an answer has expired meanwhile.
+    fn expired_age(&self, now: MonotonicTime) -> Option<Duration> {
+        let age = now.since(self.assessed_at?);
+        health::expired(&self.model, age).next().map(|_| age)
     }
 
     fn awaits_probes(&self, now: MonotonicTime) -> bool {
         // No probe is taken in until the store responds.
-        self.store_failure().is_none()
-            && self
-                .freshness()
-                .any(|(_, member)| member.awaits_first_probe || member.has_expired(now))
-    }
-
-    fn set_unknown(&mut self, pod: SlotName, since: MonotonicTime) {
-        const CAUSE: &str = "has not been checked lately";
-        if let Some(member) = self.members.get_mut(&pod) {
-            member.status = MemberStatus::Unobserved {
-                gap: Gap::MissedProbe,
-                since: since.timestamp(),
-            };
-            member.lag = None;
+        if self.assessed_at.is_none() || self.store_failure().is_some() {
+            return false;
         }
-        if let Some(serving) = self.serving.get_mut(&pod) {
-            *serving = Serving::NotKnown(CAUSE.to_owned());
-        }
-        if self.healthy.remove(&pod) {
-            self.tolerated_failures = self.tolerated_failures.saturating_sub(1);
-            self.conditions
-                .push(Condition::new(Code::MemberChanging, pod, CAUSE));
-        }
+        let mut pods = self.members.keys();
+        pods.any(|pod| member_status::awaits_first_probe(&self.model, *pod))
+            || self.expired_age(now).is_some()
     }
 }
 
@@ -99,37 +52,21 @@ pub(crate) async fn wait_for_probes(receiver: &PublishedReceiver) {
 }
 
 fn expire(latest: Arc<Published>, now: MonotonicTime) -> Arc<Published> {
-    let expired = || {
-        latest
-            .freshness()
-            .filter(|(_, member)| member.has_expired(now))
-    };
-    let Some(assessed_at) = expired().next().map(|(_, member)| member.assessed_at) else {
+    let Some(assessment_age) = latest.expired_age(now) else {
         return latest;
     };
-    let mut published = Published::clone(&latest);
-    for (pod, _) in expired() {
-        published.set_unknown(pod, assessed_at);
-    }
-    if published.healthy.is_empty() {
-        published.leader = None;
-        published.connected_unmanaged.clear();
-    }
-    let age = now.since(assessed_at);
-    if age > PASS_OVERDUE_AFTER {
-        let cause = format!(
-            "the scheduler has not checked the members for {} s, so their health is unknown",
-            age.as_secs()
-        );
-        let mut condition = Condition::of_service(Code::SchedulerHost, cause);
-        condition.impact = Verdict::Degraded;
-        published.conditions.push(condition);
-    }
-    Arc::new(published)
+    Arc::new(latest.with_facts(SchedulerFacts {
+        assessment_age,
+        ..latest.facts.clone()
+    }))
 }
 
 #[cfg(test)]
 mod tests {
+    use etcd_conditions::Verdict;
+    use etcd_launch::SlotName;
+    use etcd_planner::Model;
+    use etcd_planner::health::serving::Serving;
     use etcd_planner::model::observation::Observation;
     use tokio::sync::watch;
     use tokio::time::Instant;
@@ -139,8 +76,7 @@ mod tests {
 
     fn publish(model: &Model, at: MonotonicTime) -> Arc<Published> {
         Arc::new(
-            Published::of(model, Default::default(), None, model.clock)
-                .expiring(model, at),
+            Published::of(model, SchedulerFacts::default(), model.clock).assessed_at(at),
         )
     }
 
@@ -150,20 +86,33 @@ mod tests {
         let after =
             |seconds| MonotonicTime::new(model.clock, Duration::from_secs(seconds));
         let published = publish(&model, after(0));
-        assert_eq!(expire(Arc::clone(&published), after(5)).healthy.len(), 3);
+        assert_eq!(
+            expire(Arc::clone(&published), after(5))
+                .status
+                .health
+                .healthy
+                .len(),
+            3
+        );
 
         let stale = expire(published, after(11));
         assert_eq!(
-            (stale.healthy.len(), stale.tolerated_failures, stale.leader),
+            (
+                stale.status.health.healthy.len(),
+                stale.status.health.tolerated_failures,
+                stale.status.health.leader
+            ),
             (0, 0, None)
         );
         assert!(
             stale
+                .status
+                .health
                 .serving
                 .values()
                 .all(|serving| matches!(serving, Serving::NotKnown(_)))
         );
-        assert_eq!(Verdict::of(&stale.conditions), Verdict::Degraded);
+        assert_eq!(stale.status.verdict, Verdict::Degraded);
     }
 
     #[tokio::test(start_paused = true)]

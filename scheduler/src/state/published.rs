@@ -1,33 +1,29 @@
 //! What the event loop shows to the outside after every turn.
 //!
 //! The loop owns the model; the API, the metrics and the page read this copy.
-//! It holds no offers, of which there may be thousands, and no secrets.
+//! It holds no secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use etcd_conditions::Condition;
+use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::JobState;
-use etcd_launch::{MemberId, SlotName};
 use etcd_planner::changes::{replacement, restore};
-use etcd_planner::commands::judging::refused_advice;
 use etcd_planner::commands::operations::{self, Progress};
-use etcd_planner::health::serving::{self, Serving};
-use etcd_planner::health::{member_status, planned, quorum, tolerance};
-use etcd_planner::model::member_status::MemberStatus;
+use etcd_planner::health::{member_status, planned};
+use etcd_planner::model::observation::MonotonicTime;
 use etcd_planner::model::observed::{
     CertificatesSeen, DiskRoom, HashRound, MesosLink, Probe, TaskSeen, TaskState,
 };
 use etcd_planner::model::offer::{AgentFacts, AgentId};
 use etcd_planner::model::seen::Restarts;
 use etcd_planner::model::state::{EndKind, OperationId, Slot, TargetId};
-use etcd_planner::plans::{PlanView, plans};
+use etcd_planner::plans::PlanView;
 use etcd_planner::status::volumes::{self, Row};
+use etcd_planner::status::{self, SchedulerFacts, Status};
 use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
-
-use super::freshness::Freshness;
 
 /// Where the newest picture is read.
 pub(crate) type PublishedReceiver = watch::Receiver<Arc<Published>>;
@@ -42,6 +38,14 @@ pub(crate) struct Published {
     /// The same on a clock that nobody sets: how old the picture is, and so
     /// whether the loop still turns, is measured from here.
     pub(crate) taken: Instant,
+    /// When the members were assessed. Only a running scheduler sets it, so that their health expires.
+    pub(crate) assessed_at: Option<MonotonicTime>,
+    /// The model after the pass, whose times are on the monotonic clock.
+    pub(crate) model: Arc<Model>,
+    /// What the event loop adds to the model, among it why pods and the service wait.
+    pub(crate) facts: SchedulerFacts,
+    /// The status by these facts alone. `ApiState::status_of` adds those of the other components.
+    pub(crate) status: Status,
     /// What is recorded, and so stored.
     pub(crate) state: PersistedState,
     /// What is wanted.
@@ -62,16 +66,6 @@ pub(crate) struct Published {
     pub(crate) hashes: Option<HashRound>,
     /// The certificates that members use.
     pub(crate) certificates: BTreeMap<SlotName, CertificatesSeen>,
-    /// Pods that were just seen to be voters in good health.
-    pub(crate) healthy: BTreeSet<SlotName>,
-    /// How many more voters may fail.
-    pub(crate) tolerated_failures: usize,
-    /// The members without a pod that all healthy voters are connected to.
-    pub(crate) connected_unmanaged: BTreeSet<MemberId>,
-    /// How well it is known whether each voter serves clients.
-    pub(crate) serving: BTreeMap<SlotName, Serving>,
-    /// The member that leads, as far as members say.
-    pub(crate) leader: Option<MemberId>,
     /// The pods in the order in which a restart would go through them.
     pub(crate) restart_order: Vec<SlotName>,
     /// What the master says of the agents with places of the service. None if it does not list its
@@ -79,22 +73,12 @@ pub(crate) struct Published {
     pub(crate) agents: Option<BTreeMap<AgentId, AgentFacts>>,
     /// Reservations with our labels that no state knows.
     pub(crate) unknown_reservations: BTreeSet<String>,
-    /// Why a pod does not go on.
-    pub(crate) waiting: BTreeMap<SlotName, WaitingReason>,
-    /// Why the service as a whole does not go on.
-    pub(crate) service_waiting: Option<WaitingReason>,
-    /// The plans, `deploy` first.
-    pub(crate) plans: Vec<PlanView>,
     /// How far each running operation is.
     pub(crate) operations: BTreeMap<OperationId, Progress>,
     /// The size in bytes of the largest backup that can be staged, or why none can.
     pub(crate) staging: Result<u64, String>,
     /// A deletion waits for a listing of the backup store that begins after this time, which is on the monotonic clock.
     pub(crate) needs_listing_after: Option<Timestamp>,
-    /// For each waiting pod, the commands that must not be advised, and why.
-    pub(crate) refused_advice: BTreeMap<SlotName, BTreeMap<String, String>>,
-    /// The conditions that follow from the model, the most urgent first.
-    pub(crate) conditions: Vec<Condition>,
     /// The pods whose members the scheduler removes on request.
     pub(crate) being_removed: BTreeSet<SlotName>,
     /// How each pod's member is.
@@ -108,10 +92,7 @@ pub(crate) struct Published {
 /// One member's row in `status`.
 #[derive(Clone, Debug)]
 pub(crate) struct PublishedMember {
-    pub(crate) status: MemberStatus,
     pub(crate) restarts: Restarts,
-    /// Committed entries that it has not applied, if it answers.
-    pub(crate) lag: Option<u64>,
     /// The free space of the disk under its volume, in bytes.
     pub(crate) disk_free_bytes: Option<u64>,
     pub(crate) fault_since: Option<Timestamp>,
@@ -122,8 +103,6 @@ pub(crate) struct PublishedMember {
     /// The states of its current executor's staging and export jobs.
     pub(crate) stage: Option<JobState>,
     pub(crate) export: Option<JobState>,
-    /// Set if a running scheduler has published this state.
-    pub(super) freshness: Option<Freshness>,
 }
 
 /// Looks up what an executor's request refers to, again after each pass and for at most 2 s. The event loop publishes a
@@ -166,7 +145,7 @@ impl Published {
 
     /// Until that is decided, the scheduler's own CAs do not matter.
     pub(crate) fn waits_for_state_copy(&self) -> bool {
-        matches!(&self.service_waiting, Some(WaitingReason::NotAdopted { why }) if why.is_about_state_copy())
+        matches!(&self.facts.service_waiting, Some(WaitingReason::NotAdopted { why }) if why.is_about_state_copy())
     }
 
     /// The ID of the cluster as backups have it. It is empty before there is a cluster.
@@ -175,20 +154,8 @@ impl Published {
         id.map(|id| id.to_string()).unwrap_or_default()
     }
 
-    pub(crate) fn supports_continuous_backup(&self) -> bool {
-        self.target
-            .program
-            .version
-            .is_none_or(etcd_launch::EtcdVersion::supports_continuous_backup)
-    }
-
     /// The picture of a model and of what the newest decision said of waiting.
-    pub(crate) fn of(
-        model: &Model,
-        waiting: BTreeMap<SlotName, WaitingReason>,
-        service_waiting: Option<WaitingReason>,
-        at: Timestamp,
-    ) -> Self {
+    pub(crate) fn of(model: &Model, facts: SchedulerFacts, at: Timestamp) -> Self {
         let calendar = |time| model.to_calendar(time);
         let member = |pod| {
             let status = member_status::of(model, pod);
@@ -196,17 +163,14 @@ impl Published {
             restarts.last_at = restarts.last_at.map(calendar);
             let volume = restore::volume_report(model, pod);
             PublishedMember {
-                status,
                 stage: volume.and_then(|report| Some(report.stage.clone()?.state)),
                 export: volume.and_then(|report| Some(report.export.clone()?.state)),
                 restarts,
-                lag: member_status::lag(model, pod),
                 disk_free_bytes: model.seen(pod).disk_room.map(|room| room.free_bytes),
                 replacement_cancelled_by: operations::replacement_cancelled_by(
                     model, pod,
                 )
                 .map(str::to_owned),
-                freshness: None,
                 fault_since: status.fault_since().map(calendar),
                 replaced_at: replacement::due_at(model, &model.state.slots()[pod])
                     .map(calendar),
@@ -222,18 +186,11 @@ impl Published {
             .names()
             .map(|pod| (pod, member(pod)))
             .collect();
-        let serving = members
-            .iter()
-            .filter(|(_, member)| member.status.is_serving());
-        let healthy = serving.map(|(pod, _)| *pod).collect();
-        let plans = plans(model, &waiting);
         Published {
-            conditions: etcd_planner::status::checks::all(
-                model,
-                &waiting,
-                service_waiting.as_ref(),
-                &plans,
-            ),
+            status: status::status(model, &facts),
+            facts,
+            model: Arc::new(model.clone()),
+            assessed_at: None,
             being_removed: model
                 .state
                 .slots()
@@ -298,52 +255,33 @@ impl Published {
             }),
             hashes: model.observed.hashes.clone(),
             certificates: model.seen_of_all(|seen| seen.certificates.clone()),
-            healthy,
             members,
-            tolerated_failures: tolerance::tolerated_failures(model),
-            connected_unmanaged: model
-                .state
-                .unmanaged()
-                .iter()
-                .filter(|member| tolerance::is_connected(model, member))
-                .map(|member| member.member_id)
-                .collect(),
-            serving: quorum::voters(&model.state)
-                .into_iter()
-                .map(|pod| (pod, serving::of_member(model, pod)))
-                .collect(),
-            leader: quorum::leader(model),
             restart_order: etcd_planner::restart_order(model),
             agents: agents_in_use(model),
             unknown_reservations: model.observed.unknown_reservations.clone(),
-            refused_advice: waiting
-                .keys()
-                .map(|pod| (*pod, refused_advice(model, *pod)))
-                .collect(),
             staging: restore::staging::capacity(model),
             volumes: volumes::rows(model),
             needs_task_list: etcd_planner::needs_task_list(model),
-            plans,
-            waiting,
-            service_waiting,
+        }
+    }
+
+    /// The same state, with the status that other facts lead to.
+    pub(crate) fn with_facts(&self, facts: SchedulerFacts) -> Self {
+        Published {
+            status: status::status(&self.model, &facts),
+            facts,
+            ..self.clone()
         }
     }
 
     /// Whether a pod or the service waits for anything. If not, the service is at rest.
     pub(crate) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty() || self.service_waiting.is_some()
-    }
-
-    /// The faults of a pod.
-    pub(crate) fn faults_of(&self, pod: SlotName) -> impl Iterator<Item = &Condition> {
-        self.conditions
-            .iter()
-            .filter(move |condition| condition.is_fault() && condition.pod() == Some(pod))
+        !self.facts.waiting.is_empty() || self.facts.service_waiting.is_some()
     }
 
     /// Why the scheduler cannot use its state store, and so must not act.
     pub(crate) fn store_failure(&self) -> Option<&str> {
-        match &self.service_waiting {
+        match &self.facts.service_waiting {
             Some(WaitingReason::NoStore { why }) => Some(why),
             _ => None,
         }
@@ -352,8 +290,9 @@ impl Published {
     /// Whether the member in this slot is the leader.
     pub(crate) fn leads(&self, pod: SlotName) -> bool {
         let slot = self.state.slots().get(pod);
-        self.leader.is_some()
-            && slot.and_then(|slot| slot.membership().member_id()) == self.leader
+        self.status.health.leader.is_some()
+            && slot.and_then(|slot| slot.membership().member_id())
+                == self.status.health.leader
     }
 
     /// Every pod that is wanted or recorded, by number.
@@ -389,7 +328,7 @@ impl Published {
 
     /// The plan of a name.
     pub(crate) fn plan(&self, name: &str) -> Option<&PlanView> {
-        self.plans.iter().find(|plan| plan.name == name)
+        self.status.plans.iter().find(|plan| plan.name == name)
     }
 
     /// Mesos' newest word on a pod's task. None when there is no launch, or when

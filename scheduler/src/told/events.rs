@@ -389,7 +389,7 @@ impl Journal {
         let mut told = self.narrator.tell(before, after);
         self.requests.assign(&mut told, after);
         self.log.add(told, after.at);
-        logging::log_paused_plans(&before.conditions, &after.conditions);
+        logging::log_paused_plans(&before.status.conditions, &after.status.conditions);
     }
 
     /// Takes in that somebody asked for something, and what was answered. Returns the sequence of

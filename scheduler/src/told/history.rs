@@ -230,7 +230,7 @@ pub(crate) fn largest_database(published: &Published) -> u64 {
 fn sample(published: &Published, log_write_us: Option<u32>) -> Sample {
     Sample {
         at: published.at,
-        healthy: u32::try_from(published.healthy.len()).unwrap_or(u32::MAX),
+        healthy: u32::try_from(published.status.health.healthy.len()).unwrap_or(u32::MAX),
         database_bytes: largest_database(published),
         log_write_us,
         requests_per_s: None,
@@ -245,11 +245,11 @@ mod tests {
         let healthy = || {
             let mut published =
                 crate::samples::published(&crate::samples::healthy_model());
-            published.healthy = (0..3).map(SlotName::of).collect();
+            published.status.health.healthy = (0..3).map(SlotName::of).collect();
             published
         };
         let (up, mut down) = (healthy(), healthy());
-        down.healthy.clear();
+        down.status.health.healthy.clear();
         down.probes.clear();
         let history = History::default();
         let shown = || {

@@ -415,11 +415,15 @@ fn gauges(published: &Published) -> Registry {
         "Members that node.count asks for",
         published.target.members.into(),
     );
-    level("healthy_voters", "Healthy voters", published.healthy.len());
+    level(
+        "healthy_voters",
+        "Healthy voters",
+        published.status.health.healthy.len(),
+    );
     level(
         "has_leader",
         "Whether the cluster has a leader",
-        published.leader.is_some().into(),
+        published.status.health.leader.is_some().into(),
     );
     level(
         "connected",
@@ -438,7 +442,7 @@ fn gauges(published: &Published) -> Registry {
     );
 
     let plan_status = Family::<One, Level>::default();
-    for plan in &published.plans {
+    for plan in &published.status.plans {
         plan_status
             .get_or_create(&one("plan", plan.name))
             .set(plan_status_number(plan.status));
@@ -480,7 +484,11 @@ fn gauges(published: &Published) -> Registry {
     );
 
     let waiting = Family::<One, Level>::default();
-    let reasons = published.waiting.values().chain(&published.service_waiting);
+    let reasons = published
+        .facts
+        .waiting
+        .values()
+        .chain(&published.facts.service_waiting);
     for reason in reasons {
         waiting.get_or_create(&one("reason", reason.code())).inc();
     }
@@ -532,7 +540,7 @@ mod tests {
             .get_or_create(&one("kind", "reserve"))
             .inc();
         let mut published = samples::published(&samples::healthy_model());
-        published.service_waiting = Some(WaitingReason::Reconciling);
+        published.facts.service_waiting = Some(WaitingReason::Reconciling);
         let clients = Some(CertificateSeen {
             serial: String::new(),
             authority: None,

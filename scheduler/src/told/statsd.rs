@@ -46,14 +46,14 @@ pub(crate) async fn send(
 fn lines(metrics: &Metrics, published: &Published) -> Vec<String> {
     let counters = metrics.sdk_counters().into_iter();
     let counters = counters.map(|(name, count)| format!("{name}:{count}|g"));
-    let plans = published.plans.iter();
+    let plans = published.status.plans.iter();
     let plans = plans.map(|plan| {
         let status = plan_status_number(plan.status);
         format!("plan_status.{}:{status}|g", plan.name)
     });
     let own = [
         format!("is_suppressed:{}|g", u8::from(is_suppressed(published))),
-        format!("healthy_voters:{}|g", published.healthy.len()),
+        format!("healthy_voters:{}|g", published.status.health.healthy.len()),
     ];
     counters.chain(plans).chain(own).collect()
 }

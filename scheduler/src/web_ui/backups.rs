@@ -38,7 +38,7 @@ pub(super) async fn show(
     let now = clock::now().0;
     let content = html! {
         h1 { "Backups" }
-        @if !state.published().healthy.is_empty() { (button(scope, "back-up", "", "Back up now")) }
+        @if !state.published().status.health.healthy.is_empty() { (button(scope, "back-up", "", "Back up now")) }
         @match state.backups.list().await {
             Ok(overview) => (table(&overview, scope, now)),
             Err(why) => p.trouble { (why) },

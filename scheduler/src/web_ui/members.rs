@@ -156,7 +156,7 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Marku
     let (tone, _) = health_of(pod);
     let why = pod.waiting.as_ref().and_then(|waiting| {
         unlisted_reason(
-            &published.conditions,
+            &published.status.conditions,
             &pod.name,
             waiting.condition_code(),
             &waiting.text,

@@ -14,8 +14,11 @@ use crate::state::published::Published;
 
 /// Those that have something to do, and below them the others in short.
 pub(super) fn all(published: &Published, scope: Scope) -> Markup {
-    let (active, others): (Vec<_>, Vec<_>) =
-        published.plans.iter().partition(|plan| plan.is_active());
+    let (active, others): (Vec<_>, Vec<_>) = published
+        .status
+        .plans
+        .iter()
+        .partition(|plan| plan.is_active());
     html! {
         @for plan in &active { (one(published, plan, scope)) }
         @if active.is_empty() {
@@ -47,7 +50,7 @@ fn unlisted(
 ) -> Option<Markup> {
     let (subject, reason) = (subject.into().to_string(), reason?);
     unlisted_reason(
-        &published.conditions,
+        &published.status.conditions,
         &subject,
         reason.condition_code(),
         &reason.to_string(),
@@ -59,6 +62,7 @@ fn one(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
     let subject = Subject::Plan(plan.name.to_owned());
     let is_failure_listed = plan.name == PlanName::Update.as_str()
         && published
+            .status
             .conditions
             .iter()
             .any(|condition| condition.code == Code::UpdateFailed);
@@ -102,7 +106,7 @@ fn phase_of(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup 
 fn step_of(published: &Published, step: &StepView) -> Markup {
     // The SDK has no status for a step that a fault holds up.
     let is_blocked = matches!(step.status, Status::Starting | Status::Started)
-        && published.faults_of(step.pod).next().is_some();
+        && published.status.faults_of(step.pod).next().is_some();
     html! {
         li {
             @if is_blocked { span.mark.bad { "blocked" } } @else { (mark(step.status)) }

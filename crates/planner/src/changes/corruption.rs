@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_conditions::{Action, Code, Condition, Pod, Remedy};
 use etcd_launch::{MemberId, SlotName};
 
 use crate::changes::replacement;
@@ -24,7 +23,7 @@ use crate::waiting::{Cause, WaitingReason};
 /// Older hashes say nothing about an alarm that is raised now.
 const HASHES_ARE_FRESH: Duration = Duration::from_secs(60);
 
-/// Replaces members that etcd reports as corrupt, and reports whose data differs.
+/// Replaces members that etcd reports as corrupt.
 pub(crate) fn replace_corrupt_members(draft: &mut Draft<'_>) {
     let model = draft.model;
     for member_id in corrupt_members(model) {
@@ -35,12 +34,6 @@ pub(crate) fn replace_corrupt_members(draft: &mut Draft<'_>) {
         {
             exchange(draft, index);
         }
-    }
-    if let Some(condition) = difference(model) {
-        let why = Cause::Said(condition.to_string());
-        draft
-            .service_waiting
-            .get_or_insert(WaitingReason::DataDiffers { why });
     }
 }
 
@@ -54,11 +47,23 @@ pub(crate) fn corrupt_members(model: &Model) -> Vec<MemberId> {
 }
 
 /// A difference between the members' data that the scheduler does not repair by itself.
-pub(crate) fn difference(model: &Model) -> Option<Condition> {
+pub(crate) enum Difference {
+    /// etcd has raised CORRUPT without naming a member.
+    UnknownMember,
+    /// The hashes of these members differ from those of a majority.
+    Minority {
+        minority: Vec<SlotName>,
+        majority: Vec<SlotName>,
+        revision: i64,
+    },
+    /// The hashes differ, and no majority agrees.
+    NoMajority { revision: i64 },
+}
+
+pub(crate) fn difference(model: &Model) -> Option<Difference> {
     let named = corrupt_members(model);
     if named.contains(&MemberId(0)) {
-        let cause = "etcd cannot say which member's data is wrong";
-        return Some(Condition::of_service(Code::DataDiffers, cause));
+        return Some(Difference::UnknownMember);
     }
     named.is_empty().then(|| what_differs(model)).flatten()
 }
@@ -76,12 +81,11 @@ fn exchange(draft: &mut Draft<'_>, index: SlotName) {
     let refusal =
         replacement::validate(draft.model, index, how, ReplaceCause::Policy).err();
     let why = if !agree {
-        cause!(
-            "etcd reports corrupt data. The member is rebuilt once the others' data \
-             agrees"
-        )
+        Cause::CorruptUntilOthersAgree
     } else if let Some(refusal) = refusal {
-        cause!("etcd reports corrupt data, and the member cannot be rebuilt: {refusal}")
+        Cause::CorruptAndNotRebuilt {
+            refusal: refusal.to_string(),
+        }
     } else {
         return replacement::repair(draft.slot_mut(index), ReplaceMethod::InPlace);
     };
@@ -124,7 +128,7 @@ fn groups(model: &Model, round: &HashRound) -> BTreeMap<(i64, u32), Vec<SlotName
 
 /// The difference that the scheduler's own comparison has found. Only hashes of the same
 /// compaction can be compared.
-fn what_differs(model: &Model) -> Option<Condition> {
+fn what_differs(model: &Model) -> Option<Difference> {
     let round = model.observed.hashes.as_ref()?;
     let groups = groups(model, round);
     let compactions = groups.keys().map(|(compacted, _)| *compacted);
@@ -141,10 +145,6 @@ fn what_differs(model: &Model) -> Option<Condition> {
         .map(|(_, group)| group)
         .collect();
     parties.sort_by_key(|group| group.len());
-    let names = |group: &[SlotName]| {
-        let names: Vec<String> = group.iter().map(SlotName::to_string).collect();
-        names.join(" and ")
-    };
     let revision = round.revision;
     let majority = quorum::majority(quorum::voters(&model.state).len());
     let (largest, others) = parties.split_last()?;
@@ -152,25 +152,12 @@ fn what_differs(model: &Model) -> Option<Condition> {
         .iter()
         .flat_map(|group| group.iter().copied())
         .collect();
-    let (cause, remedy) = if largest.len() >= majority {
-        let reset = Action::ResetPod {
-            pod: Pod(*fewer.first()?),
-        };
-        (
-            format!(
-                "the data of {} differs from that of {} at revision {revision}",
-                names(&fewer),
-                names(largest)
-            ),
-            Remedy::command("Reset it:", reset),
-        )
-    } else {
-        (
-            format!(
-                "the members' data differs at revision {revision}, and no majority agrees"
-            ),
-            Remedy::manual("Stop writing, and decide whose data is right"),
-        )
-    };
-    Some(Condition::of_service(Code::DataDiffers, cause).with([remedy]))
+    if largest.len() < majority {
+        return Some(Difference::NoMajority { revision });
+    }
+    Some(Difference::Minority {
+        minority: fewer,
+        majority: largest.to_vec(),
+        revision,
+    })
 }

@@ -195,12 +195,12 @@ fn gave_up(draft: &Draft<'_>) -> Option<Cause> {
         && is_final(&space.failures)
     {
         let why = last(&space.failures);
-        return Some(cause!("old revisions could not be compacted: {why}"));
+        return Some(Cause::CompactionFailed { why });
     }
     let mut pods = steps(draft, is_to_be_done).into_iter();
     let pod = pods.find(|pod| is_final(&step(draft, *pod).failures))?;
     let why = last(&step(draft, pod).failures);
-    Some(cause!("{pod} could not be defragmented: {why}"))
+    Some(Cause::DefragmentationFailed { pod, why })
 }
 
 /// The next member: one that has begun, then followers, then the leader.
@@ -232,10 +232,7 @@ fn defragmenting(draft: &Draft<'_>, index: SlotName) -> Cause {
         Stage::Begun { size_before, .. } => alarms::megabytes(size_before),
         Stage::Pending | Stage::Done { .. } => 0,
     };
-    cause!(
-        "defragmenting a database of {size} MB. The member serves no requests \
-         meanwhile"
-    )
+    Cause::Defragmenting { megabytes: size }
 }
 
 /// Defragments a member, unless something is in the way.

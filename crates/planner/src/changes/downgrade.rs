@@ -28,9 +28,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
     let mut behind = None;
     for voter in quorum::voters(&draft.state) {
         let Some(answer) = answer_to_last_question(model, voter) else {
-            return Some(cause!(
-                "waiting for {voter} to report the version of its data"
-            ));
+            return Some(Cause::StorageVersionUnknown { voter });
         };
         is_enabled |= goes_back_to(answer, to);
         if !is_ready(answer, to) {
@@ -40,11 +38,7 @@ pub(crate) fn prepare(draft: &mut Draft<'_>, to: EtcdVersion) -> Option<Cause> {
     if !is_enabled {
         return Some(ask(draft, Effect::EnableDowngrade { to }));
     }
-    Some(cause!(
-        "waiting for {} to convert its data for etcd {}",
-        behind?,
-        to.minor_version()
-    ))
+    Some(Cause::DataNotConverted { pod: behind?, to })
 }
 
 /// Why a member cannot start with an older etcd that other members have already.
@@ -56,12 +50,10 @@ pub(crate) fn not_ready(
     let answer = model.readings(index)?;
     let data = answer.storage_version()?;
     let is_newer = (data.major, data.minor) > (to.major, to.minor);
-    is_newer.then(|| {
-        cause!(
-            "the data of {index} is for etcd {}, and not yet for {}",
-            data.minor_version(),
-            to.minor_version()
-        )
+    is_newer.then(|| Cause::DataIsNewer {
+        pod: index,
+        data,
+        to,
     })
 }
 
@@ -105,7 +97,10 @@ fn ask(draft: &mut Draft<'_>, question: Effect) -> Cause {
         return Cause::AskingEtcd(question.to_string());
     }
     if let Some(why) = draft.backs_off(Call::Downgrade) {
-        return cause!("etcd did not {question}, and is asked again: {why}");
+        return Cause::EtcdDidNot {
+            request: question.to_string(),
+            why: why.to_owned(),
+        };
     }
     let said = Cause::AskingEtcd(question.to_string());
     draft.effects.push(question);

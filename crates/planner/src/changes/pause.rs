@@ -5,14 +5,13 @@
 //! again without etcd. Resuming works the same way. The pause is recorded, so it survives
 //! a restart of the scheduler.
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
 use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::observed::TaskState;
-use crate::model::state::{Initiator, Slot, StopCause};
+use crate::model::state::{Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
@@ -85,28 +84,14 @@ pub(crate) fn reason(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason
 pub(crate) fn why_paused(slot: &Slot) -> Option<WaitingReason> {
     let by = &slot.paused()?.by;
     Some(match slot.is_being_compared() {
-        true => waits!(
-            ComparingVolumes,
-            "finding out which volumes have the newest data. The members with it \
-             start first"
-        ),
-        false => paused(slot, by).into(),
+        true => WaitingReason::ComparingVolumes,
+        false => WaitingReason::Paused {
+            pod: slot.name(),
+            by: by.clone(),
+            task: slot
+                .running()
+                .filter(|launch| launch.paused)
+                .map(|launch| launch.task_id.clone()),
+        },
     })
-}
-
-/// An operator's pause. A leaving member's task has the same name, so only the ID is safe.
-pub(crate) fn paused(slot: &Slot, by: &Initiator) -> Condition {
-    let enter = slot.running().filter(|launch| launch.paused).map(|launch| {
-        let command = format!("dcos task exec -it {} bash", launch.task_id.0);
-        Remedy::command("Enter it with", Action::Shell { command })
-    });
-    let resume = Action::ResumePod {
-        pod: Pod(slot.name()),
-    };
-    let resume = Remedy::command("When your work in the pod is done, run", resume)
-        .only_if(Precondition::WorkDone);
-    let cause = format!("{by} has paused the pod, and etcd does not run");
-    Condition::new(Code::Paused, slot.name(), cause)
-        .with(enter)
-        .with([resume])
 }

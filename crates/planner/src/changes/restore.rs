@@ -4,7 +4,6 @@
 pub mod disk_space;
 pub(crate) mod jobs;
 pub(crate) mod judging;
-pub mod notices;
 pub mod preview;
 
 pub(crate) mod saving;
@@ -22,7 +21,7 @@ use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::state::{Lifecycle, PersistedState, RestoreSource, RestoreStage};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
-use crate::waiting::WaitingReason;
+use crate::waiting::{RestoreStep, WaitingReason};
 
 pub(crate) struct Plan;
 
@@ -68,27 +67,29 @@ impl Procedure for Plan {
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
         let restore = model.state.restore()?;
         let stages = model.state.cluster().is_formed();
-        let doing = match staging::progress(model).filter(|_| stages) {
-            Some(progress) if restore.awaits_check() => {
-                format!("checking backup {}, and {progress}", restore.what)
-            }
-            Some(progress) => progress,
+        let backup = || restore.what.clone();
+        let step = match staging::progress(model).filter(|_| stages) {
+            Some(staging) if restore.awaits_check() => RestoreStep::CheckingAndStaging {
+                backup: backup(),
+                staging,
+            },
+            Some(staging) => RestoreStep::Staging(staging),
             None if restore.awaits_check() => {
-                format!("checking backup {}", restore.what)
+                RestoreStep::CheckingBackup { backup: backup() }
             }
             None if matches!(model.state.lifecycle(), Lifecycle::Staging) => {
                 match restore.source()? {
                     RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => {
-                        format!("checking {}", restore.what)
+                        RestoreStep::CheckingSource {
+                            source_name: restore.what.clone(),
+                        }
                     }
-                    RestoreSource::Backup { .. } => {
-                        "checking the members and their free disk space".to_owned()
-                    }
+                    RestoreSource::Backup { .. } => RestoreStep::CheckingMembers,
                 }
             }
             None => return saving::first_attempt(model).map(|(_, reason)| reason),
         };
-        Some(waits!(PreparingRestore, "{doing}. Nothing has stopped yet"))
+        Some(WaitingReason::PreparingRestore { step })
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {

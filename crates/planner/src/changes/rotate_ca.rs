@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report, Subject};
 use etcd_launch::SlotName;
 
 use crate::changes::switch_tls;
@@ -29,43 +28,6 @@ use crate::waiting::WaitingReason;
 
 /// Mesos may lose the message.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
-
-/// The pause before the old CA is dropped.
-pub(crate) fn awaiting_clients() -> Condition {
-    let plan = crate::model::overrides::PlanName::RotateCa;
-    let authority = Action::Show {
-        report: Report::Authority,
-    };
-    let resume = Action::plan(etcd_conditions::PlanCommand::Resume, plan);
-    let renew = format!(
-        "Give each client the output of {authority}, and a new certificate if it has one. Then restart it"
-    );
-    let cause = "clients need the new CA before the old one is dropped";
-    Condition::new(Code::ClientsRenew, Subject::Plan(plan.to_string()), cause).with([
-        Remedy::new(renew, [authority]),
-        Remedy::command("When all clients are ready, run", resume)
-            .only_if(Precondition::ClientsReady),
-    ])
-}
-
-/// The client port gets a certificate of the new CA only in the last stage.
-pub(crate) fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
-    if model.state.authority().rotation.is_none() {
-        let rotate = Action::plan(
-            etcd_conditions::PlanCommand::Start,
-            crate::model::overrides::PlanName::RotateCa,
-        );
-        return vec![Remedy::command("Replace the expired CA with", rotate)];
-    }
-    if Plan.awaits(model, &model.state).is_none() {
-        return vec![Remedy::manual(
-            "Wait for the plan rotate-ca, which replaces the expired CA",
-        )];
-    }
-    let mut remedies = awaiting_clients().remedies;
-    remedies.push(Remedy::manual("Clients can connect again only after that"));
-    remedies
-}
 
 pub(crate) struct Plan;
 
@@ -119,7 +81,7 @@ impl Procedure for Plan {
         let mut slots = state.slots().iter();
         let is_renewed = rotation.is_some_and(|it| it.stage == RotationStage::Renew)
             && slots.all(|(index, pod)| !has_old_certificate(model, index, pod));
-        is_renewed.then(|| awaiting_clients().into())
+        is_renewed.then_some(WaitingReason::ClientsRenew)
     }
 
     fn approve(&self, model: &mut Model) {

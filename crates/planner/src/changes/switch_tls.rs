@@ -7,9 +7,6 @@
 //! Before the last stage, clients can use both schemes. An operator says when no client needs
 //! the old one any more.
 
-use etcd_conditions::{
-    Action, Code, Condition, PlanCommand, Precondition, Remedy, Subject,
-};
 use etcd_launch::{SlotName, TlsStage};
 
 use crate::changes::update;
@@ -17,7 +14,6 @@ use crate::health::{links, quorum};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::overrides::PlanName;
 use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::LaunchConfig;
 use crate::procedure::{Next, Procedure};
@@ -99,7 +95,9 @@ impl Procedure for Plan {
         (needs_approval(model, state, reached)
             && is_even(state, reached)
             && !is_under_way)
-            .then(|| awaiting_clients(model).into())
+            .then(|| WaitingReason::ClientsSwitch {
+                scheme: model.target.tls.client_scheme(),
+            })
     }
 
     fn approve(&self, model: &mut Model) {
@@ -126,20 +124,6 @@ fn has_to_prove_stage(model: &Model, slot: &Slot) -> bool {
     !model.target.update_rollback
         && launch_config::is_switching_tls(slot)
         && !is_turning_back
-}
-
-/// The pause before the last stage.
-pub(crate) fn awaiting_clients(model: &Model) -> Condition {
-    let (to, plan) = (model.target.tls.client_scheme(), PlanName::SwitchTls);
-    let resume = Action::plan(PlanCommand::Resume, plan);
-    let remedy = Remedy::command(format!("Move all clients to {to}, then run"), resume);
-    let subject = Subject::Plan(plan.to_string());
-    Condition::new(
-        Code::ClientsSwitch,
-        subject,
-        "members now accept both http and https",
-    )
-    .with([remedy.only_if(Precondition::ClientsReady)])
 }
 
 /// The stage that members are brought to now. `None` if they stay as they are.

@@ -42,10 +42,9 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
     let to = target.version;
     let way = match to.map(|to| versions::judge(&running_versions(draft), to)) {
         Some(Err(why)) => {
-            return Some(waits!(
-                EtcdRefused,
-                "the member cannot get the wanted etcd: {why}"
-            ));
+            return Some(WaitingReason::EtcdRefused {
+                why: why.to_string(),
+            });
         }
         Some(Ok(way)) => way,
         None => Way::Members,
@@ -116,13 +115,7 @@ fn forms_first(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let own = slot.launch_config()?.program.version?;
     let to = draft.model.target.program.version?;
     let is_older = (to.major, to.minor) < (own.major, own.minor);
-    (is_older && slot.launch().is_some()).then(|| {
-        let (own, to) = (own.minor_version(), to.minor_version());
-        cause!(
-            "the cluster has to form with etcd {own} first, whose data etcd {to} \
-             cannot read"
-        )
-    })
+    (is_older && slot.launch().is_some()).then(|| Cause::FormsWithNewerEtcd { own, to })
 }
 
 /// Whether a failed member may return to its old etcd. If it was the last member with the
@@ -174,11 +167,9 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         }
     }
     if let Some(alarm) = alarms::raised(model).first() {
-        return Some(cause!(
-            "waiting until alarm {} of member {} is cleared",
-            alarm.kind.as_str(),
-            alarm.member_id
-        ));
+        return Some(Cause::AlarmRaised {
+            alarm: alarm.clone(),
+        });
     }
     let mut slots = draft.state.slots().iter();
     let is_joining = slots.find(|(_, slot)| slot.membership().joins());
@@ -189,10 +180,9 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return Some(Cause::NoMemberList);
     };
     if let Some(learner) = members.iter().find(|member| member.is_learner) {
-        return Some(cause!(
-            "waiting until learner {} votes or is removed",
-            learner.member_id
-        ));
+        return Some(Cause::LearnerExists {
+            member_id: learner.member_id,
+        });
     }
     differing_versions(draft)
 }
@@ -243,13 +233,8 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
         .filter_map(|voter| draft.model.readings(voter))
         .map(|answer| answer.version())
         .collect();
-    let versions: Vec<&str> = versions.into_iter().collect();
-    (versions.len() > 1).then(|| {
-        cause!(
-            "the members run different versions: {}",
-            versions.join(" and ")
-        )
-    })
+    let versions: Vec<String> = versions.into_iter().map(str::to_owned).collect();
+    (versions.len() > 1).then(|| Cause::VersionsDiffer { versions })
 }
 
 /// Has a snapshot taken, unless there is a recent one.
@@ -269,9 +254,9 @@ fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
         return Some(Cause::TakingSnapshot);
     }
     if let Some(why) = draft.backs_off(Call::Snapshot) {
-        return Some(cause!(
-            "the snapshot of all data failed, and is tried again: {why}"
-        ));
+        return Some(Cause::SnapshotFailed {
+            why: why.to_owned(),
+        });
     }
     let target = model.target_id.clone();
     draft.effects.push(Effect::TakeSnapshot { target });

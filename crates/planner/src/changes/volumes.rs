@@ -4,6 +4,7 @@
 pub(crate) mod export;
 pub(crate) mod readers;
 pub(crate) mod release;
+pub(crate) mod retained;
 pub mod save;
 
 pub use release::ReleaseError;

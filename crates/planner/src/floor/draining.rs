@@ -11,6 +11,7 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
 /// Drains the member that stops next during the last seconds of settling.
@@ -74,7 +75,7 @@ pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     }
     for other in quorum::voters(&draft.state) {
         if let Some(time) = returns_at(draft.model, other) {
-            let why = cause!("waiting until load balancers have {other} again");
+            let why = Cause::NotInLoadBalancers { other };
             draft.wait(pod, WaitingReason::WaitingForOthers { why });
             draft.wake_at(time);
             return true;

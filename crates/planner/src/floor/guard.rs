@@ -108,7 +108,7 @@ pub(crate) fn request_removal_permit(
     // the reverse holds. The last voter has no others.
     let serves = draft.status(pod).is_serving();
     if others < quorum::majority(voters.saturating_sub(serves.into())) {
-        return Err(cause!("only {others} of {voters} voters are healthy"));
+        return Err(Cause::TooFewHealthyVoters { others, voters });
     }
     // A pod's two members become one.
     let pairs = slots.iter().filter(|(name, old)| {
@@ -121,9 +121,7 @@ pub(crate) fn request_removal_permit(
             !draft.slot(*pod).votes() || quorum::is_going_down(&draft.state, *pod)
         })
     {
-        return Err(cause!(
-            "{missing} has to vote first, or fewer than node.count voters would be left"
-        ));
+        return Err(Cause::TooFewVotersLeft { missing });
     }
     Ok(RemovalPermit { pod, member_id })
 }
@@ -258,10 +256,7 @@ fn quorum_ground(
         return Ok(StopGround::NoEtcd);
     }
     if state.staging().is_some() {
-        return Err(waits!(
-            RestoreIsStaging,
-            "waiting for the restore, whose data the members are staging"
-        ));
+        return Err(WaitingReason::RestoreIsStaging);
     }
     if let Some(busy) =
         defragmenting::busy(model, state, draft.now()).filter(|busy| *busy != pod)

@@ -17,20 +17,14 @@ pub(crate) fn obstacle(
     let slot = model.state.slots().get(pod)?;
     let placement = slot.placement().filter(|_| cause != StopCause::Replace)?;
     if links::is_data_deleted(model, pod) && !is_unresponsive {
-        return Some(waits!(
-            DataDeleted,
-            "the member could not start again, since its data files were deleted"
-        ));
+        return Some(WaitingReason::DataDeleted);
     }
     let launch_config = slot.launch_config();
     let needs_signature = launch_config
         .is_some_and(|launch_config| launch_config.tls.has_certificates())
         && !model.target.members_sign;
     if let Some(skew) = clocks::skew(model, pod).filter(|_| needs_signature) {
-        return Some(waits!(
-            ClockSkew,
-            "the member would get no certificates, since the scheduler's clock is {skew} that of its host"
-        ));
+        return Some(WaitingReason::ClockSkew { skew });
     }
     let next_files = match cause {
         StopCause::Restart => {
@@ -62,10 +56,9 @@ pub(crate) fn obstacle(
             return Some(WaitingReason::NoCertificates { why });
         }
         if let Some(why) = model.observed.why_not_at_hand(&launch_config.program) {
-            return Some(waits!(
-                ProgramMissing,
-                "the member's binaries cannot be fetched: {why}"
-            ));
+            return Some(WaitingReason::BinariesMissing {
+                why: why.to_owned(),
+            });
         }
     }
     let agent = model.observed.agents.as_ref()?.get(&placement.agent_id)?;

@@ -246,10 +246,7 @@ fn leader_to_move_to(draft: &Draft<'_>, index: SlotName) -> Option<MemberId> {
 }
 
 fn move_leader(draft: &mut Draft<'_>, from: SlotName, to: MemberId) {
-    draft.wait(
-        from,
-        waits!(MovingLeader, "moving leadership to member {to}"),
-    );
+    draft.wait(from, WaitingReason::MovingLeader { to });
     let asked = draft.model.seen(from).leader_move;
     match asked {
         Some(at) => draft.wake_at(at.plus(GIVE_UP_MOVING_LEADER_AFTER)),

@@ -1,9 +1,8 @@
 //! etcd's alarms. Each member's status lists all alarms of the cluster.
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
 use etcd_launch::{MemberId, SlotName};
 
-use crate::health::{answers, defragmenting, member_list, quorum};
+use crate::health::{answers, member_list, quorum};
 use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
@@ -13,7 +12,6 @@ use crate::model::retries::Call;
 use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
-use crate::waiting::WaitingReason;
 
 /// Whether a member reports its own data as corrupt, or corrupt data of an unknown
 /// member.
@@ -87,7 +85,7 @@ pub(crate) fn of_members(model: &Model, kind: &AlarmKind) -> Vec<Alarm> {
     alarms
 }
 
-fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
+pub(crate) fn pod_of(model: &Model, alarm: &Alarm) -> Option<SlotName> {
     let mut slots = model.state.slots().iter();
     slots
         .find(|(_, slot)| slot.membership().member_id() == Some(alarm.member_id))
@@ -124,7 +122,7 @@ pub(crate) fn seen_with_space(
 }
 
 /// Whether the current maintenance round frees space.
-fn is_freeing_space(state: &PersistedState) -> bool {
+pub(crate) fn is_freeing_space(state: &PersistedState) -> bool {
     let open = state.maintenance().open();
     open.is_some_and(|round| round.space.is_some())
 }
@@ -142,19 +140,6 @@ pub(crate) const ROOMY_BELOW_PERCENT: u64 = 90;
 
 /// The data in use at which history is compacted, as a share of the quota.
 pub const COMPACT_FROM_PERCENT: u64 = 75;
-
-/// Explains that a database has reached its quota and blocks writes, and what the
-/// operator can do.
-pub(crate) fn explain_full_databases(draft: &mut Draft<'_>) {
-    if draft.service_waiting.is_none() {
-        draft.service_waiting =
-            full_databases(draft.model, &draft.state).map(|condition| {
-                WaitingReason::NoSpace {
-                    what: condition.to_string(),
-                }
-            });
-    }
-}
 
 /// While a full database is being repaired: the members that will not serve soon. Clients cannot wait for them.
 pub(crate) fn absent_members(model: &Assessment<'_>) -> Vec<SlotName> {
@@ -190,87 +175,8 @@ pub(crate) fn blocking_member(model: &Assessment<'_>) -> Option<SlotName> {
         .filter(|_| !can_spare_one)
 }
 
-pub(crate) fn full_databases(
-    model: &Assessment<'_>,
-    state: &PersistedState,
-) -> Option<Condition> {
-    // The alarm holds also while the scheduler waits for answers that show a membership change.
-    let mut full = raised(model);
-    full.retain(|alarm| alarm.kind == AlarmKind::NoSpace);
-    let pods = full.iter().filter_map(|alarm| pod_of(model, alarm));
-    let told: Vec<String> = pods.map(|index| said_of(model, state, index)).collect();
-    if told.is_empty() {
-        return None;
-    }
-    let cause = format!(
-        "the database is full, and etcd refuses writes: {}",
-        told.join(", ")
-    );
-    let is_mended = is_freeing_space(state);
-    if let Some(pod) = blocking_member(model).filter(|_| is_mended) {
-        let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
-        let slot = &model.state.slots()[pod];
-        if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {
-            return Some(Condition::of_service(Code::NoSpace, cause));
-        }
-        let remedy = if model.finding(pod).is_only_cut_off() {
-            let check = format!(
-                "Writes depend on {pod}: check the network between it and the scheduler"
-            );
-            Remedy::new(check, [Action::CheckNetwork])
-        } else {
-            Remedy::command(
-                format!("Writes depend on {pod}: bring it back, or run"),
-                Action::replace(pod),
-            )
-        };
-        return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
-    }
-    if is_being_cleared(model, state) {
-        let cause = "the NOSPACE alarm is being cleared, since the databases have enough space again";
-        return Some(Condition::of_service(Code::NoSpace, cause));
-    }
-    if is_mended {
-        let cause =
-            format!("{cause}. Space is being freed, see `plan status maintenance`");
-        return Some(Condition::of_service(Code::NoSpace, cause));
-    }
-    let (free, usage) = (
-        Action::FreeSpace,
-        Action::Show {
-            report: Report::Usage,
-        },
-    );
-    let (cause, advice) = match defragmenting::unsafe_version(
-        model,
-        quorum::voters(state),
-    ) {
-        None => (cause, format!("Run {free}, which deletes old revisions")),
-        Some(version) => (
-            format!("{cause}. {version}"),
-            format!(
-                "Stop the clients that delete keys or hold leases, and run {free}, which deletes old revisions. Then \
-                 upgrade to etcd {} or later",
-                version.fixed_in
-            ),
-        ),
-    };
-    Some(
-        Condition::of_service(Code::NoSpace, cause).with([
-            Remedy::new(advice, [free]),
-            Remedy::new(
-                format!(
-                    "Only if {usage} shows few of them, delete keys, or raise etcd.quota"
-                ),
-                [usage],
-            )
-            .only_if(Precondition::NothingElseHelps),
-        ]),
-    )
-}
-
 /// Whether NOSPACE is about to be cleared, or only answers from before that still report it.
-fn is_being_cleared(model: &Assessment<'_>, state: &PersistedState) -> bool {
+pub(crate) fn is_being_cleared(model: &Assessment<'_>, state: &PersistedState) -> bool {
     let absent = absent_members(model);
     let mut voters = quorum::voters(state);
     voters.retain(|voter| !absent.contains(voter));
@@ -285,14 +191,6 @@ fn is_being_cleared(model: &Assessment<'_>, state: &PersistedState) -> bool {
             .all(is_confirmed)
 }
 
-fn said_of(model: &Model, state: &PersistedState, index: SlotName) -> String {
-    let quota = state.slots().get(index).and_then(quota).unwrap_or_default();
-    answers::current(model, index).map_or_else(
-        || format!("{index} has raised the alarm and does not answer"),
-        |answer| fullness(index, answer, quota),
-    )
-}
-
 /// The quota in bytes that a pod's member runs with.
 pub fn quota(slot: &Slot) -> Option<u64> {
     let launch_config = slot.launch_config()?;
@@ -300,8 +198,7 @@ pub fn quota(slot: &Slot) -> Option<u64> {
 }
 
 /// How full a member's database is, as text for operators.
-pub fn fullness(index: SlotName, answer: &MemberAnswer, quota: u64) -> String {
-    let (size, in_use) = (answer.db_size_bytes, answer.db_size_in_use_bytes);
+pub fn fullness(index: SlotName, size: u64, in_use: u64, quota: u64) -> String {
     format!(
         "{index} uses {} MB of {} MB ({} MB of keys and their old revisions)",
         megabytes(size),
@@ -313,6 +210,16 @@ pub fn fullness(index: SlotName, answer: &MemberAnswer, quota: u64) -> String {
 /// Bytes in the unit of options, 2^20 bytes, rounded up.
 pub fn megabytes(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
+}
+
+/// The pods whose members have raised NOSPACE. The alarm holds also while the scheduler waits for answers that show a
+/// membership change.
+pub(crate) fn full_members(model: &Model) -> Vec<SlotName> {
+    let mut full = raised(model);
+    full.retain(|alarm| alarm.kind == AlarmKind::NoSpace);
+    full.iter()
+        .filter_map(|alarm| pod_of(model, alarm))
+        .collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Certificates with which no new client connects, while their members may well take part in Raft.
 
-use etcd_conditions::{Action, Code, Condition, Remedy, Subject, Verdict};
 use etcd_launch::SlotName;
 use etcd_launch::health::CertificateError;
 
@@ -25,63 +24,23 @@ pub(crate) fn file_error(model: &Model, pod: SlotName) -> Option<&CertificateErr
     report.diagnostics.certificate_error.as_ref()
 }
 
-pub(crate) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Condition> {
-    // An answer refutes the executor's finding.
-    let (code, cause, remedy) = if let Some(error) = file_error(model, pod)
-        && answers::current(model, pod).is_none()
-    {
-        let (host, [file, key]) = (&model.placement(pod)?.hostname, error.files.clone());
-        let cause = format!(
-            "new clients cannot connect: on agent {host}, {}",
-            error.cause
-        );
-        let text = format!(
-            "Put the right certificate and key into {file} and {key} {place}. No restart is needed"
-        );
-        (
-            Code::CertificateUnusable,
-            cause,
-            Remedy::new(text, [Action::ReplaceCertificate { file }]),
-        )
-    } else if has_expired(model, pod) {
-        let cause = "its certificate has expired, so clients cannot connect to it".into();
-        (Code::CertificateExpired, cause, renewal(model, pod, place))
-    } else {
+/// What the executor has found in the pre-issued files, unless an answer of the member refutes it.
+pub(crate) fn unusable_files(model: &Model, pod: SlotName) -> Option<&CertificateError> {
+    if answers::current(model, pod).is_some() {
         return None;
-    };
-    Some(Condition::new(code, pod, cause).with([remedy]))
+    }
+    file_error(model, pod)
 }
 
-/// Holds if no running voter has a valid certificate.
-pub(crate) fn outage(model: &Model) -> Option<Condition> {
+/// Returns the first running voter, if none of them has a certificate with which clients can connect.
+pub(crate) fn rejected_on_all(model: &Model) -> Option<SlotName> {
     let mut running = quorum::voters(&model.state);
     running.retain(|pod| !model.is_unreachable(*pod) && model.runs(*pod));
-    let faults = running
-        .iter()
-        .map(|pod| fault(model, *pod, "on every agent"));
-    let mut outage = faults.collect::<Option<Vec<_>>>()?.into_iter().next()?;
-    (outage.subject, outage.impact) = (Subject::Service, Verdict::Down);
-    if outage.code == Code::CertificateExpired {
-        outage.cause =
-            "the members' certificates have expired, so clients cannot connect".into();
+    let is_rejected = |pod: &SlotName| {
+        unusable_files(model, *pod).is_some() || has_expired(model, *pod)
+    };
+    if !running.iter().all(is_rejected) {
+        return None;
     }
-    Some(outage)
-}
-
-fn renewal(model: &Model, pod: SlotName, place: &str) -> Remedy {
-    let launch_config = model.state.slots()[pod].last_launch_config();
-    match launch_config
-        .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
-    {
-        Some([file, _key]) => Remedy::new(
-            format!(
-                "Put a renewed certificate into {file} {place}. No restart is needed"
-            ),
-            [Action::ReplaceCertificate { file: file.clone() }],
-        ),
-        None => Remedy::command(
-            "Check the clocks of the hosts, and read why it was not renewed:",
-            Action::executor_logs(pod),
-        ),
-    }
+    running.first().copied()
 }

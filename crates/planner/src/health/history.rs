@@ -2,16 +2,11 @@
 //!
 //! It includes since when a member has answered, been silent, been healthy or been down. Only the last is persisted.
 
-mod state;
-#[cfg(feature = "test-support")]
-mod test_support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use etcd_launch::{MemberId, Phase, SlotName};
 
-pub(crate) use self::state::{MemberHistory, ProbeHistory};
 use crate::health::{answers, assess, defragmenting, member_status, planned, quorum};
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;

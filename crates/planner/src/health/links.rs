@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use etcd_conditions::{Action, Code, Condition, Pod, Precondition, Remedy};
 use etcd_launch::health::{HealthReport, LinkState};
 use etcd_launch::{MemberId, SlotName};
 
@@ -14,13 +13,10 @@ use crate::health::planned;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::time::Timestamp;
-use crate::waiting::Cause;
+use crate::waiting::{Cause, LinkFailure};
 
 /// etcd dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
-
-/// An election, or the start of a small member, takes less.
-const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
 /// The current report of a pod's executor, and when it came.
 pub(crate) fn report(model: &Model, pod: SlotName) -> Option<(Timestamp, &HealthReport)> {
@@ -118,14 +114,6 @@ pub(crate) fn are_partitioned(model: &Model, one: SlotName, other: SlotName) -> 
     error(model, one, other).is_some() && error(model, other, one).is_some()
 }
 
-/// A link that fails although etcd runs at both ends.
-pub(crate) struct FailedLink {
-    pub(crate) from: SlotName,
-    pub(crate) to: SlotName,
-    /// Both members, the peer URL and etcd's errors.
-    pub(crate) cause: String,
-}
-
 /// Whether the executor has sent its last periodic report.
 pub(crate) fn is_reporting(model: &Model, pod: SlotName) -> bool {
     report(model, pod).is_some_and(|(at, _)| {
@@ -148,7 +136,7 @@ fn failed_link(
     model: &Assessment<'_>,
     from: SlotName,
     to: SlotName,
-) -> Option<FailedLink> {
+) -> Option<LinkFailure> {
     let error = error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
     state(
@@ -174,17 +162,19 @@ fn failed_link(
         .slots()
         .get(to)
         .filter(|slot| !slot.is_told_to_stop() && !slot.has_moved())?;
-    let url = &slot.membership().enrolled()?.peer_url;
-    let mut cause = format!("{from} cannot connect to {to} at {url} ({error})");
-    if let Some(rejected) =
-        report(model, to).and_then(|(_, report)| report.links.rejected.as_ref())
-    {
-        cause += &format!(", and {to} last rejected {rejected}");
-    }
-    Some(FailedLink { from, to, cause })
+    let peer_url = slot.membership().enrolled()?.peer_url.clone();
+    let rejected =
+        report(model, to).and_then(|(_, report)| report.links.rejected.clone());
+    Some(LinkFailure {
+        from,
+        to,
+        peer_url,
+        error: error.to_owned(),
+        rejected,
+    })
 }
 
-pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = FailedLink> {
+pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure> {
     let slots = model.state.slots();
     let pods = move || {
         slots
@@ -197,77 +187,6 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = FailedLink>
     let sources = pods().filter(|pod| report(model, *pod).is_some());
     sources
         .flat_map(move |from| pods().filter_map(move |to| failed_link(model, from, to)))
-}
-
-/// For each pod whose peer port is not reached, the first link that fails.
-pub(crate) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
-    let mut conditions: Vec<Condition> = Vec::new();
-    for FailedLink { from, to, cause } in failed(model) {
-        let placement = |pod| model.placement(pod);
-        let (Some(source), Some(target)) = (placement(from), placement(to)) else {
-            continue;
-        };
-        if conditions.iter().any(|known| known.pod() == Some(to)) {
-            continue;
-        }
-        let text = format!(
-            "Allow connections from agent {} to port {} of agent {}",
-            source.hostname, target.needs.peer_port, target.hostname
-        );
-        let open = Action::OpenPeerPort {
-            from: source.hostname.0.clone(),
-            to: target.hostname.0.clone(),
-        };
-        // The report of a member that hangs is outdated.
-        let restart = restart_remedy(model, [from, to].into_iter());
-        conditions.push(
-            Condition::new(Code::PeerLinkDown, to, cause)
-                .with([Remedy::new(text, [open])])
-                .with(restart),
-        );
-    }
-    conditions
-}
-
-/// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
-pub(crate) fn restart_remedy(
-    model: &Assessment<'_>,
-    pods: impl Iterator<Item = SlotName>,
-) -> Option<Remedy> {
-    let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
-    let silent =
-        pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
-    // An adoption does not know which pods are members, so a second restart helps no more than the first.
-    let is_restarted = |pod: &SlotName| {
-        let launch = model.running(*pod).filter(|launch| launch.follows_stop);
-        let outage = model
-            .observed
-            .without_quorum_since
-            .filter(|_| model.state.is_adopting());
-        launch
-            .zip(outage)
-            .is_some_and(|(launch, since)| launch.issued >= since)
-    };
-    let pod = silent
-        .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())
-        .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
-    // A restart that was requested waits until the other members have started.
-    let is_requested = model
-        .state
-        .slots()
-        .get(pod)
-        .is_some_and(|slot| slot.restart().is_some());
-    (!is_requested).then(|| restart_if_hanging(pod))
-}
-
-pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
-    let pod = Pod(pod);
-    let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });
-    Remedy::new(
-        format!("If {logs} shows no progress, run {restart}"),
-        [logs, restart],
-    )
-    .only_if(Precondition::NoProgress { pod })
 }
 
 /// Why it is not proven that the other healthy voters have connected to this member since its launch.
@@ -285,7 +204,7 @@ pub(crate) fn unconfirmed(model: &Assessment<'_>, to: SlotName) -> Option<Cause>
         !is_old_executor && state(model, *from, to, launched) != Some(&LinkState::Up)
     })?;
     Some(match failed_link(model, from, to) {
-        Some(link) => Cause::Said(link.cause),
-        None => cause!("waiting for {from} to connect to the peer port of {to}"),
+        Some(link) => Cause::LinkFails(Box::new(link)),
+        None => Cause::PeerNotConnected { from, to },
     })
 }

@@ -111,7 +111,7 @@ pub(crate) fn change_in_flight(model: &Model) -> bool {
 /// What must happen before a member can be added.
 pub(crate) fn unsettled(draft: &Draft<'_>) -> Option<Cause> {
     if let Some(busy) = defragmenting::busy(draft.model, &draft.state, draft.now()) {
-        return Some(cause!("waiting until {busy} has been defragmented"));
+        return Some(Cause::BeingDefragmented { busy });
     }
     not_settled(draft)
 }
@@ -123,10 +123,9 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
     }
     let mut alarms = alarms::raised(draft.model).into_iter();
     if let Some(alarm) = alarms.find(|alarm| alarm.kind == AlarmKind::Corrupt) {
-        return Some(cause!(
-            "etcd reports corrupt data of member {}",
-            alarm.member_id
-        ));
+        return Some(Cause::CorruptMember {
+            member_id: alarm.member_id,
+        });
     }
     let voters = quorum::voters(&draft.state);
     // A single voter has no peers that must be connected.
@@ -140,7 +139,7 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
             });
         }
         if has_peers && !quorum::has_answered_for(draft, voter, SETTLED_AFTER) {
-            return Some(cause!("waiting until {voter} has been healthy for 5 s"));
+            return Some(Cause::JustHealthy { voter });
         }
     }
     None
@@ -179,8 +178,7 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
     let entries = newest - applied;
-    (entries > IN_SYNC_WITHIN)
-        .then(|| cause!("waiting for {pod} to catch up ({entries} log entries behind)"))
+    (entries > IN_SYNC_WITHIN).then(|| Cause::CatchingUp { pod, entries })
 }
 
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be
@@ -197,10 +195,8 @@ pub(crate) fn unfinished(model: &Assessment<'_>) -> Option<Cause> {
     let mut hindering =
         members.filter(|member| member.is_learner || member.name.is_empty());
     let member = hindering.find(|member| !is_ours(member))?;
-    Some(cause!(
-        "member {member} at {} was added manually, and blocks other additions. Start it, or run \
-         `etcdctl member remove {member}`",
-        member.peer_urls.join(", "),
-        member = member.member_id
-    ))
+    Some(Cause::ManualMemberBlocks {
+        member_id: member.member_id,
+        peer_urls: member.peer_urls.clone(),
+    })
 }

@@ -132,3 +132,9 @@ fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
     }
     Some(state.restore()?.since)
 }
+
+/// Whether tasks run that the state has never known: those of a later cluster, or further members of its own.
+pub(crate) fn is_state_outdated(model: &Assessment<'_>) -> bool {
+    matches!(hold(model), Some(Hold::LaterCluster(_)))
+        || super::newer_members::tasks(model).next().is_some()
+}

@@ -9,6 +9,7 @@ use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
 use crate::model::state::{EndKind, PlacementStage};
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 
 /// After a member has been healthy for this long, its failures are forgotten.
 pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
@@ -22,7 +23,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             .is_some_and(|placement| placement.stage == PlacementStage::GivenUp)
         {
             slot.forget_launch();
-            let why = &cause!("an operator marked the agent as gone").to_string();
+            let why = &Cause::AgentMarkedGone.to_string();
             abandon_placement(draft, index, why);
             lose_member(draft, index, why);
             continue;
@@ -41,7 +42,10 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
             EndKind::PlaceUnusable => leave_unusable_place(draft, index, &end.why),
             EndKind::AgentGivenUp => {
                 slot.forget_launch();
-                let why = cause!("the agent is gone: {}", end.why).to_string();
+                let why = Cause::AgentGone {
+                    why: end.why.clone(),
+                }
+                .to_string();
                 abandon_placement(draft, index, &why);
                 lose_member(draft, index, &why);
             }

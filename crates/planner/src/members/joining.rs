@@ -63,9 +63,9 @@ pub(crate) fn change_one_member(draft: &mut Draft<'_>, mut due: DueRemovals) {
         return;
     }
     if let Some(why) = draft.backs_off(Call::ChangeMembership) {
-        let why = cause!(
-            "etcd refused the last membership change, which is tried again: {why}"
-        );
+        let why = Cause::MembershipChangeRefused {
+            why: why.to_owned(),
+        };
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
@@ -294,7 +294,7 @@ fn after_adding(
         // there.
         Some(seen) => Some(Membership::lost(
             seen.member_id,
-            cause!("the reservation was lost while the member was being added"),
+            Cause::ReservationLostWhileAdding,
         )),
         None => {
             let has_answer = !member_list::is_changing(draft.model);
@@ -348,9 +348,7 @@ fn missing_third(draft: &Draft<'_>, index: SlotName) -> Option<SlotName> {
 /// call is sent.
 fn begin_adding(draft: &mut Draft<'_>, index: SlotName) {
     if let Some(third) = missing_third(draft, index) {
-        let why = cause!(
-            "{third} needs an agent first, because two voters are less available than one"
-        );
+        let why = Cause::ThirdMemberNeedsAgent { third };
         return draft.wait(index, WaitingReason::MembershipUnsettled { why });
     }
     if let Some(why) = member_list::unsettled(draft) {
@@ -369,7 +367,7 @@ fn add(draft: &mut Draft<'_>, index: SlotName, peer_url: String) {
         draft.wait(index, WaitingReason::MembershipUnsettled { why });
         return;
     }
-    let why = cause!("adding the member as a learner");
+    let why = Cause::AddingLearner;
     draft.wait(index, WaitingReason::MembershipUnsettled { why });
     draft.effects.push(Effect::AddLearner {
         pod: index,
@@ -402,13 +400,7 @@ fn promote(draft: &mut Draft<'_>, index: SlotName, enrolled: &Enrolled) {
         .max()
         .unwrap_or(u64::MAX);
     let behind = leader_index.saturating_sub(answer.applied_index());
-    draft.wait(
-        index,
-        waits!(
-            LearnerCatchingUp,
-            "learner, {behind} log entries behind the leader"
-        ),
-    );
+    draft.wait(index, WaitingReason::LearnerCatchingUp { behind });
     // A voter that was told to stop cannot be missed once there is one voter more.
     let others = draft.count_without(index);
     let keeps_quorum = others.serving + 1 >= quorum::majority(others.voters + 1);

@@ -36,18 +36,18 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
             let health = links::report(draft.model, index);
             let fatal =
                 health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
-            let quote = fatal
-                .map(|line| format!(", after \"{line}\""))
-                .unwrap_or_default();
-            Some(cause!(
-                "etcd exited {crashes} times in a row: {exit}{quote}"
-            ))
+            Some(Cause::EtcdKeepsExiting {
+                crashes: *crashes,
+                exit: exit.to_string(),
+                fatal_line: fatal.cloned(),
+            })
         }
-        _ if slot.failures().in_a_row >= FAILED_STARTS && has_failed => Some(cause!(
-            "{} launches failed in a row: {}",
-            slot.failures().in_a_row,
-            slot.failures().last.clone().unwrap_or_default()
-        )),
+        _ if slot.failures().in_a_row >= FAILED_STARTS && has_failed => {
+            Some(Cause::LaunchesKeepFailing {
+                count: slot.failures().in_a_row,
+                last: slot.failures().last.clone().unwrap_or_default(),
+            })
+        }
         _ => None,
     }
 }

@@ -32,13 +32,10 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
         }
         if let Some(hold) = hold {
             let reason = match hold {
-                Hold::AwaitingList => {
-                    waits!(Reconciling, "waiting for Mesos to list the service's tasks")
+                Hold::AwaitingList => WaitingReason::AwaitingTaskList,
+                Hold::LaterCluster(cluster) => {
+                    WaitingReason::LaterClusterRuns { cluster }
                 }
-                Hold::LaterCluster(cluster) => waits!(
-                    OtherCluster,
-                    "not started, since cluster {cluster} may be newer"
-                ),
             };
             draft.wait(index, reason);
             continue;
@@ -85,19 +82,14 @@ pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
                     let agent = agents.and_then(|it| it.get(&placement.agent_id));
                     let reason = match agent {
                         Some(agent) if agent.is_drained => {
-                            waits!(
-                                AgentDrained,
-                                "Mesos has drained agent {hostname}. The member \
-                                 starts there again when the agent is active again"
-                            )
+                            WaitingReason::AgentDrained { hostname }
                         }
                         Some(agent) if agent.is_deactivated => {
                             WaitingReason::AgentDeactivated { hostname }
                         }
-                        None if agents.is_some() => waits!(
-                            OwnResourcesNotOffered,
-                            "Mesos does not list agent {hostname}, which has the pod's reservation"
-                        ),
+                        None if agents.is_some() => {
+                            WaitingReason::AgentNotListed { hostname }
+                        }
                         _ => WaitingReason::OwnResourcesNotOffered { hostname },
                     };
                     draft.wait(index, reason);
@@ -153,30 +145,24 @@ pub(crate) fn data_at_fault(draft: &Draft<'_>, index: SlotName) -> Option<Waitin
     if slot.is_being_compared()
         && draft.state.volume_fault(index) == Some(VolumeFault::Missing)
     {
-        return Some(waits!(
-            DataMissing,
-            "the volume is checked again within 5 minutes: it has no data"
-        ));
+        return Some(WaitingReason::VolumeEmpty);
     }
     let end = slot.last_end()?;
     let (why, failures) = (end.why.clone(), slot.failures().in_a_row);
     let has_quorum = draft.count_without(index).serving > 0;
     match end.kind {
-        EndKind::DataMissing => Some(waits!(
-            DataMissing,
-            "the volume is checked again within 5 minutes: {why}"
-        )),
-        EndKind::DataBehind if !has_quorum => Some(waits!(
-            DataBehind,
-            "stale data, and no quorum to copy it from: {why}"
-        )),
-        EndKind::DataDamaged if !has_quorum => Some(waits!(
-            DataDamaged,
-            "data damaged, and no quorum to copy it from: {why}"
-        )),
+        EndKind::DataMissing => Some(WaitingReason::DataMissing { why }),
+        EndKind::DataBehind if !has_quorum => {
+            Some(WaitingReason::DataBehindWithoutQuorum { why })
+        }
+        EndKind::DataDamaged if !has_quorum => {
+            Some(WaitingReason::DataDamagedWithoutQuorum { why })
+        }
         EndKind::DataBehind => Some(WaitingReason::DataBehind { why, failures }),
         EndKind::DataDamaged => Some(WaitingReason::DataDamaged { why, failures }),
-        EndKind::TooLittleMemory { .. } => lent_memory::condition(slot).map(Into::into),
+        EndKind::TooLittleMemory { .. } => {
+            lent_memory::shortage(slot).map(WaitingReason::TooLittleMemory)
+        }
         EndKind::Asked
         | EndKind::Failed
         | EndKind::Gone
@@ -223,10 +209,9 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     if let Some(why) = draft.model.observed.why_not_at_hand(&programs) {
         draft.wait(
             index,
-            waits!(
-                ProgramMissing,
-                "the member's binaries cannot be fetched: {why}"
-            ),
+            WaitingReason::BinariesMissing {
+                why: why.to_owned(),
+            },
         );
         return;
     }

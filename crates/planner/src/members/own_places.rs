@@ -12,6 +12,7 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 
 /// A requested reservation counts as refused if two offers lack it and this time has
 /// passed.
@@ -62,15 +63,9 @@ fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
             {
                 return Some(why.clone());
             }
-            (
-                REQUEST_IS_LOST_AFTER,
-                cause!("the reservation was not granted"),
-            )
+            (REQUEST_IS_LOST_AFTER, Cause::ReservationNotGranted)
         }
-        PlacementStage::Confirmed => (
-            VOLUME_IS_GONE_AFTER,
-            cause!("the agent offers resources without the volume"),
-        ),
+        PlacementStage::Confirmed => (VOLUME_IS_GONE_AFTER, Cause::VolumeNotOffered),
         PlacementStage::GivenUp => return None,
     };
     let seen = draft.volume_seen(index);
@@ -96,8 +91,7 @@ fn why_place_is_gone(draft: &Draft<'_>, index: SlotName) -> Option<String> {
         .max(requested)
         .max(seen.map_or(begun, |seen| seen.newest));
     let silent = idle && never_used && now.since(heard) >= SILENT_AGENT_IS_LEFT_AFTER;
-    silent
-        .then(|| cause!("the agent is silent, and nothing was started there yet").into())
+    silent.then(|| Cause::AgentSilent.into())
 }
 
 /// Whether places of pods without a member have no data that a restore may need.

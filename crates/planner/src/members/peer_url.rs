@@ -74,7 +74,9 @@ pub(crate) fn change(draft: &mut Draft<'_>, index: SlotName) {
 
 fn changing(peer_url: &str) -> WaitingReason {
     WaitingReason::MembershipUnsettled {
-        why: cause!("changing the member's peer URL to {peer_url}"),
+        why: Cause::ChangingPeerUrl {
+            peer_url: peer_url.to_owned(),
+        },
     }
 }
 

@@ -10,6 +10,7 @@ use crate::health::member_list;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
 /// The members that have to leave although they may be healthy, with the reason for operators.
@@ -43,15 +44,13 @@ pub(super) fn remove(
         Ok(_) if !is_lost && stopping::move_leader_away(draft, pod) => {}
         // etcd exits when its member is removed.
         Ok(_) if draft.status(pod).is_serving() && draining::drain(draft, pod) => {
-            let why =
-                cause!("the member is removed as soon as load balancers have dropped it");
+            let why = Cause::LeavingLoadBalancers;
             draft.wait(pod, WaitingReason::MembershipUnsettled { why });
         }
         Ok(permit) => {
-            let reason = waits!(
-                RemovingLostMember,
-                "removing the member from the cluster: {why}"
-            );
+            let reason = WaitingReason::RemovingMember {
+                why: why.to_string(),
+            };
             draft.wait(pod, reason);
             draft.effects.push(permit.into_effect());
         }

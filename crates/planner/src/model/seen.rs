@@ -7,8 +7,8 @@ use etcd_launch::SlotName;
 use etcd_launch::health::HealthReport;
 use etcd_launch::volume_jobs::VolumeReport;
 
-use crate::health::history::{MemberHistory, ProbeHistory};
 use crate::model::Model;
+use crate::model::history::{MemberHistory, ProbeHistory};
 use crate::model::observed::{
     CertificatesSeen, DiskRoom, LearnerProgress, TaskSeen, Trial,
 };

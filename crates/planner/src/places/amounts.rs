@@ -126,11 +126,7 @@ pub(crate) fn note_missing(draft: &mut Draft<'_>, index: SlotName, offered: Time
     };
     let since = *resize.missing_since.get_or_insert(offered);
     if offered.since(since) >= NOT_RESERVED_AFTER {
-        refuse(
-            draft,
-            index,
-            cause!("the resources that were reserved for it are gone"),
-        );
+        refuse(draft, index, Cause::ReservedResourcesGone);
     }
 }
 

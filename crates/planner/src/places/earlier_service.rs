@@ -3,15 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use etcd_conditions::{Code, Condition, Precondition, Remedy};
-
 use crate::model::Model;
-use crate::model::offer::ReservationId;
+use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::PersistedState;
+use crate::waiting::WaitingReason;
 
 /// Which agents have reservations of this service that its state does not know, if
 /// nothing was ever begun under this state.
-pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<Condition> {
+pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<WaitingReason> {
     let slots = state.slots().values();
     if state.has_begun() || model.target.new_cluster {
         return None;
@@ -24,15 +23,6 @@ pub(crate) fn found(model: &Model, state: &PersistedState) -> Option<Condition> 
         let mut own = agent.reservations.keys().filter_map(|of| of.id.as_ref());
         own.any(|reservation| !known.contains(reservation))
     });
-    let hosts: Vec<&str> = strange.map(|(_, it)| it.hostname.0.as_str()).collect();
-    let hosts = hosts.join(", ");
-    (!hosts.is_empty()).then(|| {
-        let cause =
-            format!("an earlier service of this name has reservations on {hosts}");
-        Condition::of_service(Code::EarlierService, cause).with([
-            Remedy::manual("Start with its state store"),
-            Remedy::manual("If its data is not needed, set service.new_cluster")
-                .only_if(Precondition::DataNotNeeded),
-        ])
-    })
+    let hosts: Vec<Hostname> = strange.map(|(_, it)| it.hostname.clone()).collect();
+    (!hosts.is_empty()).then_some(WaitingReason::EarlierService { hosts })
 }

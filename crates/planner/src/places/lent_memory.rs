@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use etcd_conditions::{Action, Code, Condition, Remedy};
 use etcd_launch::SlotName;
 
 use crate::model::observed::RoomSeen;
@@ -15,7 +14,7 @@ use crate::model::retries::OperationKind;
 use crate::model::state::{EndKind, Slot};
 use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
-use crate::waiting::WaitingReason;
+use crate::waiting::{MemoryShortage, WaitingReason};
 
 /// Time between two requests for the same memory.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -66,22 +65,16 @@ pub(crate) fn lend(
 }
 
 /// Why a pod does not run, if its last launch had too little memory.
-pub(crate) fn condition(slot: &Slot) -> Option<Condition> {
+pub(crate) fn shortage(slot: &Slot) -> Option<MemoryShortage> {
     let EndKind::TooLittleMemory { needed } = slot.last_end()?.kind else {
         return None;
     };
     let (placement, lent) = (slot.placement()?, slot.launch()?.lent_mem.0);
     let limit = Megabytes(placement.needs.total_mem().0 + lent);
-    let why = match needed {
-        Some(needed) => {
-            format!("etcd needs {needed} of memory to replay its WAL, and has {limit}")
-        }
-        None => format!("killed by its memory limit ({limit})"),
-    };
-    let enough = needed.map_or(2 * (placement.needs.mem.0 + lent), |it| it.0);
-    let raise = Action::set(&[("node.mem", &enough.to_string())]);
-    Some(
-        Condition::new(Code::TooLittleMemory, slot.name(), why)
-            .with([Remedy::command("Run", raise)]),
-    )
+    let enough = needed.unwrap_or(Megabytes(2 * (placement.needs.mem.0 + lent)));
+    Some(MemoryShortage {
+        needed,
+        limit,
+        enough,
+    })
 }

@@ -67,9 +67,7 @@ pub(crate) fn place_pods(draft: &mut Draft<'_>) {
             }
         }
     }
-    if let Some(reason) =
-        earlier_service::found(draft.model, &draft.state).map(WaitingReason::from)
-    {
+    if let Some(reason) = earlier_service::found(draft.model, &draft.state) {
         for index in wanting {
             draft.wait(index, reason.clone());
         }

@@ -14,6 +14,7 @@ use crate::places::amounts::{
     NOT_RESERVED_AFTER, extra, lacking, refuse, set_resize, wanted,
 };
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
 /// The same for an agent that makes no offers at all.
@@ -138,18 +139,10 @@ fn look_for_one(
             // sent again.
             set_resize(draft, index, None);
         } else {
-            refuse(
-                draft,
-                index,
-                cause!("the agent did not reserve the resources"),
-            );
+            refuse(draft, index, Cause::ResourcesNotReserved);
         }
     } else if draft.now().since(asked) >= SILENT_AFTER {
-        refuse(
-            draft,
-            index,
-            cause!("the agent has not offered the reserved resources"),
-        );
+        refuse(draft, index, Cause::ResourcesNotOffered);
     } else {
         draft.wake_at(asked.plus(SILENT_AFTER));
     }
@@ -161,10 +154,7 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: SlotName) -> bool {
         draft.waiting.get(&index),
         Some(
             WaitingReason::NoRoomToGrow { .. }
-                | WaitingReason::Said {
-                    code: "no_room_to_grow",
-                    ..
-                }
+                | WaitingReason::CannotGrowOrMove { .. }
                 | WaitingReason::NoPlaceToMove { .. }
                 | WaitingReason::LookingElsewhere { .. }
                 | WaitingReason::NoAgentLeft { .. }

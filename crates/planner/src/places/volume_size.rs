@@ -9,6 +9,8 @@ use crate::model::state::Placement;
 use crate::model::target::Needs;
 use crate::places::amounts::{NOT_RESERVED_AFTER, note_missing};
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
+use crate::waiting::WaitingReason;
 
 /// Resizes the volume to the size for the next launch. Mesos resizes a volume only while
 /// no task uses it, and in a separate ACCEPT. Returns false if nothing has to be resized.
@@ -53,24 +55,20 @@ pub(crate) fn resize_volume(
         .model
         .retries
         .refusal(call)
-        .map(|refusal| {
-            format!(
-                ", which needs the Mesos permission resize_volumes: {}",
-                refusal.reason
-            )
-        })
-        .unwrap_or_default();
-    let reason = waits!(
-        ResizingVolume,
-        "waiting for agent {hostname} to resize the volume to {}",
-        to.volume
-    );
+        .map(|refusal| refusal.reason.clone());
+    let reason = WaitingReason::ResizingVolume {
+        hostname,
+        size: to.volume,
+    };
     draft.wait(index, reason);
     if is_late || to.volume > size && !is_there {
         note_missing(draft, index, offer.received);
         if is_late {
             // Another attempt would also stop the member without success.
-            let why = cause!("the volume could not be resized to {}{refusal}", to.volume);
+            let why = Cause::VolumeNotResized {
+                size: to.volume,
+                refusal,
+            };
             draft.failed_resizes.push((index, why));
         }
         return true;

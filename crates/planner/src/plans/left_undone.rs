@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
+use etcd_conditions::{Action, PlanCommand, Remedy, explanation};
 use etcd_launch::SlotName;
 
 use super::{maintenance, needs_recovery};
@@ -11,15 +11,49 @@ use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::PersistedState;
 
+/// A step that counts as complete although its work was not done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Undone {
+    pub(crate) pod: SlotName,
+    pub(crate) plan: PlanName,
+    /// Why the pod's replacement was given up. It is `None` if an operator has forced the step.
+    pub(crate) given_up: Option<String>,
+}
+
+impl Undone {
+    pub(crate) fn cause_and_remedy(&self) -> (String, Option<Remedy>) {
+        let Undone {
+            pod,
+            plan,
+            given_up,
+        } = self;
+        if let Some(why) = given_up {
+            return (format!("{pod} was not replaced: {why}"), None);
+        }
+        let what = match plan {
+            PlanName::Deploy => "is no member yet",
+            PlanName::Recovery => "is not healthy",
+            PlanName::Update => "runs with older options",
+            _ => "was not restarted",
+        };
+        let retry = Action::plan(PlanCommand::ForceRestart, plan);
+        (
+            format!("{pod} {what}, because its {plan} step was forced to complete"),
+            Some(Remedy::command("Retry it with", retry)),
+        )
+    }
+}
+
 /// A sentence for each pod.
-pub(super) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
+pub(crate) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
     if plan == PlanName::Maintenance {
         return not_defragmented(&model.state);
     }
-    conditions(model, plan)
-        .iter()
-        .map(ToString::to_string)
-        .collect()
+    let describe = |step: &Undone| {
+        let (cause, remedy) = step.cause_and_remedy();
+        explanation(&cause, remedy.as_slice())
+    };
+    steps(model, plan).iter().map(describe).collect()
 }
 
 /// The skipped steps of the newest round. They are no warnings of `status`, since a fragmented database is no risk
@@ -39,7 +73,7 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
     sentences
 }
 
-pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Condition> {
+pub(crate) fn steps(model: &Assessment<'_>, plan: PlanName) -> Vec<Undone> {
     let wanted = (0..model.target.members).map(SlotName::of);
     let known = model.state.slots().names();
     let pods: BTreeSet<SlotName> = wanted.chain(known).collect();
@@ -47,16 +81,16 @@ pub(crate) fn conditions(model: &Assessment<'_>, plan: PlanName) -> Vec<Conditio
     undone.collect()
 }
 
-fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Condition> {
+fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Undone> {
     let state = &model.state;
     let slot = state.slots().get(index);
     let not_replaced = slot.and_then(|slot| slot.replacement().given_up());
     if let (PlanName::Recovery, Some(why)) = (plan, not_replaced) {
-        return Some(Condition::new(
-            Code::NotReplaced,
-            index,
-            format!("{index} was not replaced: {why}"),
-        ));
+        return Some(Undone {
+            pod: index,
+            plan,
+            given_up: Some(why.to_owned()),
+        });
     }
     if !state.overrides().is_forced(plan, index) {
         return None;
@@ -74,19 +108,9 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Con
         }
         _ => false,
     };
-    let what = match plan {
-        PlanName::Deploy => "is no member yet",
-        PlanName::Recovery => "is not healthy",
-        PlanName::Update => "runs with older options",
-        _ => "was not restarted",
-    };
-    is_undone.then(|| {
-        let cause =
-            format!("{index} {what}, because its {plan} step was forced to complete");
-        let retry = Remedy::command(
-            "Retry it with",
-            Action::plan(PlanCommand::ForceRestart, plan),
-        );
-        Condition::new(Code::LeftUndone, index, cause).with([retry])
+    is_undone.then_some(Undone {
+        pod: index,
+        plan,
+        given_up: None,
     })
 }

@@ -8,13 +8,13 @@ use super::{
     PhaseView, Status, StepView, Strategy, agents, interruption, not_started, phase,
 };
 use crate::changes::update::rolling;
+use crate::changes::volumes::retained;
 use crate::changes::{self, decommission};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::state::Slot;
-use crate::view::kept_volumes;
 use crate::waiting::WaitingReason;
 
 /// The phase of a plan that restarts one member after the other.
@@ -125,8 +125,13 @@ pub(super) fn decommissioning(
         };
         (pod, status, waiting.get(&pod).cloned())
     });
-    let kept = kept_volumes::conditions(model).filter_map(|condition| {
-        Some((condition.pod()?, Status::Waiting, Some(condition.into())))
+    let kept = retained::awaiting_operator(model).map(|volume| {
+        let pod = volume.pod;
+        (
+            pod,
+            Status::Waiting,
+            Some(WaitingReason::RetainedVolume(Box::new(volume))),
+        )
     });
     leaving
         .chain(kept)

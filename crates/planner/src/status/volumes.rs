@@ -6,6 +6,7 @@ use etcd_conditions::Remedy;
 use etcd_launch::{ClusterId, LogPosition, SlotName};
 
 use crate::changes::volumes::release;
+use crate::changes::volumes::retained;
 use crate::changes::volumes::save::{self, VolumeState};
 use crate::health::quorum;
 use crate::model::Model;
@@ -14,7 +15,6 @@ use crate::model::state::{
     VolumeFault,
 };
 use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
-use crate::view::kept_volumes;
 
 /// One volume of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub fn rows(model: &Model) -> Vec<Row> {
             is_destroyed: is_destroyed(model, volume),
             outlook: outlook(model, volume),
             release: (is_releasable && (is_absent || !is_deletable))
-                .then(|| kept_volumes::release_remedy(model, volume.pod().slot())),
+                .then(|| retained::release_choice(model, volume.pod().slot()).remedy()),
         }
     };
     model.state.volumes().map(row).collect()

@@ -178,7 +178,9 @@ impl<'m> Draft<'m> {
         if let Some(reason) = reason {
             self.wait(
                 pod,
-                waits!(Retrying, "waiting to repeat a Mesos operation: {reason}"),
+                WaitingReason::RetryingOperation {
+                    why: reason.to_owned(),
+                },
             );
         }
         reason.is_some()

@@ -1,11 +1,15 @@
 //! The cause and the remedies of the waiting reasons whose text has both.
 
-use etcd_conditions::{Action, PlanCommand, Pod, Precondition, Remedy, explanation};
+use etcd_conditions::{
+    Action, PlanCommand, Pod, Precondition, Remedy, Report, explanation,
+};
+use etcd_launch::SlotName;
 
-use super::{UNKNOWN_ISSUER, WaitingReason, listed};
+use super::{MemoryShortage, UNKNOWN_ISSUER, WaitingReason, listed};
 use crate::model::adoption::NotAdopted;
-use crate::model::offer::Hostname;
+use crate::model::offer::{Hostname, TaskId};
 use crate::model::overrides::PlanName;
+use crate::model::state::Initiator;
 use crate::model::target::MissingProtection;
 
 impl WaitingReason {
@@ -119,7 +123,19 @@ impl WaitingReason {
                 )
             }
             WaitingReason::Unprotected { missing } => unprotected(missing),
-            WaitingReason::ShutOut { is_served, members } => shut_out(*is_served, members),
+            WaitingReason::ShutOut { is_served, silent } => shut_out(*is_served, &group_by_error(silent)),
+            WaitingReason::RetainedVolume(volume) => volume.cause_and_remedies(),
+            WaitingReason::EarlierService { hosts } => (
+                format!("an earlier service of this name has reservations on {}", listed(hosts)),
+                vec![
+                    Remedy::manual("Start with its state store"),
+                    Remedy::manual("If its data is not needed, set service.new_cluster").only_if(Precondition::DataNotNeeded),
+                ],
+            ),
+            WaitingReason::Paused { pod, by, task } => paused(*pod, by, task.as_ref()),
+            WaitingReason::ClientsSwitch { scheme } => clients_switch(scheme),
+            WaitingReason::ClientsRenew => clients_renew(),
+            WaitingReason::TooLittleMemory(shortage) => too_little_memory(*shortage),
             other => (other.to_string(), Vec::new()),
         }
     }
@@ -248,4 +264,70 @@ fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
         )));
     }
     ("the service was uninstalled".to_owned(), remedies)
+}
+
+/// A leaving member's task has the same name as its successor's, so the command names the task by its ID.
+fn paused(pod: SlotName, by: &Initiator, task: Option<&TaskId>) -> (String, Vec<Remedy>) {
+    let enter = task.map(|task| {
+        let command = format!("dcos task exec -it {} bash", task.0);
+        Remedy::command("Enter it with", Action::Shell { command })
+    });
+    let resume = Action::ResumePod { pod: Pod(pod) };
+    let resume = Remedy::command("When your work in the pod is done, run", resume)
+        .only_if(Precondition::WorkDone);
+    (
+        format!("{by} has paused the pod, and etcd does not run"),
+        enter.into_iter().chain([resume]).collect(),
+    )
+}
+
+fn clients_switch(scheme: &str) -> (String, Vec<Remedy>) {
+    let resume = Action::plan(PlanCommand::Resume, PlanName::SwitchTls);
+    let remedy =
+        Remedy::command(format!("Move all clients to {scheme}, then run"), resume);
+    (
+        "members now accept both http and https".to_owned(),
+        vec![remedy.only_if(Precondition::ClientsReady)],
+    )
+}
+
+fn clients_renew() -> (String, Vec<Remedy>) {
+    let authority = Action::Show {
+        report: Report::Authority,
+    };
+    let resume = Action::plan(PlanCommand::Resume, PlanName::RotateCa);
+    let renew = format!(
+        "Give each client the output of {authority}, and a new certificate if it has one. Then restart it"
+    );
+    (
+        "clients need the new CA before the old one is dropped".to_owned(),
+        vec![
+            Remedy::new(renew, [authority]),
+            Remedy::command("When all clients are ready, run", resume)
+                .only_if(Precondition::ClientsReady),
+        ],
+    )
+}
+
+fn too_little_memory(shortage: MemoryShortage) -> (String, Vec<Remedy>) {
+    let limit = shortage.limit;
+    let cause = match shortage.needed {
+        Some(needed) => {
+            format!("etcd needs {needed} of memory to replay its WAL, and has {limit}")
+        }
+        None => format!("killed by its memory limit ({limit})"),
+    };
+    let raise = Action::set(&[("node.mem", &shortage.enough.0.to_string())]);
+    (cause, vec![Remedy::command("Run", raise)])
+}
+
+/// Lists members with the errors of their probes. Neighbours with the same error share it.
+pub(crate) fn group_by_error(silent: &[(SlotName, String)]) -> String {
+    let groups = silent
+        .chunk_by(|(_, one), (_, other)| one == other)
+        .map(|group| {
+            let pods: Vec<SlotName> = group.iter().map(|(pod, _)| *pod).collect();
+            format!("{} ({})", listed(&pods), group[0].1)
+        });
+    groups.collect::<Vec<_>>().join(", ")
 }

@@ -19,12 +19,10 @@ use crate::observing::ObserveAt;
 fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);
     let decision = run.decides();
-    let plans = plans(&run.model, &decision.waiting);
-    etcd_planner::status::checks::all(
+    conditions_with(
         &run.model,
         &decision.waiting,
         decision.service_waiting.as_ref(),
-        &plans,
     )
 }
 

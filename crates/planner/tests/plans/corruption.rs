@@ -41,11 +41,7 @@ fn check(model: &Model, expected: &str) {
         })
         .map(ToString::to_string)
         .collect();
-    found.extend(
-        decision
-            .service_waiting
-            .map(|why| format!("service: {why}")),
-    );
+    found.extend(service_text(model, &decision).map(|why| format!("service: {why}")));
     found.extend(
         decision
             .waiting

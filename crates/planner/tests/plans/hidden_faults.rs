@@ -37,7 +37,7 @@ fn the_member_between_two_that_do_not_meet_is_not_stopped() {
     };
     report_link(&mut run, 1, 2, LinkState::Down("EOF".into()));
     assert_eq!(
-        run.decides().service_waiting.unwrap().to_string(),
+        service_text_at(&run.model, run.now),
         "etcd-1 cannot connect to etcd-2 at http://10.0.0.2:2380 (EOF). Allow connections from agent \
          10.0.0.1 to port 2380 of agent 10.0.0.2"
     );
@@ -50,9 +50,9 @@ fn the_member_between_two_that_do_not_meet_is_not_stopped() {
         (tolerated_failures(&run.model), may_stop(&run)),
         (0, [false, true, true])
     );
-    let reason = run.decides().service_waiting.unwrap().to_string();
+    let reason = service_text_at(&run.model, run.now);
     assert!(
-        reason.contains("etcd-2 last rejected 10.0.0.99: bad certificate"),
+        reason.contains("etcd-1 last rejected 10.0.0.99: bad certificate"),
         "{reason}"
     );
 }

@@ -20,13 +20,13 @@ use etcd_planner::model::observed::{TaskEnd, TaskState};
 use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, TaskId};
 use etcd_planner::model::state::{Holds, VolumeBackup};
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
-use etcd_planner::plans::plans;
-use etcd_planner::status::checks::{self, command_for};
+use etcd_planner::status::command_for;
 use etcd_planner::{Effect, Event, Model, Outcome, Timestamp, adopt_remaining};
 
 use super::lost_hosts::{facts, offer_of_place};
 use super::resizing::Run;
 use super::{member_id, pod};
+use crate::conditions_with;
 
 /// A host and its volume.
 #[derive(Clone, Copy, Debug)]
@@ -318,8 +318,7 @@ impl Hosts {
             (decision.waiting.clone(), decision.service_waiting.clone());
         let effects = self.run.model.absorb(decision, self.run.now);
         let model = &self.run.model;
-        self.conditions =
-            checks::all(model, &waiting, outage.as_ref(), &plans(model, &waiting));
+        self.conditions = conditions_with(model, &waiting, outage.as_ref());
         for (id, effect) in effects {
             if effect.awaits_result() {
                 self.apply(Event::EffectDone {

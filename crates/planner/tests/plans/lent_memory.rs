@@ -3,7 +3,6 @@
 use etcd_launch::{Phase, PodGeneration, Refusal, Report};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
-use etcd_planner::status::checks::notes::notes;
 
 use super::resizing::{Run, bundle, whole};
 use super::*;

@@ -339,7 +339,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
         run.model.apply(gone, run.now);
     }
     let decision = plan(&run.model, &turn_at(run.now));
-    let why = decision.service_waiting.as_ref().unwrap().to_string();
+    let why = service_text(&run.model, &decision).unwrap();
     assert!(why.contains("`reseed etcd-0`"), "{why}");
     run.model.absorb(decision, run.now);
     let ended = |run: &Run| {

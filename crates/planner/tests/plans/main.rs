@@ -69,6 +69,7 @@ mod wrong_answers;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use etcd_conditions::{Code, Condition};
 use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, SlotName};
 use etcd_planner::commands::plan_commands;
@@ -86,6 +87,9 @@ use etcd_planner::model::state::{
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::plans::plans;
+use etcd_planner::status::SchedulerFacts;
+use etcd_planner::status::facts::ComponentFacts;
+use etcd_planner::{Decision, WaitingReason};
 use etcd_planner::{Event, Model, Target, Timestamp, Turn, plan};
 
 const NOW: Timestamp = Timestamp(1_000_000);
@@ -746,4 +750,51 @@ fn to_stop_a_complete_plan_stops_no_member() {
         }
         assert_eq!(model.state.slots(), &before, "{plan}");
     }
+}
+
+/// The conditions of a scheduler whose last pass has given these waiting reasons.
+fn conditions_with(
+    model: &Model,
+    waiting: &std::collections::BTreeMap<SlotName, WaitingReason>,
+    service_waiting: Option<&WaitingReason>,
+) -> Vec<Condition> {
+    let facts = SchedulerFacts {
+        waiting: waiting.clone(),
+        service_waiting: service_waiting.cloned(),
+        ..SchedulerFacts::default()
+    };
+    etcd_planner::status::status(model, &facts).conditions
+}
+
+/// What operators read of the service's wait after this decision.
+fn service_text(model: &Model, decision: &Decision) -> Option<String> {
+    let status = etcd_planner::status::status(model, &SchedulerFacts::after(decision));
+    Some(status.service_wait?.text)
+}
+
+/// What operators would read of the service's wait after a pass at this time.
+#[track_caller]
+fn service_text_at(model: &Model, now: Timestamp) -> String {
+    service_text(model, &plan(model, &turn_at(now))).unwrap()
+}
+
+/// The notes on members and on replaced data, a sentence each.
+fn notes(model: &Model) -> Vec<String> {
+    let mut components = ComponentFacts::default();
+    components.backups.newer_safety_backup = Some("ID".to_owned());
+    let facts = SchedulerFacts {
+        components: Some(components),
+        ..SchedulerFacts::default()
+    };
+    let codes = [
+        Code::MemberNote,
+        Code::UnsavedData,
+        Code::ZoneLost,
+        Code::BackupTrouble,
+    ];
+    let conditions = etcd_planner::status::status(model, &facts)
+        .conditions
+        .into_iter();
+    let notes = conditions.filter(|condition| codes.contains(&condition.code));
+    notes.map(|note| note.to_string()).collect()
 }

@@ -602,10 +602,8 @@ fn a_lost_quorum_is_reported_before_a_full_database() {
 fn a_full_database_is_explained() {
     let mut cared = full();
     cared.check("service: no_space");
-    let turn = turn_at(NOW);
-    let why = plan(&cared.model, &turn).service_waiting.unwrap();
     assert_eq!(
-        why.to_string(),
+        service_text_at(&cared.model, NOW),
         "the database is full, and etcd refuses writes: etcd-0 uses 2048 MB of 2048 MB (2000 MB of keys and their old revisions), etcd-2 uses 2048 MB of 2048 MB (2000 MB of keys and their old revisions). Run `defragment --free-space`, which deletes old revisions. Only if `usage` shows few of them, delete keys, or raise etcd.quota"
     );
 }
@@ -614,9 +612,9 @@ fn a_full_database_is_explained() {
 fn a_full_member_without_an_answer_gets_a_whole_sentence() {
     let mut cared = full();
     fail(&mut cared.model, 2);
-    let why = plan(&cared.model, &turn_at(NOW)).service_waiting.unwrap();
+    let why = service_text_at(&cared.model, NOW);
     let expected = "old revisions), etcd-2 has raised the alarm and does not answer. ";
-    assert!(why.to_string().contains(expected), "{why}");
+    assert!(why.contains(expected), "{why}");
 }
 
 #[test]
@@ -626,10 +624,8 @@ fn answers_from_before_the_alarm_was_cleared_show_no_full_database() {
     give_room(&mut cared, 10 * MIB);
     cared.check("disarm NOSPACE of member 1\nservice: no_space");
     cared.done();
-    let why = plan(&cared.model, &turn_at(cared.now))
-        .service_waiting
-        .unwrap();
-    assert!(why.to_string().contains("alarm is being cleared"), "{why}");
+    let why = service_text_at(&cared.model, cared.now);
+    assert!(why.contains("alarm is being cleared"), "{why}");
 }
 
 /// Goes through all members of a round that frees space.

@@ -43,7 +43,7 @@ fn the_others_learn_where_a_member_is() {
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(address(&model, 0), "10.0.0.0");
     assert_eq!(address(&model, 1), "10.0.9.1");
-    let notes = etcd_planner::status::checks::notes::notes(&model);
+    let notes = notes(&model);
     assert!(notes[0].starts_with("The host of etcd-1 has moved to 10.0.9.1."));
 
     let decision = plan(&model, &turn_at(NOW));
@@ -153,15 +153,14 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         model.apply(Event::RoomTold(report), NOW);
     }
     let decision = plan(&model, &turn_at(NOW));
-    let said = decision.service_waiting.as_ref().unwrap().to_string();
+    let said = service_text(&model, &decision).unwrap();
     assert_eq!(
         said,
         "no quorum: the hosts have other addresses than before, so the members do not find each \
          other. Re-bootstrap from the remaining data: `reseed etcd-1`"
     );
     let reason = decision.service_waiting.as_ref();
-    let conditions =
-        etcd_planner::status::checks::all(&model, &decision.waiting, reason, &[]);
+    let conditions = conditions_with(&model, &decision.waiting, reason);
     let rows = conditions
         .iter()
         .flat_map(|condition| &condition.candidates);
@@ -238,7 +237,7 @@ fn a_lost_zone_is_named_with_the_option_that_holds_its_pod() {
             ..facts(agent)
         });
         model.apply(Event::Agents(agents.collect()), NOW);
-        etcd_planner::status::checks::notes::notes(&model).concat()
+        notes(&model).concat()
     };
     assert_eq!(said("@zone:UNIQUE", &[0, 1, 2]), "");
     assert_eq!(

@@ -1,7 +1,7 @@
 //! The next step belongs to the fault that decides the verdict, and uses its most specific cause.
 
-use etcd_api::next_step::{most_urgent, slow_disk};
-use etcd_conditions::{Code, Pod, Verdict};
+use etcd_api::next_step::most_urgent;
+use etcd_conditions::{Code, Verdict};
 use etcd_launch::health::CertificateError;
 use etcd_launch::{Phase, SlotName};
 use etcd_planner::commands::judging::Command;
@@ -120,11 +120,16 @@ fn a_slow_disk_explains_only_its_own_member() {
     for (slow, code) in [(0, Code::Degraded), (1, Code::SlowDisk)] {
         let mut service = Service::healthy(3);
         service.pass(40, only(ONE, refused));
-        service.conditions.push(slow_disk(
-            Pod(SlotName::of(slow)),
-            &format!("10.0.0.{slow}"),
-            109,
-        ));
+        let components = ComponentFacts {
+            slow_disks: vec![(SlotName::of(slow), 109)],
+            ..ComponentFacts::default()
+        };
+        let facts = SchedulerFacts {
+            components: Some(components),
+            ..SchedulerFacts::default()
+        };
+        service.conditions =
+            etcd_planner::status::status(&service.model, &facts).conditions;
         service.assert_next_step(code, "agent 10.0.0.1");
     }
 }

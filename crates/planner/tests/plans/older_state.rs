@@ -87,9 +87,8 @@ fn kills_and_launches(run: &mut Run) -> (bool, bool) {
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
     let decision = run.decide_without_absorbing();
-    let plans = plans(&run.model, &decision.waiting);
     let service = decision.service_waiting.as_ref();
-    etcd_planner::status::checks::all(&run.model, &decision.waiting, service, &plans)
+    conditions_with(&run.model, &decision.waiting, service)
 }
 
 #[test]

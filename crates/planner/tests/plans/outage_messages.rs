@@ -33,12 +33,7 @@ fn a_new_scheduler_does_not_call_the_members_down() {
     let old = Service::healthy(3).model;
     let model = Model::new(old.target_id, old.target, old.state);
     let waiting = BTreeMap::new();
-    let conditions = etcd_planner::status::checks::all(
-        &model,
-        &waiting,
-        None,
-        &plans(&model, &waiting),
-    );
+    let conditions = conditions_with(&model, &waiting, None);
     assert_eq!(
         Verdict::of(&conditions),
         Verdict::Changing,

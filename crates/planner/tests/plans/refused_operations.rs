@@ -58,8 +58,7 @@ fn attempts_slow_down_and_the_first_reason_is_shown() {
             attempts,
             Vec::from_iter([0, 1, 3, 7, 15, 31].into_iter().chain(each_minute))
         );
-        let conditions =
-            etcd_planner::status::checks::all(&run.model, &BTreeMap::new(), None, &[]);
+        let conditions = conditions_with(&run.model, &BTreeMap::new(), None);
         let mut conditions = conditions.iter();
         let refused =
             conditions.find(|condition| condition.code == Code::OperationRefused);
@@ -119,8 +118,7 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         run.model
             .observe_at(Observation::ClientCheck(pod, Ok(())), run.now);
     }
-    let conditions =
-        etcd_planner::status::checks::all(&run.model, &BTreeMap::new(), None, &[]);
+    let conditions = conditions_with(&run.model, &BTreeMap::new(), None);
     let mut remedies = conditions.iter().flat_map(|condition| &condition.remedies);
     assert!(
         remedies.any(|remedy| remedy.text.contains("master's log")),

@@ -10,7 +10,6 @@ use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{RestoreSource, Volume};
-use etcd_planner::status::checks;
 use etcd_planner::status::volumes;
 
 use super::lost_hosts::offer_of_place;
@@ -46,7 +45,7 @@ fn check_backups(run: &mut Run, check: &BackupCheck) {
 
 fn codes(run: &Run) -> Vec<Code> {
     let waiting = BTreeMap::new();
-    let all = checks::all(&run.model, &waiting, None, &plans(&run.model, &waiting));
+    let all = conditions_with(&run.model, &waiting, None);
     all.iter().map(|condition| condition.code).collect()
 }
 

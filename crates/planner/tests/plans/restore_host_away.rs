@@ -7,7 +7,6 @@ use etcd_planner::model::state::{
     Initiator, MembersPhase, Paused, RestoreSource, StopCause, Volume,
 };
 use etcd_planner::plans::Status;
-use etcd_planner::status::checks;
 
 use super::lost_hosts::{lose_agent_of, offer_of_place, silence};
 use super::resizing::Run;
@@ -94,16 +93,15 @@ fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
     lose_agent_of(&mut run, AWAY);
     silence(&mut run, AWAY);
     let decision = run.decides();
-    let plans = plans(&run.model, &decision.waiting);
     let service_waiting = decision.service_waiting.as_ref();
-    let conditions = checks::all(&run.model, &decision.waiting, service_waiting, &plans);
+    let conditions = conditions_with(&run.model, &decision.waiting, service_waiting);
     let stop = conditions
         .iter()
         .flat_map(|condition| &condition.remedies)
         .flat_map(|remedy| &remedy.actions)
         .find(|action| action.to_string() == "`plan stop restore`");
     let stop = stop.unwrap_or_else(|| panic!("{conditions:?}"));
-    send(&mut run, checks::command_for(stop).unwrap());
+    send(&mut run, etcd_planner::status::command_for(stop).unwrap());
     drop(run.decides());
     assert_eq!(run.restore_plan().errors.len(), 1);
 }

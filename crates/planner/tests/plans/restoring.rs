@@ -423,8 +423,7 @@ fn the_loss_of_all_data_names_the_way_back() {
         .values_mut()
         .for_each(|it| it.set_probe(None));
     let told = |model: &Model| {
-        let waiting = plan(model, &turn_at(NOW)).service_waiting;
-        waiting.map(|it| it.to_string()).unwrap_or_default()
+        service_text(model, &plan(model, &turn_at(NOW))).unwrap_or_default()
     };
     for index in 0..3 {
         assert!(!told(&run.model).contains("restore BACKUP"), "{index}");

@@ -127,8 +127,7 @@ fn a_member_that_serves_is_not_down() {
 }
 
 fn status(run: &Run) -> String {
-    let decision = etcd_planner::plan(&run.model, &turn_at(run.now));
-    decision.service_waiting.unwrap().to_string()
+    service_text_at(&run.model, run.now)
 }
 
 fn pass(run: &mut Run, seconds: u64) {
@@ -228,7 +227,8 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
             silence(&mut run, pod, false);
             tell(&mut run, pod, false);
         }
-        let said = format!("{:?}", plan(&run.model, &turn_at(run.now)).service_waiting);
+        let said = service_text(&run.model, &plan(&run.model, &turn_at(run.now)))
+            .unwrap_or_default();
         assert_eq!(said.contains("for minutes"), is_deadlocked, "{said}");
     }
 }

@@ -11,7 +11,6 @@ use etcd_planner::model::state::{
     Custody, DataCopy, Initiator, MemberData, Paused, RestoreSource, RestoreStage,
     Volume, VolumeBackup,
 };
-use etcd_planner::status::checks::notes::notes;
 use etcd_planner::{Decision, Effect};
 
 use super::resizing::{Run, whole};
@@ -788,11 +787,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
     );
     assert!(requests[&2].export.is_some());
     run.upload_ends(Ok(()));
-    assert!(
-        etcd_planner::status::checks::notes::notes(&run.model)
-            .concat()
-            .contains("newer log entries")
-    );
+    assert!(notes(&run.model).concat().contains("newer log entries"));
 }
 
 #[test]

@@ -125,13 +125,8 @@ impl Service {
                 }
                 self.effects.push(effect);
             }
-            let plans = plans(&self.model, &waiting);
-            self.conditions = etcd_planner::status::checks::all(
-                &self.model,
-                &waiting,
-                service_waiting.as_ref(),
-                &plans,
-            );
+            self.conditions =
+                conditions_with(&self.model, &waiting, service_waiting.as_ref());
         }
         Verdict::of(&self.conditions)
     }

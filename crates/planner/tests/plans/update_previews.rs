@@ -4,7 +4,6 @@ use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout::{self, Circumstances, Outage, Rollout};
 use etcd_planner::model::offer::{Bundle, MilliCpus};
 use etcd_planner::restart_order;
-use etcd_planner::status::checks;
 
 use super::lost_hosts::{facts, take_turn};
 use super::resizing::Run;
@@ -173,7 +172,7 @@ fn a_growth_beyond_the_constraint_advises_to_widen_it() {
         let (mut run, _) = preview(change);
         take_turn(&mut run);
         let waiting = plan(&run.model, &turn_at(run.now)).waiting;
-        let all = checks::all(&run.model, &waiting, None, &[]);
+        let all = conditions_with(&run.model, &waiting, None);
         let of_new_pod = all
             .iter()
             .filter(|condition| condition.pod() == Some(SlotName::of(3)));

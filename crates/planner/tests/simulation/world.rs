@@ -34,6 +34,7 @@ use etcd_planner::model::state::{
     TargetId,
 };
 use etcd_planner::model::target::Needs;
+use etcd_planner::status::SchedulerFacts;
 use etcd_planner::{
     Decision, Effect, EffectId, Event, Model, Target, Timestamp, Turn, plan,
 };
@@ -364,7 +365,7 @@ pub(crate) struct World {
     /// Whether tasks name their cluster in a label, as from 1.6.0 on.
     labels_tasks: bool,
     /// Those of the present pass, if each pass is checked.
-    reasons: Option<status::Reasons>,
+    reasons: Option<SchedulerFacts>,
     /// The codes of all passes, if they are collected.
     pub(crate) codes: Option<BTreeSet<etcd_conditions::Code>>,
     /// The summary of all decisions, if one is wanted.
@@ -494,8 +495,7 @@ impl Shell for World {
         self.check(decision)?;
         if self.faults.planned_until > 0 || self.codes.is_some() || self.digest.is_some()
         {
-            self.reasons =
-                Some((decision.waiting.clone(), decision.service_waiting.clone()));
+            self.reasons = Some(SchedulerFacts::after(decision));
         }
         desired_state::check(&self.model, &decision.state)?;
         let command = self.taken_command.take();

@@ -46,7 +46,7 @@ impl AuthReader {
         password: Option<&str>,
     ) -> Option<AuthState> {
         for (pod, url) in probing::running_members(published) {
-            if published.healthy.contains(&pod)
+            if published.status.health.healthy.contains(&pod)
                 && let Ok(client) = client.connect(&url).await
                 && let Ok(state) = self.read_from(&client, published, password).await
             {

@@ -85,7 +85,7 @@ impl Schedule {
         let is_due = self.last.is_none_or(|last| since(last) >= pause)
             || self.started.is_some_and(|at| since(at) >= AFTER_A_START);
         // Two members can differ; one alone cannot.
-        if !is_due || published.healthy.len() < 2 {
+        if !is_due || published.status.health.healthy.len() < 2 {
             return false;
         }
         self.last = Some(now);
@@ -96,7 +96,7 @@ impl Schedule {
 }
 
 fn launches_in_good_health(published: &Published) -> BTreeSet<TaskId> {
-    let pods = published.healthy.iter();
+    let pods = published.status.health.healthy.iter();
     let launches = pods.filter_map(|pod| published.state.slots().get(*pod)?.launch());
     launches.map(|launch| launch.task_id.clone()).collect()
 }
@@ -236,7 +236,7 @@ mod tests {
         let mut schedule = Schedule::default();
         let healthy = |model: &etcd_planner::Model| {
             let mut published = samples::published(model);
-            published.healthy = (0..3).map(SlotName::of).collect();
+            published.status.health.healthy = (0..3).map(SlotName::of).collect();
             published
         };
         let mut check = |model: &etcd_planner::Model, seconds: u64, expected: bool| {
@@ -262,7 +262,7 @@ mod tests {
     fn clients_do_not_wait_for_a_database_to_be_read_from_the_disk() {
         let is_due = |megabytes: u64| {
             let mut published = samples::published(&samples::healthy_model());
-            published.healthy = (0..3).map(SlotName::of).collect();
+            published.status.health.healthy = (0..3).map(SlotName::of).collect();
             published.target.needs.mem.0 = 1024;
             for answer in published.probes.values_mut().flat_map(|it| &mut it.answer) {
                 answer.db_size_in_use_bytes = megabytes << 20;
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn one_member_is_compared_with_nobody() {
         let mut published = samples::published(&samples::healthy_model());
-        published.healthy = [SlotName::of(0)].into();
+        published.status.health.healthy = [SlotName::of(0)].into();
         assert!(!Schedule::default().is_due(&published, Instant::now()));
     }
 }

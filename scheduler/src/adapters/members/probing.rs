@@ -74,7 +74,7 @@ pub(crate) async fn probe_members(
             let known = clients.remove(&pod).filter(is_usable);
             // The check commits an entry. A member that has just come back has none that counts.
             let is_check_due = needs_entry
-                || !now.healthy.contains(&pod)
+                || !now.status.health.healthy.contains(&pod)
                 || checked
                     .get(&pod)
                     .is_none_or(|at| at.elapsed() >= client_check::INTERVAL);
@@ -141,12 +141,14 @@ fn finished<T>(probe: Result<T, JoinError>) -> Option<T> {
 }
 
 fn awaits_next_round(published: &Published) -> bool {
-    published.waiting.values().any(|reason| {
-        reason.code() == "moving_leader"
-            || *reason
-                == WaitingReason::MembershipUnsettled {
-                    why: Cause::ChangeNotShown,
+    published.facts.waiting.values().any(|reason| {
+        matches!(
+            reason,
+            WaitingReason::MovingLeader { .. }
+                | WaitingReason::MembershipUnsettled {
+                    why: Cause::ChangeNotShown
                 }
+        )
     })
 }
 

@@ -33,7 +33,7 @@ pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
 const PIECES_AHEAD: usize = 32;
 
 fn are_left(published: &Published, donors: Donors) -> bool {
-    donors == Donors::Left && published.healthy.is_empty()
+    donors == Donors::Left && published.status.health.healthy.is_empty()
 }
 
 /// How many members serve their executors, but do not answer the scheduler. If all followers do, the cluster would survive
@@ -48,7 +48,7 @@ fn serves_out_of_reach(published: &Published) -> usize {
     voters
         .filter(|(pod, _)| {
             matches!(
-                published.serving.get(pod),
+                published.status.health.serving.get(pod),
                 Some(Serving::Seen(Witness::Executor))
             )
         })
@@ -81,11 +81,11 @@ fn sources(published: &Published, donors: Donors) -> Vec<MemberEndpoint> {
     let are_left = are_left(published, donors);
     let mut sources: Vec<(u64, MemberEndpoint)> = running_members(published)
         .into_iter()
-        .filter(|(pod, _)| are_left || published.healthy.contains(pod))
+        .filter(|(pod, _)| are_left || published.status.health.healthy.contains(pod))
         .filter(|(pod, _)| !is_maintained(published, *pod))
         .filter_map(|(pod, url)| {
             let (member_id, applied) = applied(pod)?;
-            let leads = published.leader == Some(member_id);
+            let leads = published.status.health.leader == Some(member_id);
             let source = MemberEndpoint {
                 pod,
                 member_id,
@@ -115,7 +115,7 @@ pub(crate) async fn source_candidates(published: &PublishedReceiver) -> Arc<Publ
 /// What operators are told if no member can be asked for a snapshot.
 pub(crate) fn why_no_source(published: &Published) -> String {
     let mut unknown = Vec::new();
-    for (pod, serving) in &published.serving {
+    for (pod, serving) in &published.status.health.serving {
         match serving {
             Serving::NotKnown(_)
             | Serving::Seen(Witness::Executor | Witness::Refused) => {
@@ -136,7 +136,7 @@ pub(crate) fn why_no_source(published: &Published) -> String {
 /// Members that can be watched, best first. The leader comes last.
 pub(crate) fn watchable(published: &Published) -> Vec<MemberEndpoint> {
     let mut all = sources(published, Donors::Healthy);
-    let pods = published.healthy.iter();
+    let pods = published.status.health.healthy.iter();
     let mut rest: Vec<_> = pods
         .flat_map(|pod| sources(published, Donors::Only(*pod)))
         .collect();
@@ -152,7 +152,7 @@ pub(crate) fn can_be_taken(published: &Published, donors: Donors) -> bool {
 
 /// Whether it is being defragmented, or about to be: it would not answer.
 fn is_maintained(published: &Published, pod: SlotName) -> bool {
-    let reason = published.waiting.get(&pod);
+    let reason = published.facts.waiting.get(&pod);
     matches!(reason, Some(WaitingReason::Maintenance { .. }))
 }
 
@@ -322,8 +322,8 @@ mod tests {
             let probe = published.probes.get_mut(&SlotName::of(index)).unwrap();
             probe.answer.as_mut().unwrap().raft_applied_index = applied;
         }
-        published.leader = Some(samples::member_id(0));
-        published.healthy = (0..3).map(SlotName::of).collect();
+        published.status.health.leader = Some(samples::member_id(0));
+        published.status.health.healthy = (0..3).map(SlotName::of).collect();
         published
     }
 
@@ -331,15 +331,17 @@ mod tests {
     fn the_best_source_comes_first() {
         let mut published = published();
         check(&published, &["etcd-2", "etcd-1"]);
-        published.leader = Some(samples::member_id(2));
+        published.status.health.leader = Some(samples::member_id(2));
         check(&published, &["etcd-0", "etcd-1"]);
-        published.healthy.remove(&SlotName::of(0));
+        published.status.health.healthy.remove(&SlotName::of(0));
         check(&published, &["etcd-1"]);
         // The leader of three is spared, unless both others are known to serve.
-        published.healthy.remove(&SlotName::of(1));
+        published.status.health.healthy.remove(&SlotName::of(1));
         for follower in [SlotName::of(0), SlotName::of(1)] {
             check(&published, &[]);
             published
+                .status
+                .health
                 .serving
                 .insert(follower, Serving::Seen(Witness::Executor));
         }
@@ -361,7 +363,7 @@ mod tests {
             names.join(" ")
         };
         assert_eq!(names(&published), "etcd-2 etcd-1");
-        published.healthy.clear();
+        published.status.health.healthy.clear();
         assert_eq!(names(&published), "etcd-0 etcd-2 etcd-1");
         published.probes.remove(&SlotName::of(0));
         assert_eq!(names(&published), "etcd-2 etcd-1");

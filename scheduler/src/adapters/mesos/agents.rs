@@ -237,7 +237,7 @@ fn is_connected(published: &PublishedReceiver) -> bool {
 }
 
 fn waits_for_place(published: &Published) -> bool {
-    published.waiting.values().any(|reason| {
+    published.facts.waiting.values().any(|reason| {
         matches!(
             reason,
             WaitingReason::NoOffer { .. }
@@ -306,7 +306,8 @@ mod tests {
         let mut rest = pin!(age.rest(&mut published, LONG));
         assert_eq!(rest.as_mut().now_or_never(), None);
         pictures.send_modify(|it| {
-            Arc::make_mut(it).service_waiting = Some(WaitingReason::AgentsNotListed);
+            Arc::make_mut(it).facts.service_waiting =
+                Some(WaitingReason::AgentsNotListed);
         });
         assert_eq!(rest.now_or_never(), Some(()));
     }

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use etcd_conditions::Condition;
 use etcd_config::load::json_text;
 use etcd_config::text_file;
 use mesos_v1::Credential;
@@ -24,8 +23,8 @@ pub(crate) struct MesosCredentialFile {
 pub(crate) struct MesosCredentialStatus(Arc<CredentialFile<Vec<Credential>>>);
 
 impl MesosCredentialStatus {
-    pub(crate) fn condition(&self) -> Option<Condition> {
-        self.0.condition()
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.0.failure()
     }
 }
 

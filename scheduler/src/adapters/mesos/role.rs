@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use etcd_planner::status::facts::{Headroom, RoleFacts};
 use mesos_v1::OperatorClient;
 use serde::Deserialize;
 use tokio::time::{sleep, timeout};
@@ -11,22 +12,6 @@ use crate::state::published::PublishedReceiver;
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_secs(5);
 const INTERVAL_AT_REST: Duration = Duration::from_secs(60);
-
-/// Empty where Mesos does not show them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RoleFacts {
-    pub(crate) headroom: Vec<Headroom>,
-    /// The names of other frameworks, by their IDs.
-    pub(crate) neighbours: BTreeMap<String, String>,
-}
-
-/// What a quota leaves of one resource, in CPUs or megabytes.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Headroom {
-    pub(crate) role: String,
-    pub(crate) resource: String,
-    pub(crate) left: f64,
-}
 
 #[derive(Default, Deserialize)]
 struct Page {

@@ -22,7 +22,7 @@ pub(super) async fn check(
     freshness::wait_for_probes(published).await;
     let mut published = published.clone();
     let are_fresh = published.wait_for(|published| {
-        published.healthy.iter().all(|pod| {
+        published.status.health.healthy.iter().all(|pod| {
             published
                 .disk_room
                 .get(pod)
@@ -31,7 +31,7 @@ pub(super) async fn check(
     });
     drop(timeout(PUBLISHED_WITHIN, are_fresh).await);
     let published = published.borrow();
-    let is_served = !published.healthy.is_empty();
+    let is_served = !published.status.health.healthy.is_empty();
     let is_there = |pod| {
         published
             .state

@@ -8,7 +8,7 @@ use etcd_planner::{Model, PersistedState};
 
 use super::refusals::conflict;
 use crate::api::refusal::{Refusal, Refused};
-use crate::api::{ApiState, conditions, from_store};
+use crate::api::{ApiState, from_store};
 use crate::controllers::options::rollback::{self, Rollback};
 use crate::state::published::Published;
 
@@ -22,12 +22,11 @@ pub(crate) async fn previous_options(
     published: &Published,
 ) -> Result<serde_json::Value, Refused> {
     let persisted = published.state.clone();
-    if conditions::has_failed_update(published) {
+    if etcd_planner::has_failed_update(&published.model) {
         return match find_rollback(state, persisted).await? {
             Rollback::Cancel(options) => Ok(options),
-            other => {
-                let advice = other.alternative().map(|remedy| remedy.text);
-                let advice = advice.unwrap_or_default();
+            Rollback::Manual(manual) => {
+                let advice = manual.remedy().text;
                 Err(no_previous(&format!(
                     "This update cannot be cancelled. {advice}."
                 )))
@@ -35,6 +34,7 @@ pub(crate) async fn previous_options(
         };
     }
     if published
+        .status
         .plans
         .iter()
         .any(|it| it.name == "deploy" && !it.errors.is_empty())

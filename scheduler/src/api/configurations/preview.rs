@@ -7,12 +7,12 @@ use etcd_planner::changes::rollout::{
     self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
 };
 use etcd_planner::model::state::TargetId;
+use etcd_planner::status::{STORE_NOT_IN_FILE, quota_shortage};
 use etcd_planner::{Model, PersistedState, Target};
 
 use super::options::option_change;
 use crate::adapters::mesos::agents::AgentList;
 use crate::adapters::store::StoredTarget;
-use crate::api::conditions::{STORE_NOT_IN_FILE, role};
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, from_store};
 use crate::controllers::options::{client_impact, rollback};
@@ -171,8 +171,9 @@ fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
     let slots = published.state.slots().iter();
-    let unhealthy =
-        slots.filter(|(pod, _)| changes_members && !published.healthy.contains(pod));
+    let unhealthy = slots.filter(|(pod, _)| {
+        changes_members && !published.status.health.healthy.contains(pod)
+    });
     let repairs = unhealthy.map(|(pod, slot)| match slot.paused() {
         Some(_) => format!("`debug pod resume {pod}`, since that pod is paused"),
         None => format!("{pod} to become healthy; see `status`"),
@@ -199,7 +200,7 @@ fn exceeded_quota(
         + u16::from(rollout.prerequisites.contains(&Prerequisite::Volumes));
     let findings = state.findings.borrow();
     let (cause, remedy) =
-        role::shortage(&findings.role, &wanted.needs, members, &reserved)?;
+        quota_shortage(&findings.role, &wanted.needs, members, &reserved)?;
     let explanation = etcd_conditions::explanation(&cause, &[remedy]);
     Some(format!("a larger quota. {explanation}"))
 }

@@ -12,6 +12,7 @@ use etcd_api::dcos_commands::DcosCommands;
 use etcd_api::requests::configurations::ChangeOptions;
 use etcd_planner::Model;
 use etcd_planner::model::state::{OperationId, TargetId};
+use etcd_planner::status::facts::ManualRollback;
 
 use super::refusals::{conflict, not_understood, refused_by_gate};
 use super::{cancel, etag, preview};
@@ -362,7 +363,7 @@ pub(crate) async fn submit(
     let given = state.started.given.to_json();
     from_store(state, move |store| store.put_start_options(&given)).await?;
     let rollback = cancel::find_rollback(state, changed).await;
-    state.set_rollback(&rollback.unwrap_or(Rollback::Unknown));
+    state.set_rollback(&rollback.unwrap_or(Rollback::Manual(ManualRollback::Unknown)));
     Ok(Submission::Accepted)
 }
 

@@ -31,17 +31,17 @@ pub(crate) async fn compare_large_databases(
             continue;
         }
         let published = Arc::clone(&published.borrow());
-        if fit_in_memory(&published) || published.healthy.len() < 2 {
+        if fit_in_memory(&published) || published.status.health.healthy.len() < 2 {
             backups.forget_comparison();
             continue;
         }
         let at = clock::monotonic_time();
         let mut pause = RETRY_INTERVAL;
         if let Ok(round) = backups
-            .compare_members(published.healthy.iter().copied().collect())
+            .compare_members(published.status.health.healthy.iter().copied().collect())
             .await
         {
-            if round.hashes.len() == published.serving.len() {
+            if round.hashes.len() == published.status.health.serving.len() {
                 pause = COMPARE_INTERVAL;
             }
             let hashes = round.hashes.into_iter().map(|(pod, (member_id, hash))| {

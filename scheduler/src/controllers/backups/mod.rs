@@ -15,6 +15,7 @@ pub(crate) mod proofs;
 pub(crate) mod reports;
 pub(crate) mod restore_source;
 pub(crate) mod revisions;
+pub(crate) mod status_facts;
 pub(crate) mod uploads;
 pub(crate) mod verification;
 mod view;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backup::catalog::{BackupId, Catalog, Latest, RecoveryPoint};
-use etcd_conditions::Code;
 use etcd_launch::ClusterId;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observation::Observation;
@@ -40,10 +39,9 @@ impl Request {
     /// `None` while no list of backups is needed.
     fn of(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
-        let mut conditions = published.conditions.iter();
-        let outage = conditions.find(|condition| condition.code == Code::NoQuorum);
+        let of_volumes = etcd_planner::clusters_to_compare(&published.model);
         let is_adopting = state.cluster().is_unknown();
-        if outage.is_none() && !is_adopting {
+        if of_volumes.is_none() && !is_adopting {
             return None;
         }
         let current = state.known_cluster();
@@ -53,15 +51,7 @@ impl Request {
                 .adopted()
                 .is_some_and(|at| published.at.since(at) < ADOPTION_TAKES);
         if !is_just_adopted {
-            let rows = outage.into_iter().flat_map(|outage| &outage.candidates);
-            let volumes = rows.filter(|row| row.pod.is_some() && row.obstacle.is_none());
-            // The first row is the newest. The others matter only if an operator has to choose.
-            let relevant = volumes
-                .enumerate()
-                .filter(|(position, row)| *position == 0 || row.action.is_some());
-            to_compare.extend(relevant.filter_map(|(_, row)| {
-                row.cluster_id.as_ref()?.parse::<ClusterId>().ok()
-            }));
+            to_compare.extend(of_volumes.into_iter().flatten());
         }
         Some(Request {
             current,

@@ -70,10 +70,10 @@ fn restore(published: &Published) -> RestoreView {
 }
 
 fn members(published: &Published) -> MembersView {
-    let mut voters = published.serving.values();
+    let mut voters = published.status.health.serving.values();
     let has_donor = snapshots::can_be_taken(published, Donors::Healthy);
     MembersView {
-        is_any_healthy: !published.healthy.is_empty(),
+        is_any_healthy: !published.status.health.healthy.is_empty(),
         is_any_serving: voters.any(|serving| matches!(serving, Serving::Seen(_))),
         reachable: snapshots::watchable(published),
         running_urls: running_members(published)

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd_conditions::{Action, Code, Condition, Remedy};
+use etcd_planner::status::facts::ExpiringApiCertificate;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -78,19 +78,14 @@ impl Tls {
 
     /// What operators have to renew soon.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.expiry().map(|condition| format!("{condition}."))
+        self.expiry().map(|expiring| format!("{expiring}."))
     }
 
-    pub(crate) fn expiry(&self) -> Option<Condition> {
-        let what = expiry::expires_soon(&self.files.current().certificates)?;
-        let replace = Action::ReplaceCertificate {
+    pub(crate) fn expiry(&self) -> Option<ExpiringApiCertificate> {
+        Some(ExpiringApiCertificate {
+            expiry: expiry::expires_soon(&self.files.current().certificates)?,
             file: self.certificate.display().to_string(),
-        };
-        let remedy = Remedy::new(format!("Put a new one into {CERTIFICATE}"), [replace]);
-        Some(
-            Condition::of_service(Code::ApiCertificateExpires, format!("The {what}"))
-                .with([remedy]),
-        )
+        })
     }
 
     /// The certificates in `scheduler.client_ca`, as PEM.
@@ -294,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_certificate_is_a_condition() {
+    fn an_expired_certificate_is_reported_with_its_file() {
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key] =
             ["cert.pem", "key.pem"].map(|name| directory.path().join(name));
@@ -305,16 +300,12 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2000, 1, 1);
         fs::write(&key, pair.serialize_pem()).unwrap();
         fs::write(&certificate, params.self_signed(&pair).unwrap().pem()).unwrap();
-        let condition = Tls::new(&certificate, &key, None)
+        let expiring = Tls::new(&certificate, &key, None)
             .unwrap()
             .expiry()
             .unwrap();
-        assert_eq!(condition.code, Code::ApiCertificateExpires);
-        let file = certificate.display().to_string();
-        assert_eq!(
-            condition.remedies[0].actions,
-            [Action::ReplaceCertificate { file }]
-        );
+        assert!(expiring.to_string().contains("has expired"), "{expiring}");
+        assert_eq!(expiring.file, certificate.display().to_string());
     }
 
     #[tokio::test]

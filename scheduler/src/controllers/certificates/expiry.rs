@@ -1,25 +1,25 @@
 //! Certificates that nobody renews without an operator: authorities, and that of the API.
 
-use etcd_api::tls::LATE_DAYS;
+use etcd_planner::status::facts::{Expiry, RENEWAL_DAYS};
 use x509_parser::time::ASN1Time;
 
 use super::reading;
 
 const DAY: i64 = 24 * 3600;
 
-/// The first of these certificates that has expired, or soon will, in words.
-pub(crate) fn expires_soon(certificates: &[String]) -> Option<String> {
+/// The first of these certificates that has expired, or soon will.
+pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
     let read = |it: &String| {
         reading::read(it, |it| (it.validity().not_after, it.subject().to_string()))
     };
     let (until, name) = certificates.iter().filter_map(read).min()?;
     let left = until.timestamp() - ASN1Time::now().timestamp();
-    let days = left / DAY;
-    match u64::try_from(days) {
-        _ if left <= 0 => Some(format!("certificate {name} has expired ({until})")),
-        Ok(days) if days >= LATE_DAYS => None,
-        _ => Some(format!("certificate {name} expires in {days} days")),
+    if left <= 0 {
+        let at = until.to_string();
+        return Some(Expiry::Expired { name, at });
     }
+    let days = (left / DAY).unsigned_abs();
+    (days < RENEWAL_DAYS).then_some(Expiry::Soon { name, days })
 }
 
 #[cfg(test)]
@@ -49,7 +49,9 @@ mod tests {
         let found = |certificates: &[&String]| {
             let certificates: Vec<String> =
                 certificates.iter().copied().cloned().collect();
-            expires_soon(&certificates).unwrap_or_default()
+            expires_soon(&certificates)
+                .map(|expiry| expiry.to_string())
+                .unwrap_or_default()
         };
         assert_eq!(found(&[&late]), "");
         assert_eq!(
@@ -61,5 +63,10 @@ mod tests {
             gone.starts_with("certificate CN=gone has expired ("),
             "{gone}"
         );
+    }
+
+    #[test]
+    fn the_cli_and_the_status_warn_from_the_same_day() {
+        assert_eq!(etcd_api::tls::LATE_DAYS, RENEWAL_DAYS);
     }
 }

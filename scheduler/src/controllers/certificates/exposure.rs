@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use etcd_conditions::{Code, Condition, Remedy};
 use etcd_launch::SlotName;
 use etcd_planner::model::state::Authority;
 use rustls::pki_types::CertificateDer;
@@ -15,12 +14,8 @@ use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
 impl Certificates {
-    /// Holds if `scheduler.client_ca` has a CA of etcd's clients, or the issuer of one.
-    pub(crate) fn shared_client_ca(
-        &self,
-        numbers: &Authority,
-        api: &Tls,
-    ) -> Option<Condition> {
+    /// Whether `scheduler.client_ca` has a CA of etcd's clients, or the issuer of one.
+    pub(crate) fn shares_client_ca(&self, numbers: &Authority, api: &Tls) -> bool {
         let trusted: BTreeSet<Vec<u8>> =
             api.client_cas().iter().map(|pem| name_of(pem)).collect();
         let is_trusted = |pem: &String| {
@@ -29,19 +24,10 @@ impl Certificates {
             trusted.contains(&name_of(pem))
                 || issuer.is_some_and(|name| trusted.contains(&name))
         };
-        if trusted.is_empty()
-            || !reading::certificates_in(&self.for_clients(numbers).ok()?)
-                .iter()
-                .any(is_trusted)
-        {
-            return None;
-        }
-        let cause = "scheduler.client_ca trusts the CA of etcd's clients, so each application's certificate has write \
-                     access to the API, and can issue one for root";
-        let remedy = Remedy::manual(
-            "Put a CA that signs only for operators into that file. No restart is needed",
-        );
-        Some(Condition::of_service(Code::SharedClientCa, cause).with([remedy]))
+        !trusted.is_empty()
+            && self
+                .for_clients(numbers)
+                .is_ok_and(|cas| reading::certificates_in(&cas).iter().any(is_trusted))
     }
 
     pub(crate) fn note_server_name(&self, pod: SlotName, der: &CertificateDer<'_>) {
@@ -83,19 +69,8 @@ impl Certificates {
         self.change(|opened| opened.server_users = names);
     }
 
-    pub(crate) fn member_names_user(&self) -> Option<Condition> {
-        let names = Vec::from_iter(self.opened().server_users.iter().cloned());
-        if names.is_empty() {
-            return None;
-        }
-        let cause = format!(
-            "The client port's certificate has the common name of the etcd user {}, so clients of the JSON gateway can \
-             act as that user without a password",
-            names.join(", ")
-        );
-        let remedy = Remedy::manual(
-            "Replace etcd.tls_certificate with one that has no common name, or delete the user",
-        );
-        Some(Condition::of_service(Code::MemberNamesUser, cause).with([remedy]))
+    /// The etcd users whose names are the common names of members' certificates.
+    pub(crate) fn users_of_members(&self) -> BTreeSet<String> {
+        self.opened().server_users.clone()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use etcd_conditions::Condition;
+use etcd_planner::status::facts::CredentialProblem;
 use tracing::info;
 
 use super::{CertificateError, Certificates, sealing};
@@ -30,24 +30,24 @@ impl Certificates {
         }
     }
 
-    pub(crate) fn key_condition(&self) -> Option<Condition> {
-        self.opened().key_condition.clone()
+    pub(crate) fn key_problem(&self) -> Option<CredentialProblem> {
+        self.opened().key_problem.clone()
     }
 
     pub(crate) fn follow_key(&self, standbys: &[StandbyReport]) {
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         let option = self.sealing.option();
-        let condition = self.encrypt_for_file(standbys).unwrap_or_else(|error| {
-            Some(credential_file::unusable(&format!("{option}: {error}")))
+        let problem = self.encrypt_for_file(standbys).unwrap_or_else(|error| {
+            Some(CredentialProblem::Unusable(format!("{option}: {error}")))
         });
-        self.change(|opened| opened.key_condition = condition);
+        self.change(|opened| opened.key_problem = problem);
     }
 
-    /// Returns the condition of a standby that lacks the newest key.
+    /// Names a standby that lacks the newest key.
     fn encrypt_for_file(
         &self,
         standbys: &[StandbyReport],
-    ) -> Result<Option<Condition>, CertificateError> {
+    ) -> Result<Option<CredentialProblem>, CertificateError> {
         let in_use = self.sealing.in_use();
         if in_use.is_empty() {
             return Ok(None);

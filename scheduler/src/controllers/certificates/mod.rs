@@ -50,11 +50,11 @@ use etcd_admin::TlsFiles;
 use etcd_admin::member::ClientIdentity;
 use etcd_api::sealed::KeptAuthority;
 use etcd_api::tls::ClientRequest;
-use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_config::{Options, Signer};
 use etcd_launch::certificates::Certificates as ForMember;
 use etcd_launch::{FORMAT, SlotName, write_private};
 use etcd_planner::model::state::Authority as Numbers;
+use etcd_planner::status::facts::{CaOwner, CredentialProblem, ExpiringCa};
 use etcd_planner::{PersistedState, Target};
 use given::Given;
 pub(crate) use given::validate_given;
@@ -192,7 +192,7 @@ struct Opened {
     /// Why the authorities cannot be used.
     failure: Option<String>,
     /// Why the key's file is unusable, or its new key not in use yet.
-    key_condition: Option<Condition>,
+    key_problem: Option<CredentialProblem>,
     /// With how many keys the state store has the CAs encrypted.
     ciphertexts: usize,
     /// The common names in the certificates of client ports.
@@ -441,31 +441,22 @@ impl Certificates {
     /// What operators have to exchange soon.
     #[must_use]
     pub(crate) fn warning(&self, numbers: &Numbers) -> Option<String> {
-        self.expiry(numbers)
-            .map(|condition| format!("{condition}."))
+        self.expiry(numbers).map(|expiring| format!("{expiring}."))
     }
 
-    pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<Condition> {
+    pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<ExpiringCa> {
         if self.signer == Signer::Members {
             return None;
         }
         let of_members = self.pair(numbers.signs_for_peers()).ok()?;
         let all = self.for_clients(numbers).ok()? + &of_members.peers.certificate;
-        let what = expiry::expires_soon(&reading::certificates_in(&all))?;
-        let rotate = Action::plan(PlanCommand::Start, "rotate-ca");
-        let remedies = match (self.signer, &self.given) {
-            (Signer::Dcos, _) => {
-                vec![Remedy::manual("The DC/OS CA needs a new certificate")]
-            }
-            (_, Some(_)) => vec![
-                Remedy::manual(
-                    "Put a new CA into etcd.tls_ca_certificate and etcd.tls_ca_key",
-                ),
-                Remedy::command("Then run", rotate),
-            ],
-            (_, None) => vec![Remedy::command("Run", rotate)],
+        let expiry = expiry::expires_soon(&reading::certificates_in(&all))?;
+        let owner = match (self.signer, &self.given) {
+            (Signer::Dcos, _) => CaOwner::Dcos,
+            (_, Some(_)) => CaOwner::Operator,
+            (_, None) => CaOwner::Scheduler,
         };
-        Some(Condition::of_service(Code::CaExpires, format!("The {what}")).with(remedies))
+        Some(ExpiringCa { expiry, owner })
     }
 
     /// Signs the certificate of a client.

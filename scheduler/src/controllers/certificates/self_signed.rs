@@ -38,7 +38,7 @@ impl Certificates {
         for _ in 0..ATTEMPTS {
             self.trust_members(now).await;
             missing = self.untrusted(now).map(|ports| ports.pod).collect();
-            missing.retain(|pod| now.healthy.contains(pod));
+            missing.retain(|pod| now.status.health.healthy.contains(pod));
             if missing.is_empty() {
                 break;
             }

@@ -622,11 +622,13 @@ fn an_expiring_authority_is_a_condition() {
         options.etcd.tls_ca_certificate = Some(certificate);
         options.etcd.tls_ca_key = Some(key);
     });
-    let condition = opened.unwrap().expiry(&Numbers::default()).unwrap();
-    assert_eq!(condition.code, Code::CaExpires);
-    assert_eq!(
-        condition.remedies[1].actions,
-        [Action::plan(PlanCommand::Start, "rotate-ca")]
+    let expiring = opened.unwrap().expiry(&Numbers::default()).unwrap();
+    assert_eq!(expiring.owner, CaOwner::Operator);
+    assert!(
+        expiring
+            .to_string()
+            .ends_with("Then run `plan start rotate-ca`"),
+        "{expiring}"
     );
 }
 
@@ -648,12 +650,9 @@ fn the_api_must_not_trust_the_ca_of_clients() {
     )
     .unwrap();
     let tls = api_tls::Tls::new(&certificate, &key, Some(&client_ca)).unwrap();
-    assert_eq!(
-        certificates.shared_client_ca(&numbers, &tls).unwrap().code,
-        Code::SharedClientCa
-    );
+    assert!(certificates.shares_client_ca(&numbers, &tls));
     fs::write(&client_ca, operators).unwrap();
-    assert_eq!(certificates.shared_client_ca(&numbers, &tls), None);
+    assert!(!certificates.shares_client_ca(&numbers, &tls));
 }
 
 #[tokio::test]
@@ -707,7 +706,7 @@ fn the_cas_follow_the_key_file_and_stay_readable_for_standbys() {
                 ..StandbyReport::default()
             };
             certificates.follow_key(&[report]);
-            certificates.key_condition().map(|condition| condition.code)
+            certificates.key_problem()
         };
         let opens = |key: &str| {
             let all = certificates.store.encrypted_cas().unwrap();
@@ -716,19 +715,20 @@ fn the_cas_follow_the_key_file_and_stay_readable_for_standbys() {
         };
         let both = format!("{old}\r\n{NEW_KEY}\n");
         for unusable in [NEW_KEY, "", &format!("{old}\nshort")] {
-            assert_eq!(
-                follow(unusable, NEW_KEY),
-                Some(Code::CredentialsUnusable),
+            assert!(
+                matches!(
+                    follow(unusable, NEW_KEY),
+                    Some(CredentialProblem::Unusable(_))
+                ),
                 "{unusable}"
             );
             certificates.open(&Numbers::default()).unwrap();
         }
-        assert_eq!(follow(&both, old), Some(Code::RotationWaits));
-        assert_eq!(
-            follow(NEW_KEY, old),
-            Some(Code::RotationWaits),
-            "removed too early"
-        );
+        let waits = |problem| {
+            matches!(problem, Some(CredentialProblem::StandbyLacksSecret { .. }))
+        };
+        assert!(waits(follow(&both, old)));
+        assert!(waits(follow(NEW_KEY, old)), "removed too early");
         assert!(opens(old));
         // Each step of the rotation is undone once.
         for text in [&both, old, &both, NEW_KEY, old, &both, NEW_KEY] {

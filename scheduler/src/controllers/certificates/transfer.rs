@@ -64,7 +64,7 @@ impl Certificates {
         let one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         self.sealing.set_in_use(self.sealing.initial_keys()?);
         self.store.put_encrypted_cas(self.sealing.seal(cas)?)?;
-        self.change(|opened| opened.key_condition = None);
+        self.change(|opened| opened.key_problem = None);
         drop(one_at_a_time);
         self.open(numbers)
     }

@@ -208,7 +208,10 @@ fn shrink_obstacle(published: &Published, count: u64) -> String {
     let pods = published.state.slots().names();
     let missing: Vec<String> = pods
         .filter(|pod| !pod.is_leaving())
-        .filter(|pod| u64::from(pod.pod().0) < count && !published.healthy.contains(pod))
+        .filter(|pod| {
+            u64::from(pod.pod().0) < count
+                && !published.status.health.healthy.contains(pod)
+        })
         .map(|pod| pod.to_string())
         .collect();
     if missing.is_empty() {

@@ -4,13 +4,13 @@
 //! `update cancel` and the next step in `status` both come from [`after_failure`], so `status` advises the command only
 //! where it can roll back.
 
-use etcd_conditions::{Action, Remedy};
 use etcd_config::{
     Change, GivenOptions, OptionRow, Options, changes, find_option, hide_url_passwords,
 };
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
 use etcd_planner::model::state::{PreviousTargets, Slot, TargetId};
+use etcd_planner::status::facts::ManualRollback;
 use etcd_planner::{Model, PersistedState, Target, has_failed_update};
 use serde_json::Value;
 
@@ -25,36 +25,17 @@ use crate::options_gate::transitions::removes_no_voter;
 pub(crate) enum Rollback {
     /// `update cancel` replaces the options with those of this options file.
     Cancel(Value),
-    /// The operator has to set these options, which name the previous etcd.
-    SetEtcd(Vec<(String, String)>),
-    /// The binaries came with a package version or a scheduler's start, which no request can undo.
-    RestoreBinaries { is_on_dcos: bool },
-    /// No other options are known that the members ran.
-    Unknown,
+    /// `update cancel` cannot undo it.
+    Manual(ManualRollback),
 }
 
 impl Rollback {
     /// What to do instead of `update cancel`. `None` if that command works.
-    pub(crate) fn alternative(&self) -> Option<Remedy> {
-        Some(match self {
-            Rollback::Cancel(_) => return None,
-            Rollback::SetEtcd(options) => Remedy::command(
-                "To return to the previous etcd, run",
-                Action::SetOptions {
-                    options: options.clone(),
-                },
-            ),
-            Rollback::RestoreBinaries { is_on_dcos: true } => Remedy::manual(
-                "To return to the previous binaries, go back to the previous package version. \
-                 `update package-versions` lists the versions",
-            ),
-            Rollback::RestoreBinaries { is_on_dcos: false } => Remedy::manual(
-                "To return to the previous binaries, put them back on the scheduler's host, and restart the scheduler",
-            ),
-            Rollback::Unknown => Remedy::manual(
-                "No earlier options are known that all members ran. Correct the options with `update start`",
-            ),
-        })
+    pub(crate) fn manual(&self) -> Option<&ManualRollback> {
+        match self {
+            Rollback::Cancel(_) => None,
+            Rollback::Manual(manual) => Some(manual),
+        }
     }
 }
 
@@ -202,7 +183,7 @@ pub(crate) fn advice(
 ) -> Rollback {
     after_failure(store, started, state).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the previous options");
-        Rollback::Unknown
+        Rollback::Manual(ManualRollback::Unknown)
     })
 }
 
@@ -219,7 +200,9 @@ pub(crate) fn after_failure(
     let Some((previous, failed)) = previous.zip(store.target(state.target())?) else {
         // The members have not all run the same target yet, or did so before 1.7.0.
         let options = store.options_before(state)?;
-        return Ok(options.map_or(Rollback::Unknown, Rollback::Cancel));
+        return Ok(
+            options.map_or(Rollback::Manual(ManualRollback::Unknown), Rollback::Cancel)
+        );
     };
     Ok(choose(started, &failed, &previous, state))
 }
@@ -233,7 +216,7 @@ fn choose(
     let (Some((failed_options, failed_given)), Some((options, given))) =
         (options_of(failed), options_of(previous))
     else {
-        return Rollback::Unknown;
+        return Rollback::Manual(ManualRollback::Unknown);
     };
     let is_on_dcos = started.marathon.app.is_some();
     let (new, old) = (&failed.target.program, &previous.target.program);
@@ -245,7 +228,9 @@ fn choose(
     let reverts_etcd = has_other_etcd && names_other_etcd && !came_with_package;
     if reverts_etcd && is_on_dcos {
         // `update cancel` sends DC/OS the old values. That would pin the package's etcd for all later package versions.
-        return Rollback::SetEtcd(etcd_settings(started, &options));
+        return Rollback::Manual(ManualRollback::SetEtcd(etcd_settings(
+            started, &options,
+        )));
     }
 
     // Members that have joined since stay, because their removal would be a scale-in.
@@ -277,10 +262,14 @@ fn choose(
         .iter()
         .any(|change| change.class.restarts_members());
     if keeps_new_binaries && !changes_members {
-        return Rollback::RestoreBinaries { is_on_dcos };
+        return Rollback::Manual(if is_on_dcos {
+            ManualRollback::RestorePackage
+        } else {
+            ManualRollback::RestoreBinaries
+        });
     }
     if reverted.is_empty() {
-        return Rollback::Unknown;
+        return Rollback::Manual(ManualRollback::Unknown);
     }
     let given = given
         .only(|row| !stays(row))

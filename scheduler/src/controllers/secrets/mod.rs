@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(crate) use digests::files;
 use digests::{ROOT_PASSWORD, Snapshot};
 use etcd_api::What;
-use etcd_conditions::{Code, Condition, Remedy};
 use etcd_config::Options;
 use etcd_planner::model::state::TargetId;
+use etcd_planner::status::facts::{OutdatedContent, OutdatedFile};
 use history::{Comparison, History};
 use revocation::{Outdated, Revocations};
 use tokio::sync::watch;
@@ -178,11 +178,15 @@ impl SecretWatcher {
                 NewEvent::of_service(What::SecretChanged { option }).because(Some(how));
             self.events.add(vec![event], clock::now());
         }
-        let outdated: Vec<Condition> = watched
+        let outdated: Vec<OutdatedFile> = watched
             .paths
             .iter()
             .filter_map(|(option, path)| {
-                Some(condition(option, path, *revocations.outdated.get(*option)?))
+                Some(outdated_file(
+                    option,
+                    path,
+                    *revocations.outdated.get(*option)?,
+                ))
             })
             .collect();
         self.findings.send_modify(|findings| {
@@ -211,42 +215,18 @@ impl SecretWatcher {
     }
 }
 
-fn condition(option: &str, path: &Path, outdated: Outdated) -> Condition {
-    let path = path.display();
-    // A file that a rollback or an old image has put back must not bring back a secret that may have leaked.
-    let replace = |secret: &str| {
-        format!(
-            "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Replace it in {path} with the current one, \
-             or with a new one from `etcd-scheduler secret`"
-        )
-    };
-    let (code, problem, remedies) = match outdated {
-        Outdated::Unfiltered => (
-            Code::SecretsDiffer,
-            "may be outdated, since it differs from the previous scheduler's",
-            vec![
-                format!("Put the current content into {path}"),
-                "If that file is right, restart this scheduler".to_owned(),
-            ],
-        ),
-        _ if option == ROOT_PASSWORD => (
-            Code::CredentialsUnusable,
-            "has an earlier password, so etcd keeps its current one",
-            vec![replace("password")],
-        ),
-        Outdated::SomeRetired => (
-            Code::CredentialsUnusable,
-            "has revoked tokens, which stay rejected",
-            vec![replace("token")],
-        ),
-        Outdated::AllRetired => (
-            Code::CredentialsUnusable,
-            "has only revoked tokens, so the API accepts none",
-            vec![replace("token")],
-        ),
-    };
-    Condition::of_service(code, format!("{option} of {} {problem}", this_scheduler()))
-        .with(remedies.into_iter().map(Remedy::manual))
+fn outdated_file(option: &str, path: &Path, outdated: Outdated) -> OutdatedFile {
+    OutdatedFile {
+        option: option.to_owned(),
+        path: path.to_owned(),
+        scheduler: this_scheduler(),
+        content: match outdated {
+            Outdated::Unfiltered => OutdatedContent::Differs,
+            _ if option == ROOT_PASSWORD => OutdatedContent::EarlierPassword,
+            Outdated::SomeRetired => OutdatedContent::SomeTokensRevoked,
+            Outdated::AllRetired => OutdatedContent::AllTokensRevoked,
+        },
+    }
 }
 
 #[cfg(test)]

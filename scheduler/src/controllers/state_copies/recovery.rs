@@ -151,7 +151,7 @@ impl StateCopies {
     pub(crate) fn validate_waiting(&self) -> Result<(), StateCopyError> {
         let published = self.published();
         let is_waiting = matches!(
-            published.service_waiting,
+            published.facts.service_waiting,
             Some(WaitingReason::NotAdopted { .. })
         ) || matches!(*self.lost.borrow(), LostState::Undecided(_));
         if published.state.has_begun() {

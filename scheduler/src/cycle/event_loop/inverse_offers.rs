@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use etcd_conditions::{Code, Condition, Remedy};
 use etcd_planner::changes::planned_maintenance::leaves_in_time;
 use etcd_planner::model::offer::AgentId;
 use etcd_planner::{Model, Timestamp};
@@ -84,16 +83,10 @@ impl InverseOffers {
         (window.schedules_read >= HIDDEN_AFTER_SCHEDULES).then_some(false)
     }
 
-    pub(super) fn condition(&self) -> Option<Condition> {
-        let is_hidden = self
-            .unlisted
-            .values()
-            .any(|window| window.schedules_read >= HIDDEN_AFTER_SCHEDULES);
-        is_hidden.then(|| {
-            let cause = "Mesos announces the maintenance of a member's agent but hides the schedule, so the member stays";
-            let remedy = Remedy::manual("Give the service's principal the Mesos permission get_maintenance_schedules");
-            Condition::of_service(Code::OperationRefused, cause).with([remedy])
-        })
+    /// Whether Mesos announces a maintenance window that its schedule does not show.
+    pub(super) fn is_schedule_hidden(&self) -> bool {
+        let mut windows = self.unlisted.values();
+        windows.any(|window| window.schedules_read >= HIDDEN_AFTER_SCHEDULES)
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::Authority;
+use etcd_planner::status::SchedulerFacts;
 use etcd_planner::{PersistedState, WaitingReason};
 use tracing::{info, warn};
 
@@ -91,16 +92,14 @@ impl EventLoop {
         let why = format!("the state store has been writing for {seconds} s");
         warn!(why, "the state store is slow; nothing is started meanwhile");
         self.wiring.published.send_modify(|shown| {
-            let reason = WaitingReason::NoStore { why };
-            let mut conditions = shown.conditions.clone();
-            conditions.retain(|condition| condition.code != reason.condition_code());
-            conditions.splice(..0, etcd_planner::status::checks::of_service(&reason));
+            let facts = SchedulerFacts {
+                service_waiting: Some(WaitingReason::NoStore { why }),
+                ..shown.facts.clone()
+            };
             *shown = Arc::new(Published {
                 at: clock::now(),
                 taken: Instant::now(),
-                service_waiting: Some(reason),
-                conditions,
-                ..Published::clone(shown)
+                ..shown.with_facts(facts)
             });
         });
     }
@@ -143,13 +142,12 @@ impl EventLoop {
     }
 
     fn show_without_plan(&self, why: WaitingReason) {
-        let mut shown = Published::of(
-            &self.model,
-            Default::default(),
-            Some(why),
-            clock::monotonic(),
-        )
-        .expiring(&self.model, self.awake_at);
+        let facts = SchedulerFacts {
+            service_waiting: Some(why),
+            ..SchedulerFacts::default()
+        };
+        let mut shown = Published::of(&self.model, facts, clock::monotonic())
+            .assessed_at(self.awake_at);
         // Retention and operators act on the volumes, so they must not see a state that may never be stored. The need for
         // the task list is kept too, since only a pass can act on that list.
         let last = Arc::clone(&self.wiring.published.borrow());

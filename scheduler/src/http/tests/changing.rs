@@ -262,6 +262,8 @@ async fn a_change_and_what_is_told_of_it() {
     // The sample's members run another etcd, so the added ones join with that, and restart afterwards.
     assert_eq!(order[3..], [json!("etcd-3"), json!("etcd-4")]);
     let leader = samples::published(&service.model.lock().unwrap())
+        .status
+        .health
         .leader
         .unwrap();
     let last = order[2].as_str().unwrap();

@@ -4,21 +4,33 @@ use etcd_api::doctor::DoctorReport;
 use etcd_api::{ServiceStatus, What};
 use etcd_conditions::{Code, Condition, Severity, Verdict};
 use etcd_launch::SlotName;
+use etcd_planner::Model;
+use etcd_planner::status::{SchedulerFacts, Status};
 
 use super::Service;
 use crate::samples;
 use crate::told::events::faults::Faults;
 
+/// A stand-in for the planner's `status`. Each condition has its own subject, so that none counts as the symptom of another.
+fn status_with_every_code(model: &Model, facts: &SchedulerFacts) -> Status {
+    let codes = Code::ALL.iter().zip(10..);
+    let conditions = Vec::from_iter(codes.map(|(code, pod)| {
+        Condition::new(*code, SlotName::of(pod), format!("cause of {code}."))
+    }));
+    Status {
+        verdict: Verdict::of(&conditions),
+        conditions,
+        ..etcd_planner::status::status(model, facts)
+    }
+}
+
 #[tokio::test]
 async fn every_interface_gives_each_code_the_same_severity() {
     let mut published = samples::published(&samples::healthy_model());
-    // Each has its own subject, so that none counts as the symptom of another.
-    let conditions = Code::ALL.iter().zip(10..).map(|(code, pod)| {
-        Condition::new(*code, SlotName::of(pod), format!("cause of {code}."))
-    });
-    published.conditions = conditions.collect();
+    published.status = status_with_every_code(&published.model, &published.facts);
     let events = Faults::default().update(&published);
-    let service = Service::showing(published.clone());
+    let mut service = Service::showing(published.clone());
+    service.state.compute_status = status_with_every_code;
     let status: ServiceStatus =
         serde_json::from_value(service.get("/v1/status").await.json()).unwrap();
     let doctor: DoctorReport =
@@ -28,7 +40,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
         service.get("/page/").await.body,
     );
     assert_eq!(status.verdict, Verdict::Down);
-    for condition in &published.conditions {
+    for condition in &published.status.conditions {
         let Condition {
             code,
             severity,
@@ -74,7 +86,7 @@ async fn every_interface_gives_each_code_the_same_severity() {
 async fn health_and_events_have_the_faults_that_the_planner_does_not_know() {
     let mut published = samples::published(&samples::healthy_model());
     published.taken -= std::time::Duration::from_secs(31);
-    assert!(!published.conditions.iter().any(Condition::is_fault));
+    assert!(!published.status.conditions.iter().any(Condition::is_fault));
     let service = Service::showing(published);
 
     let health = service.get("/v1/health?verbose").await;

@@ -138,7 +138,7 @@ async fn names_and_reasons_are_text() {
     pod.edit_placement().hostname.0 = HTML.to_owned();
     let why = Cause::Silent(HTML.to_owned()).into();
     let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);
-    let published = Published::of(&model, waiting, None, samples::NOW);
+    let published = samples::published_with(&model, waiting, None);
     let service = Service::showing(published);
     let event = NewEvent::of_service(What::OperatorRequest {
         request: HTML.to_owned(),

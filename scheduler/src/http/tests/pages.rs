@@ -95,7 +95,8 @@ async fn health() {
     check(&Service::of(&recovering()).get("/v1/health").await, 203);
 
     let mut published = samples::published(&samples::healthy_model());
-    published.plans[0].phases[0].steps[0].status = etcd_planner::plans::Status::Delayed;
+    published.status.plans[0].phases[0].steps[0].status =
+        etcd_planner::plans::Status::Delayed;
     check(&Service::showing(published).get("/v1/health").await, 208);
 
     let answer = deploying().get("/v1/health?verbose").await.json();

@@ -76,7 +76,9 @@ async fn a_plan_says_why_it_waits() {
 #[tokio::test]
 async fn a_plan_with_errors_is_417() {
     let mut published = samples::published(&samples::healthy_model());
-    published.plans[0].errors.push("count: 3 => 1".into());
+    published.status.plans[0]
+        .errors
+        .push("count: 3 => 1".into());
     let service = Service::showing(published);
     let answer = service.get("/v1/plans/deploy").await;
     assert_eq!(answer.status, 417);

@@ -16,7 +16,7 @@ async fn readers_get_no_snapshot() {
 #[tokio::test]
 async fn nobody_can_give_one() {
     let mut published = samples::published(&samples::healthy_model());
-    published.healthy.clear();
+    published.status.health.healthy.clear();
     let service = Service::showing(published);
     // Each time: a refusal must not take a place for good.
     for _ in 0..5 {
@@ -42,7 +42,7 @@ async fn nobody_can_give_one() {
 #[tokio::test]
 async fn not_more_than_two_at_once() {
     let mut published = samples::published(&samples::healthy_model());
-    published.healthy.clear();
+    published.status.health.healthy.clear();
     let service = Service::showing(published);
     let first = service.state.snapshots.take().unwrap();
     let _second = service.state.snapshots.take().unwrap();

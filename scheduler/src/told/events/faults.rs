@@ -15,7 +15,7 @@ pub(crate) struct Faults(BTreeSet<(Option<SlotName>, Code)>);
 
 impl Faults {
     pub(crate) fn update(&mut self, now: &Published) -> Vec<NewEvent> {
-        self.update_with(&now.conditions, now)
+        self.update_with(&now.status.conditions, now)
     }
 
     /// The same for a list that the event loop does not have.
@@ -60,8 +60,10 @@ impl Faults {
 /// A condition also leaves the list when a cause hides it, or while its pod is launched again.
 fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
     match pod {
-        Some(pod) => now.healthy.contains(&pod) || !now.state.slots().has(pod),
-        None => !now.healthy.is_empty() || !now.state.cluster().is_formed(),
+        Some(pod) => {
+            now.status.health.healthy.contains(&pod) || !now.state.slots().has(pod)
+        }
+        None => !now.status.health.healthy.is_empty() || !now.state.cluster().is_formed(),
     }
 }
 
@@ -72,6 +74,10 @@ fn is_being_saved(pod: Option<SlotName>, conditions: &[Condition]) -> bool {
 }
 
 fn is_symptom(fault: &Condition, now: &Published) -> bool {
-    let has_cause = |pod| now.faults_of(pod).any(|cause| cause.code != Code::Degraded);
+    let has_cause = |pod| {
+        now.status
+            .faults_of(pod)
+            .any(|cause| cause.code != Code::Degraded)
+    };
     fault.code == Code::Degraded && fault.pod().is_some_and(has_cause)
 }

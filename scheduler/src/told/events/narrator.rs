@@ -102,7 +102,7 @@ impl Narrator {
     }
 
     fn leader(&mut self, after: &Published) -> Option<NewEvent> {
-        let leader = after.leader?;
+        let leader = after.status.health.leader?;
         let before = self.last_leader.replace(leader);
         (before != Some(leader)).then(|| {
             NewEvent::of_service(What::LeaderMoved {
@@ -114,19 +114,31 @@ impl Narrator {
 
     fn waits(&mut self, before: &Published, after: &Published) -> Vec<NewEvent> {
         let mut events = Vec::new();
-        let pods = before.waiting.keys().chain(after.waiting.keys());
+        let pods = before
+            .facts
+            .waiting
+            .keys()
+            .chain(after.facts.waiting.keys());
         let pods: BTreeSet<SlotName> = pods.copied().collect();
         for waiter in [None].into_iter().chain(pods.into_iter().map(Some)) {
             let reason = |view: &Published| match waiter {
-                None => view.service_waiting.clone(),
-                Some(pod) => view.waiting.get(&pod).cloned(),
+                None => view
+                    .status
+                    .service_wait
+                    .as_ref()
+                    .map(|wait| (wait.code.name(), wait.text.clone())),
+                Some(pod) => view
+                    .facts
+                    .waiting
+                    .get(&pod)
+                    .map(|reason| (reason.code(), reason.to_string())),
             };
             let (old, new) = (reason(before), reason(after));
-            let code = new.as_ref().map(|reason| reason.code());
+            let code = new.as_ref().map(|(code, _)| *code);
             // Between two reasons there may be none for a moment, while members start again.
             let is_over = waiter.is_none() && code.is_none();
             if is_over && !has_quorum(after)
-                || !is_over && old.as_ref().map(|reason| reason.code()) == code
+                || !is_over && old.as_ref().map(|(code, _)| *code) == code
             {
                 continue;
             }
@@ -135,8 +147,9 @@ impl Narrator {
                 // Each start has a moment between the executor's report and the first probe.
                 Some(code)
                     if Code::named(code) == Code::NotHealthy
-                        && waiter
-                            .is_some_and(|pod| after.faults_of(pod).next().is_none()) =>
+                        && waiter.is_some_and(|pod| {
+                            after.status.faults_of(pod).next().is_none()
+                        }) =>
                 {
                     false
                 }
@@ -144,7 +157,9 @@ impl Narrator {
                 // Operators want to know that a pod is ready, whatever it waited for.
                 None => {
                     let has_waited = self.known_waits.remove(&waiter).is_some();
-                    waiter.map_or(has_waited, |pod| after.healthy.contains(&pod))
+                    waiter.map_or(has_waited, |pod| {
+                        after.status.health.healthy.contains(&pod)
+                    })
                 }
             };
             if is_news {
@@ -154,8 +169,7 @@ impl Narrator {
                 events.push(NewEvent {
                     pod: waiter,
                     detail: waiter.and_then(|pod| detail_of_wait(pod, after)),
-                    ..NewEvent::of_service(what)
-                        .because(new.map(|reason| reason.to_string()))
+                    ..NewEvent::of_service(what).because(new.map(|(_, text)| text))
                 });
             }
         }
@@ -169,7 +183,9 @@ impl Narrator {
                 let stops = pod
                     .running()
                     .is_some_and(|launch| launch.stop_asked.is_some());
-                pod.restart().is_some() || stops || !after.healthy.contains(index)
+                pod.restart().is_some()
+                    || stops
+                    || !after.status.health.healthy.contains(index)
             })
         });
     }
@@ -178,7 +194,7 @@ impl Narrator {
 /// What a pod does, if the code of its waiting reason stands for several things.
 fn detail_of_wait(pod: SlotName, published: &Published) -> Option<Detail> {
     let state = &published.state;
-    let reason = published.waiting.get(&pod)?;
+    let reason = published.facts.waiting.get(&pod)?;
     let step = state
         .maintenance()
         .open()
@@ -203,7 +219,7 @@ fn detail_of_wait(pod: SlotName, published: &Published) -> Option<Detail> {
 
 fn has_quorum(published: &Published) -> bool {
     let voters = quorum::voters(&published.state).len();
-    published.healthy.len() >= quorum::majority(voters)
+    published.status.health.healthy.len() >= quorum::majority(voters)
 }
 
 fn adopted(state: &PersistedState) -> NewEvent {
@@ -464,7 +480,7 @@ impl PodChange<'_> {
     /// Its etcd exits then, and its data is given up on purpose.
     fn is_removed_as_planned(&self, after: &Published) -> bool {
         after.being_removed.contains(&self.index)
-            && after.faults_of(self.index).next().is_none()
+            && after.status.faults_of(self.index).next().is_none()
     }
 
     /// Events of the newest launch: its start, the request to stop, its end.

@@ -357,7 +357,7 @@ fn a_restart_and_who_asked_for_it() {
 fn reasons_that_come_and_go_are_told_once() {
     let waits = |reason: Option<WaitingReason>| {
         let waiting = reason.into_iter().map(|reason| (ONE, reason)).collect();
-        Published::of(&samples::healthy_model(), waiting, None, samples::NOW)
+        samples::published_with(&samples::healthy_model(), waiting, None)
     };
     let no_offer = || {
         let since = samples::NOW;
@@ -395,11 +395,18 @@ fn reasons_that_come_and_go_are_told_once() {
 #[test]
 fn a_service_is_ready_once_it_has_a_quorum() {
     let picture = |waits: bool, healthy: usize| {
-        let what = "1 of 3 voters are up".to_owned();
-        let reason = waits.then_some(WaitingReason::NoQuorum { what });
+        let reason = waits.then_some(WaitingReason::Fault(
+            etcd_planner::waiting::ServiceFault::NoQuorum,
+        ));
         let model = samples::healthy_model();
-        let mut picture = Published::of(&model, Default::default(), reason, samples::NOW);
-        picture.healthy = picture.healthy.into_iter().take(healthy).collect();
+        let mut picture = samples::published_with(&model, Default::default(), reason);
+        picture.status.health.healthy = picture
+            .status
+            .health
+            .healthy
+            .into_iter()
+            .take(healthy)
+            .collect();
         picture
     };
     let pictures = [
@@ -459,7 +466,7 @@ fn a_certificate_that_is_not_renewed_is_told_at_each_limit() {
 /// The sentences for etcd-1's new waiting reason.
 fn sentences_of_wait(model: &Model, reason: WaitingReason) -> Vec<String> {
     let before = samples::published(model);
-    let after = Published::of(model, [(ONE, reason)].into(), None, samples::NOW);
+    let after = samples::published_with(model, [(ONE, reason)].into(), None);
     let told = narrator().tell(&before, &after).into_iter();
     told.map(|event| event.into_event(1, samples::NOW).text)
         .collect()
@@ -488,7 +495,7 @@ fn a_member_in_maintenance_is_defragmenting_only_once_that_has_begun() {
         at: samples::NOW,
         size_before: 1,
     };
-    let said = || Cause::Said("something".into());
+    let said = || Cause::CheckingDatabaseSize;
     assert_eq!(texts(begun, said()), ["etcd-1 is defragmenting"]);
     assert_eq!(
         texts(Stage::Pending, Cause::Compacting),

@@ -56,7 +56,7 @@ impl Requests {
             }
             (What::WaitingChanged { code }, pod)
                 if pod.is_none_or(|pod| {
-                    code.is_some() && after.faults_of(pod).next().is_none()
+                    code.is_some() && after.status.faults_of(pod).next().is_none()
                 }) =>
             {
                 pod.and_then(|pod| self.at_work(pod)).or(self.of_service)
@@ -72,7 +72,7 @@ impl Requests {
                 Some(request)
             }
             (what, Some(pod)) => {
-                let is_fine = after.healthy.contains(&pod)
+                let is_fine = after.status.health.healthy.contains(&pod)
                     || matches!(what, What::Defragmented { .. });
                 self.at_work(pod).or(self.of_service.filter(|_| is_fine))
             }
@@ -80,7 +80,7 @@ impl Requests {
             (What::LeaderMoved { from, .. }, None) => {
                 let name = from.as_deref()?.trim_end_matches("-leaving");
                 let pod = name.parse().ok()?;
-                let is_fine = after.healthy.contains(&pod);
+                let is_fine = after.status.health.healthy.contains(&pod);
                 self.at_work(pod).or(self.of_service.filter(|_| is_fine))
             }
             (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
@@ -96,7 +96,7 @@ impl Requests {
 
 /// A pod that recovers by itself keeps no request open.
 pub(crate) fn has_work(now: &Published) -> bool {
-    let mut plans = now.plans.iter();
+    let mut plans = now.status.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
         || now.state.slots().values().any(Slot::is_to_be_replaced)
         || now.pods().iter().any(|pod| is_defragmented(*pod, now))
@@ -107,11 +107,14 @@ fn is_at_rest(pod: SlotName, now: &Published) -> bool {
     let is_done = slots.get(pod).is_none_or(|slot| {
         let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
         let is_asked = slot.restart().is_some() || slot.paused().is_some();
-        now.healthy.contains(&pod) && !stops && !is_asked && !slot.is_to_be_replaced()
+        now.status.health.healthy.contains(&pod)
+            && !stops
+            && !is_asked
+            && !slot.is_to_be_replaced()
     });
     is_done
         && !slots.has(pod.leaving())
-        && !now.waiting.contains_key(&pod)
+        && !now.facts.waiting.contains_key(&pod)
         && !is_defragmented(pod, now)
 }
 

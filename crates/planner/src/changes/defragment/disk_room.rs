@@ -33,13 +33,9 @@ pub(super) fn lacking(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     let free = room.free_bytes;
     let in_use = draft.model.readings(index)?.db_size_in_use_bytes();
     let needed = in_use.saturating_add(LOG_SEGMENT_BYTES);
-    (is_known && free < needed).then(|| {
-        cause!(
-            "the agent's disk has {} MB free, and a defragmentation needs {} MB. Free \
-         up disk space there",
-            free >> 20,
-            alarms::megabytes(needed)
-        )
+    (is_known && free < needed).then(|| Cause::NoDiskForDefragmentation {
+        free_megabytes: free >> 20,
+        needed_megabytes: alarms::megabytes(needed),
     })
 }
 

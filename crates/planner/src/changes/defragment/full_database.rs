@@ -94,21 +94,24 @@ pub(super) fn finish(draft: &mut Draft<'_>, absent: &[SlotName]) {
         // Answers from before the last alarm was cleared do not show that yet.
         let at = at.max(draft.model.observed.membership_asked.unwrap_or_default());
         let Some(answer) = defragmenting::seen_after(draft.model, index, at) else {
-            let what =
-                cause!("checking the size of the database before alarms are cleared");
+            let what = Cause::CheckingDatabaseSize;
             say(draft, index, what);
             return;
         };
         let quota = alarms::quota(draft.slot(index)).unwrap_or(u64::MAX);
         if answer.db_size_bytes > quota / 100 * alarms::ROOMY_BELOW_PERCENT {
-            large.get_or_insert_with(|| alarms::fullness(index, answer, quota));
+            large.get_or_insert_with(|| {
+                alarms::fullness(
+                    index,
+                    answer.db_size_bytes,
+                    answer.db_size_in_use_bytes,
+                    quota,
+                )
+            });
         }
     }
     if let (Some(fullness), false) = (large, raised.is_empty()) {
-        let why = cause!(
-            "{fullness}. The compaction freed too little: keep fewer revisions, delete keys or raise etcd.quota, \
-             then try again"
-        );
+        let why = Cause::CompactionFreedTooLittle { fullness };
         end(draft, Some(why.into()));
     } else if raised.is_empty() && absent.is_empty() {
         end(draft, None);

@@ -1,7 +1,6 @@
 //! What a defragmentation waits for: recovery, updates, restarts, membership changes, and
 //! the member before.
 
-use etcd_conditions::Action;
 use etcd_launch::SlotName;
 
 use super::ATTEMPTS;
@@ -36,15 +35,15 @@ pub(super) fn has_to_wait(
 
 /// The waiting reason between two attempts of a request. The member still runs, so a restart would not help.
 fn retry_reason(request: &str, pod: SlotName, failures: &Failures) -> WaitingReason {
-    let attempt = failures.in_a_row;
-    let error = failures.last.as_deref().unwrap_or_default();
-    let seconds = defragmenting::DEFRAGMENT_AGAIN_AFTER.as_secs();
-    let logs = Action::logs(pod);
-    waits!(
-        Maintenance,
-        "the {request} has failed (attempt {attempt} of {ATTEMPTS}), and is retried within {seconds} s: {error}. \
-         If it fails again, check the scheduler's connection to the member, and read {logs}"
-    )
+    let what = Cause::MaintenanceRetried {
+        request: request.to_owned(),
+        pod,
+        attempt: failures.in_a_row,
+        attempts: ATTEMPTS,
+        seconds: defragmenting::DEFRAGMENT_AGAIN_AFTER.as_secs(),
+        error: failures.last.clone().unwrap_or_default(),
+    };
+    WaitingReason::Maintenance { what }
 }
 
 /// Why a member may not be defragmented yet.
@@ -64,14 +63,12 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // An upgrade may wait for an alarm that only maintenance clears.
     due.retain(|due| !upgrade::waits_for_alarms(draft, due.pod));
     if let Some(busy) = rolling::at_work(draft, &due) {
-        return Some(cause!("waiting until {busy} has been updated or restarted"));
+        return Some(Cause::UpdatedOrRestarted { busy });
     }
     let changes = draft.effects.iter().any(Effect::changes_members)
         || draft.model.is_in_flight(Effect::changes_members);
     if changes {
-        return Some(cause!(
-            "waiting until the current membership change is finished"
-        ));
+        return Some(Cause::MembershipChangeRuns);
     }
     let surplus = decommission::surplus(&draft.state, &draft.model.target);
     let overrides = draft.state.overrides();
@@ -128,13 +125,11 @@ fn not_back(draft: &Draft<'_>, next: SlotName, absent: &[SlotName]) -> Option<Ca
             },
         };
         if defragmenting::seen_after(draft.model, *index, at).is_none() {
-            return Some(cause!(
-                "waiting for {index} to serve again after its defragmentation"
-            ));
+            return Some(Cause::NotBackFromDefragmentation { pod: *index });
         }
         let settled = draft.now().since(at) >= member_list::SETTLED_AFTER;
         if *index != next && !settled {
-            return Some(cause!("waiting 5 s after the defragmentation of {index}"));
+            return Some(Cause::JustDefragmented { pod: *index });
         }
     }
     None

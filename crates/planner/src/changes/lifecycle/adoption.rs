@@ -575,7 +575,7 @@ fn enter(
 
 /// A volume without a member is kept for a pod that may have none.
 fn without_member(now: Timestamp) -> Departure {
-    let why = cause!("found without a member").to_string();
+    let why = Cause::FoundWithoutMember.to_string();
     Departure::new(now, &why, BTreeSet::from([SupersededIdentity::ANY]), true)
 }
 

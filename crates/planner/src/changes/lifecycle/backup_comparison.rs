@@ -1,19 +1,23 @@
-//! Whether the backups are known well enough to rank them with a volume, and what to say while they are not.
+//! Whether the backups are known well enough to rank them with a volume.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_conditions::Remedy;
+use etcd_launch::ClusterId;
 
-use crate::copies::KnownCopy;
+use super::choice::{self, Step};
+use crate::copies::{self, Access, KnownCopy};
+use crate::health::{assess, other_clusters, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::StoredBackups;
+use crate::model::state::Lifecycle;
 
 /// If the reader of the backups has reported nothing for this long, an operator gets a next step. The reader continues.
-const READ_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
 
 /// Why a backup may have newer data than the ranking shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Uncertainty<'m> {
+pub(crate) enum Uncertainty<'m> {
     /// The store has not been listed, or the archive has not been read.
     Reading,
     /// The reading has passed its deadline.
@@ -25,7 +29,7 @@ pub(super) enum Uncertainty<'m> {
 }
 
 /// Checks that no backup can turn out newer than `best`, the newest readable copy, if there is one.
-pub(super) fn validate<'m>(
+pub(crate) fn validate<'m>(
     model: &'m Model,
     best: Option<&KnownCopy>,
 ) -> Result<(), Uncertainty<'m>> {
@@ -67,30 +71,30 @@ fn reading(model: &Model) -> Uncertainty<'static> {
     }
 }
 
-impl Uncertainty<'_> {
-    /// What the scheduler waits for, or what an operator has to do first.
-    pub(super) fn remedy(self, best: Option<&KnownCopy>) -> Remedy {
-        let pod = best.and_then(KnownCopy::volume).map(|volume| volume.pod);
-        Remedy::manual(match (self, pod) {
-            (Uncertainty::Reading, None) => "Looking for the newest backup".to_owned(),
-            (Uncertainty::Reading, Some(pod)) => {
-                format!("Reading the newest backup, to compare it with the data of {pod}")
-            }
-            (Uncertainty::Overdue, _) => format!(
-                "The newest backup may have the newest data, and has not been read within {} s. The scheduler keeps \
-                 reading it. If `backup list` does not answer, repair the backup store",
-                READ_WITHIN.as_secs()
-            ),
-            (Uncertainty::Unreadable(why), None) => {
-                format!("Bring back the backup store first: {why}")
-            }
-            (Uncertainty::Unreadable(why), Some(pod)) => format!(
-                "Bring back the backup store first, which may have newer data than {pod}: {why}"
-            ),
-            (Uncertainty::UnstoredChanges(why), _) => format!(
-                "Free space in the backup store, or repair it, and do not restart the scheduler. It has recorded \
-                 changes that may be the newest data, and cannot store them: {why}"
-            ),
-        })
+/// The clusters whose newest backups have to be read, so that they can be ranked with the volumes. Returns `None` while
+/// the cluster has a quorum, or may have one.
+///
+/// These are the cluster of the newest volume, and those of all readable volumes if an operator has to choose.
+#[must_use]
+pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
+    let model = &assess(model);
+    let lifecycle = model.state.lifecycle();
+    let lacks_quorum =
+        quorum_loss::unplanned_outage(model).is_some_and(|outage| outage.lacks_quorum());
+    let awaits_source = matches!(lifecycle, Lifecycle::AwaitingSource(_));
+    if !lacks_quorum && !awaits_source || other_clusters::is_state_outdated(model) {
+        return None;
     }
+    let ranking = copies::rank(model);
+    let has_choice = awaits_source || {
+        let choice = choice::choose(model, &model.state, &ranking);
+        choice.doubt.is_some() || matches!(choice.step, Step::Recover { .. })
+    };
+    let volumes = ranking.iter().filter(|copy| {
+        let is_read = copy.access == Access::Readable
+            || copy.access == Access::NotRead && copy.position.is_some();
+        is_read && copy.volume().is_some() && !copy.is_empty()
+    });
+    let relevant = volumes.take(if has_choice { usize::MAX } else { 1 });
+    Some(relevant.filter_map(|copy| copy.cluster).collect())
 }

@@ -59,9 +59,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
             Ok(ids) => ids,
             Err(why) => {
                 for pod in pods {
-                    let why = cause!(
-                        "the ids of the initial members cannot be computed: {why}"
-                    );
+                    let why = Cause::InitialIdsUnknown { why: why.clone() };
                     draft.wait(pod, WaitingReason::MembershipUnsettled { why });
                 }
                 return;
@@ -350,7 +348,7 @@ fn review_moved_members(draft: &mut Draft<'_>) {
     let launched = members.filter(|member| member.launched).count();
 
     if launched == 0 || are_scattered && launched < quorum::majority(voters.len()) {
-        let why = cause!("a host has another address than before").into();
+        let why = Cause::AddressChanged.into();
         draft.state.cluster_mut().apply(ClusterInput::Abandon(why));
     } else if are_scattered {
         record_formed(draft);

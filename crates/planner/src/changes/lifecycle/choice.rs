@@ -19,15 +19,15 @@ use crate::model::Model;
 use crate::model::state::{MemberData, PersistedState, Restore, Slot, SwitchStep};
 
 /// What to do about the data, and what an operator should know first.
-pub(super) struct Choice<'r> {
-    pub(super) step: Step<'r>,
+pub(crate) struct Choice<'r> {
+    pub(crate) step: Step<'r>,
     /// Why an adoption holds volumes back.
-    pub(super) doubt: Option<Doubt>,
+    pub(crate) doubt: Option<Doubt>,
     /// A volume that may have newer data than the step's, and whose host is away.
-    pub(super) absent: Option<&'r Volume>,
+    pub(crate) absent: Option<&'r Volume>,
 }
 
-pub(super) enum Step<'r> {
+pub(crate) enum Step<'r> {
     /// The members on these volumes start as they were.
     Start {
         cluster: ClusterId,
@@ -48,7 +48,7 @@ pub(super) enum Step<'r> {
 }
 
 /// `state` is the model's, with the changes of the current pass.
-pub(super) fn choose<'r>(
+pub(crate) fn choose<'r>(
     model: &'r Model,
     state: &PersistedState,
     ranking: &'r Ranking,

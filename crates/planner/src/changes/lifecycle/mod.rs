@@ -23,8 +23,8 @@
 //!    `backup.restore_from=latest`, [`rebuild`] begins a restore instead.
 //! 2. **Adopting.** If there is one, [`adoption`] rebuilds the state. Without a quorum to ask, [`comparison`] and
 //!    [readers](crate::changes::volumes::readers) have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
-//! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`advice`] names
-//!    the newest copy.
+//! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`choice`] finds
+//!    the newest copy, which `status` then advises.
 //! 4. **Staging.** An operator has asked for a restore or a [`reseed`]. [`switching`] has the source checked and staged
 //!    while the members serve.
 //! 5. **Switching.** All members stop, [`fencing`] leaves the absent ones behind, and [`bootstrap`] forms a new cluster
@@ -33,11 +33,9 @@
 //!    service is **awaiting a source**: readers report the idle volumes, and an operator chooses again.
 
 pub(crate) mod adoption;
-pub(crate) mod advice;
-mod backup_comparison;
+pub(crate) mod backup_comparison;
 pub(crate) mod bootstrap;
-pub(crate) mod candidates;
-mod choice;
+pub(crate) mod choice;
 pub(crate) mod comparison;
 pub(crate) mod fencing;
 
@@ -51,16 +49,12 @@ pub(crate) mod switching;
 
 use crate::changes::restore::{jobs, saving, staging};
 use crate::changes::volumes::export;
-use crate::health::quorum_loss;
 use crate::model::state::{Lifecycle, SwitchStep};
 use crate::turn::draft::Draft;
 
 /// Takes the next step of a restore, a reseed or a rollback.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     reseed_policy::request_if_due(draft);
-    if let Some(outage) = quorum_loss::total_loss(draft.model, advice::remedies) {
-        draft.service_waiting = Some(outage.reason());
-    }
     staging::forget_unneeded(draft);
     saving::record_reseed(&mut draft.state);
     take_step(draft);

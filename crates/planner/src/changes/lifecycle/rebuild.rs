@@ -45,15 +45,11 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[SlotName]) {
     }
     let reason = match failure {
         Some((_, why)) => WaitingReason::NoBackupToRestore { why: why.clone() },
-        None => waits!(
-            PreparingRestore,
-            "checking the newest backup, for backup.restore_from"
-        ),
+        None => WaitingReason::CheckingNewestBackup,
     };
     for &pod in pods {
-        let text = "waiting for the backup to restore".to_owned();
-        let code = reason.code();
-        draft.wait(pod, WaitingReason::Said { code, text });
+        let has_check_failed = failure.is_some();
+        draft.wait(pod, WaitingReason::AwaitingBackup { has_check_failed });
     }
     draft.service_waiting = Some(reason);
 }

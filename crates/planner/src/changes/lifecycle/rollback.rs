@@ -8,7 +8,6 @@
 
 use std::cmp::Reverse;
 
-use etcd_conditions::{Action, PlanCommand, Remedy};
 use etcd_launch::volume_jobs::KeptData;
 
 use super::choice::{self, Step};
@@ -16,7 +15,6 @@ use super::fencing;
 use crate::copies;
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
-use crate::model::overrides::PlanName;
 use crate::model::state::{
     ClusterInput, MemberData, MembersPhase, PersistedState, Restore, RestoreStage, Slot,
 };
@@ -210,17 +208,12 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     draft.state.cluster_mut().apply(input);
 }
 
-/// For a restore that waits for a member's stop, if the other members can serve without that one.
-pub(crate) fn remedy(model: &Model, slot: &Slot) -> Option<Remedy> {
+/// Whether a restore waits for this member's stop, and a rollback would let the other members serve without it.
+pub(crate) fn would_unblock(model: &Model, slot: &Slot) -> bool {
     let state = &model.state;
     let is_awaited = slot.runs() && !fencing::is_fenced(&state.fenced(), slot);
     let with_data = quorum_loss::voters_with_data(state).into_iter();
     let usable = with_data.filter(|pod| !quorum_loss::is_host_away(model, *pod));
     let has_majority = usable.count() >= quorum::majority(quorum::voter_count(state));
-    (is_awaited && can_resume(state) && has_majority).then(|| {
-        Remedy::command(
-            "The restore waits for this member to stop. To serve the previous data without it, run",
-            Action::plan(PlanCommand::Stop, PlanName::Restore),
-        )
-    })
+    is_awaited && can_resume(state) && has_majority
 }

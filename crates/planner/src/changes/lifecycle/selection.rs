@@ -38,7 +38,7 @@ pub(super) enum Selection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(crate) enum Doubt {
     /// The volumes that can be read are of `found`, and a task, volume or backup shows that `newer` came later.
     NewerCluster {
         found: ClusterId,

@@ -109,7 +109,7 @@ pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &Reservati
     let left = slot.reassign(source);
 
     if let Some(volume) = left {
-        let why = cause!("a reseed has chosen another volume").to_string();
+        let why = Cause::ReseedChoseOtherVolume.to_string();
         let volume = state.leave_volume(
             volume,
             Departure::new(now, &why, superseded, has_had_member),

@@ -20,6 +20,7 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
+use crate::waiting::WaitingReason;
 
 /// How soon a wait for a member's report is looked at again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,11 +111,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
         }
         Verdict::Stop => match awaited_member(draft, restore, data) {
             Some(pod) if !is_saved => {
-                draft.service_waiting = Some(waits!(
-                    QuorumMayReturn,
-                    "{pod} has just been started, and may bring the quorum back. The current \
-                     data is not saved, so the restore waits some seconds"
-                ));
+                draft.service_waiting = Some(WaitingReason::QuorumMayReturn { pod });
                 draft.wake_in(POLL_INTERVAL);
             }
             _ => stop(draft, restore, replaced, is_saved),

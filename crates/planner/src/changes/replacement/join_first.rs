@@ -158,7 +158,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     } else if successor.is_some_and(Slot::votes) {
         Cause::Unproved(new)
     } else {
-        cause!("the old member runs until the new member of {new} votes")
+        Cause::SuccessorNotVoter { successor: new }
     };
     if slot.replacement().is_cancelled() {
         dismiss_successor(draft, new);

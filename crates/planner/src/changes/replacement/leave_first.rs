@@ -10,6 +10,7 @@ use crate::model::state::{
     LossCause, Membership, ReplaceInput, ReplaceMethod, Slot, StopCause,
 };
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 use crate::waiting::{StopWouldCostQuorum, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
@@ -21,14 +22,10 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
     let unsettled = if slot.membership().is_learner()
         && !member_list::is_proven_learner(draft, pod)
     {
-        Some(cause!(
-            "waiting for other members to confirm that {pod} is a learner"
-        ))
+        Some(Cause::LearnerUnconfirmed { pod })
     } else if is_up && strategy == ReplaceMethod::JoinFirst {
         // `update_slots` begins this.
-        Some(cause!(
-            "waiting for the new member to join on another agent"
-        ))
+        Some(Cause::SuccessorJoinsElsewhere)
     } else {
         member_list::unsettled(draft).filter(|_| is_up)
     };
@@ -129,7 +126,7 @@ pub(crate) fn roll_back_without_quorum(draft: &mut Draft<'_>) {
         } = draft.slot(pod).membership()
             && !draft.state.is_restoring()
             && draft.slot(pod).placement().is_some()
-            && quorum_loss::outage(draft.model, |_| Vec::new()).is_some()
+            && quorum_loss::outage(draft.model).is_some()
             && member_list::unconfirmed(draft).is_none_or(|list| {
                 list.iter().any(|member| member.member_id == *member_id)
             })

@@ -44,6 +44,7 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
+use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
 /// How long offers of other agents are awaited.
@@ -173,7 +174,7 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         if draft.model.task(pod).is_none() {
             return Some(WaitingReason::Reconciling);
         }
-        let why = cause!("waiting to see whether the old member returns: it {status}");
+        let why = Cause::OldMemberMayReturn { status };
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let is_automatic = matches!(
@@ -181,9 +182,7 @@ fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
         Some(ReplaceCause::Policy | ReplaceCause::Update | ReplaceCause::Maintenance)
     );
     if is_automatic && status.gap().is_some() && !draft.model.is_witnessed_down(pod) {
-        let why = cause!(
-            "the old member may still serve: it {status}, but nobody else misses it"
-        );
+        let why = Cause::OldMemberMayServe { status };
         return Some(WaitingReason::MembershipUnsettled { why });
     }
     let (busy, _) = draft.state.slots().iter().find(|(other, slot)| {

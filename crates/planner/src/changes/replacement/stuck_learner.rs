@@ -113,7 +113,7 @@ pub(crate) fn replace_stuck_learners(draft: &mut Draft<'_>) {
             .placement()
             .map(|place| place.agent_id.clone());
         if let Some((link, agent)) = blocked.as_ref().zip(agent) {
-            giving_up::avoid(draft, agent, &link.cause);
+            giving_up::avoid(draft, agent, &link.to_string());
         }
         // Whatever else holds it back may be on its host too.
         let tries_elsewhere = draft.now() >= due

@@ -24,7 +24,7 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 use crate::turn::draft::Draft;
-use crate::waiting::WaitingReason;
+use crate::waiting::{SaveProgress, WaitingReason};
 
 /// Members that wait for the space of the old data give up after this many failed attempts to save it.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
@@ -412,25 +412,23 @@ pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> 
     let progress = match uploader
         .map(|(pod, export)| (pod, export::progress(model, export)))
     {
-        None => "it is kept on the volumes until the members have reported it".to_owned(),
-        Some((pod, Some(JobState::Transferring { percent }))) => {
-            format!("{pod} has sent {percent}%")
-        }
-        Some((_, Some(JobState::Done))) => "storing and verifying the backup".to_owned(),
-        Some((pod, _)) => format!("{pod} applies the WAL"),
+        None => SaveProgress::AwaitingReports,
+        Some((pod, Some(JobState::Transferring { percent }))) => SaveProgress::Sending {
+            pod,
+            percent: *percent,
+        },
+        Some((_, Some(JobState::Done))) => SaveProgress::Storing,
+        Some((pod, _)) => SaveProgress::ApplyingWal { pod },
     };
     let pod = uploader
         .map(|(pod, _)| pod.current())
         .filter(|pod| model.target.wants(*pod));
-    let reason = waits!(
-        SavingReplacedData,
-        "saving the data from before the restore: {progress}"
-    );
+    let reason = WaitingReason::SavingReplacedData { progress };
     Some((pod.unwrap_or(SlotName::of(0)), reason))
 }
 
 /// Unsaved data, but for that from which a reseed is just starting.
-pub(super) fn to_be_saved(
+pub(crate) fn to_be_saved(
     state: &PersistedState,
 ) -> impl Iterator<Item = &ReplacedCluster> {
     let on_volumes = state

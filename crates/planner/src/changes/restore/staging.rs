@@ -20,6 +20,7 @@ use crate::model::state::{
     PersistedState, Restore, RestoreSource, RestoreStage, Staging,
 };
 use crate::turn::draft::Draft;
+use crate::waiting::StagingProgress;
 
 /// An executor answers within seconds, whatever its job does.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
@@ -219,25 +220,15 @@ pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
 }
 
 /// How far each pod is, for operators.
-pub(super) fn progress(model: &Model) -> Option<String> {
+pub(super) fn progress(model: &Model) -> Option<StagingProgress> {
     let staging = model.state.staging()?;
     let restore = expected_restore(model, &model.state)?;
     let RestoreSource::Backup { bytes, .. } = restore.source()? else {
         return None;
     };
-    let of_pod = |pod| match state(model, staging, pod) {
-        None => format!("{pod} starting"),
-        Some(JobState::Transferring { percent }) => format!("{pod} {percent}%"),
-        Some(JobState::Processing) => format!("{pod} restoring"),
-        Some(JobState::Done) => format!("{pod} ready"),
-        Some(JobState::NoCapacity(why) | JobState::Failed(why)) => {
-            format!("{pod} not staged ({why})")
-        }
-    };
-    let pods: Vec<String> = pods(staging).map(of_pod).collect();
-    Some(format!(
-        "staging {} MB while members serve: {}",
-        megabytes(*bytes),
-        pods.join(", ")
-    ))
+    let jobs = pods(staging).map(|pod| (pod, state(model, staging, pod).cloned()));
+    Some(StagingProgress {
+        megabytes: megabytes(*bytes),
+        jobs: jobs.collect(),
+    })
 }

@@ -137,12 +137,13 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     if slot.launch().is_none() && slot.failures().in_a_row >= launch_config::FAILED_STARTS
     {
         let (count, last) = (slot.failures().in_a_row, slot.failures().last.as_ref()?);
-        return Some(cause!(
-            "the new member was refused {count} times in a row: {last}"
-        ));
+        return Some(Cause::SuccessorRefused {
+            count,
+            last: last.clone(),
+        });
     }
     if stuck_learner::is_stuck(draft, pod) {
-        return Some(cause!("the new member has received no data for 5 minutes"));
+        return Some(Cause::SuccessorGetsNoData);
     }
     launch_config::failing(draft, pod)
 }

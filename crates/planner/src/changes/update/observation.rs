@@ -43,7 +43,7 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
     {
         let has_had_time = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
         match links::failed(draft.model).find(|link| link.to == pod) {
-            Some(link) if has_had_time => failure::fail(draft, pod, &link.cause),
+            Some(link) if has_had_time => failure::fail(draft, pod, &link.to_string()),
             _ => draft.wait(pod, WaitingReason::WaitingForOthers { why }),
         }
     } else {
@@ -92,5 +92,5 @@ fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
         return None;
     }
     let seconds = limit.as_secs();
-    Some(cause!("the member was not healthy within {seconds} s"))
+    Some(Cause::NotHealthyInTime { seconds })
 }

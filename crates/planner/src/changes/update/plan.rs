@@ -138,13 +138,8 @@ impl Procedure for Plan {
                     })
             })
         };
-        (authentication::is_pending(model) && is_rolled_out()).then(|| {
-            waits!(
-                SwitchingAuth,
-                "waiting for etcd's authentication to match the options, which \
-                 needs all voters"
-            )
-        })
+        (authentication::is_pending(model) && is_rolled_out())
+            .then(|| WaitingReason::SwitchingAuthentication)
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
@@ -158,10 +153,13 @@ impl Procedure for Plan {
 /// Why no member gets another launch configuration now.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
     if let Some((pod, why)) = launch_config::failed(draft.model, &draft.state) {
-        return Some(waits!(UpdateStopped, "the update stopped at {pod}: {why}"));
+        return Some(WaitingReason::UpdateStopped {
+            pod,
+            why: why.to_owned(),
+        });
     }
     authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
-        why: cause!("waiting until authentication is disabled"),
+        why: Cause::AuthenticationStillEnabled,
     })
 }
 
@@ -181,10 +179,9 @@ fn prepare_move(
                 why: Cause::Restarting(pod),
             }
         }
-        Err(refusal) => waits!(
-            CannotMove,
-            "the new options need another agent, and the member cannot move: {refusal}"
-        ),
+        Err(refusal) => WaitingReason::CannotMove {
+            refusal: refusal.to_string(),
+        },
     };
     if !draft.model.target.is_launch_config_of(draft.slot(pod)) {
         return Next::Restart(Some(launch_config));

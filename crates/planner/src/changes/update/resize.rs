@@ -107,11 +107,12 @@ fn without_room(
     let replacement = moving::validate(draft, index);
     if !draft.model.target.move_on_resize {
         if let Err(why) = replacement {
-            return Err(waits!(
-                NoRoomToGrow,
-                "agent {hostname} lacks capacity: {wanted} more needed, {lacking} missing. \
-                 The member cannot move now: {why}"
-            ));
+            return Err(WaitingReason::CannotGrowOrMove {
+                hostname,
+                wanted,
+                lacking,
+                why: why.to_string(),
+            });
         }
         return Err(WaitingReason::NoRoomToGrow {
             pod: index,
@@ -147,11 +148,10 @@ pub(crate) fn obstacle(draft: &Draft<'_>, index: SlotName) -> Option<WaitingReas
     match placement.resize_stage(to) {
         Some(ResizeStage::Refused { until, why }) if *until > draft.now() => {
             let hostname = hostname(slot);
-            return Some(waits!(
-                GrowthRefused,
-                "agent {hostname} did not reserve more resources, and is asked \
-                 again: {why}"
-            ));
+            return Some(WaitingReason::GrowthRefused {
+                hostname,
+                why: why.clone(),
+            });
         }
         Some(ResizeStage::Refused { .. }) | None => {}
         Some(

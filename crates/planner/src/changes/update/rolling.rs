@@ -91,9 +91,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     if let Tried::Refused(why) = tried {
         match plan {
             PlanName::Update => {
-                let why = cause!(
-                    "the trial refused the new options before the member was changed: {why}"
-                );
+                let why = Cause::TrialRefused { why };
                 failure::reject(draft, tried_on, &why.to_string());
             }
             // Only an operator's certificate was tried, which can be corrected.
@@ -232,9 +230,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         is_updating && !(needs_others && fails())
     });
     if let Some((busy, _)) = updating {
-        return Some(cause!(
-            "waiting until {busy} has served for 5 s with the new options"
-        ));
+        return Some(Cause::NewOptionsUnproved { busy });
     }
 
     if let Some(why) = outgrown_quota(draft, next) {
@@ -246,10 +242,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return None;
     }
     if spare_copy::delays_shrinking(draft.model, next) {
-        return Some(cause!(
-            "waiting until {next} has deleted the data from before the last restore, which may not fit into \
-             the new node.disk. That needs a listing of the backup store"
-        ));
+        return Some(Cause::SpareCopyMayNotFit { pod: next });
     }
     for index in draft.wanted_pods().chain(draft.slot_names()) {
         let slot = draft.state.slots().get(index);
@@ -280,12 +273,9 @@ fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());
     let others = || quorum::voters(&draft.state).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
-    (target < present && size >= target).then(|| {
-        cause!(
-            "the database of {next} has {} MB, more than the new etcd.quota of {} MB. \
-         Defragment it, or set a larger quota",
-            alarms::megabytes(size),
-            alarms::megabytes(target)
-        )
+    (target < present && size >= target).then(|| Cause::DatabaseExceedsNewQuota {
+        pod: next,
+        megabytes: alarms::megabytes(size),
+        quota_megabytes: alarms::megabytes(target),
     })
 }

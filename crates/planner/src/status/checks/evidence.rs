@@ -5,19 +5,22 @@
 use std::time::Duration;
 
 use etcd_conditions::{
-    Action, Code, Condition, Pod, Precondition, Remedy, Subject, Verdict,
+    Action, Code, Condition, PlanCommand, Pod, Precondition, Remedy, Subject, Verdict,
 };
 use etcd_launch::SlotName;
 
 use super::scheduler_host::HostTrouble;
-use crate::changes::rotate_ca;
+use crate::changes;
 use crate::health::expiry::Source;
-use crate::health::{answers, links, quorum_loss};
+use crate::health::{answers, links};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::evidence::ClientCheckError;
 use crate::model::member_status::Gap;
+use crate::model::overrides::PlanName;
 use crate::model::time::Timestamp;
+use crate::status::remedies::hosts;
+use crate::waiting::WaitingReason;
 
 /// A member is checked every 5 s, so two checks in a row have failed by then.
 const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
@@ -103,7 +106,7 @@ pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> 
     ));
     let hosts = disputed
         .iter()
-        .filter_map(|pod| quorum_loss::if_host_is_lost(model, *pod));
+        .filter_map(|pod| hosts::if_host_is_lost(model, *pod));
     Some(
         Condition::of_service(Code::MemberListDisputed, cause)
             .with([compare].into_iter().chain(hosts)),
@@ -151,7 +154,7 @@ fn expired_ca(model: &Assessment<'_>, pod: SlotName) -> Condition {
         pod,
         "the CA of its certificate has expired",
     )
-    .with(rotate_ca::remedies_for_expired_ca(model))
+    .with(remedies_for_expired_ca(model))
 }
 
 fn silent_master(model: &Model) -> Option<Condition> {
@@ -213,4 +216,23 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
                 .only_if(Precondition::NothingElseHelps),
         ]),
     )
+}
+
+/// The client port gets a certificate of the new CA only in the last stage.
+fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
+    if model.state.authority().rotation.is_none() {
+        let rotate = Action::plan(PlanCommand::Start, PlanName::RotateCa);
+        return vec![Remedy::command("Replace the expired CA with", rotate)];
+    }
+    if changes::of(PlanName::RotateCa)
+        .awaits(model, &model.state)
+        .is_none()
+    {
+        return vec![Remedy::manual(
+            "Wait for the plan rotate-ca, which replaces the expired CA",
+        )];
+    }
+    let (_, mut remedies) = WaitingReason::ClientsRenew.cause_and_remedies();
+    remedies.push(Remedy::manual("Clients can connect again only after that"));
+    remedies
 }

@@ -14,6 +14,7 @@ use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
 use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
+use crate::status::remedies::hosts;
 
 /// A start or an election takes less, so no advice is given earlier.
 pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
@@ -143,7 +144,7 @@ pub(super) fn repeated_crashes(model: &Model, pod: SlotName) -> Option<Condition
 }
 
 /// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
-pub(super) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     // Each new reservation attempt resets the start time of the fault.
     let streak = model.retries.streaks.get(&pod);
     if !model.runs(pod)
@@ -241,7 +242,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         return remedies;
     }
     if matches!(model.phase(pod), None | Some(Phase::Answering { .. })) {
-        remedies.push(links::restart_if_hanging(pod));
+        remedies.push(hosts::restart_if_hanging(pod));
         return remedies;
     }
     let executor_logs = Action::executor_logs(pod);

@@ -1,30 +1,26 @@
 //! The state of each member and its host, whatever its pod waits for.
 
-use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Verdict};
+use etcd_conditions::{
+    Action, Code, Condition, PlanCommand, Precondition, Remedy, Verdict,
+};
 use etcd_launch::SlotName;
 
 use super::failing::{self, ADVISED_AFTER};
-use super::scheduler_host::HostTrouble;
-use super::{evidence, flapping, waiting};
+use super::{certificates, evidence, flapping, waiting};
 use crate::changes::agents;
 use crate::changes::lifecycle::rollback;
-use crate::health::{certificates, defragmenting, quorum, quorum_loss};
+use crate::health::{defragmenting, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::{MemberStatus, Operation};
+use crate::model::overrides::PlanName;
 use crate::model::state::{MembersPhase, Slot, VolumeFault};
+use crate::status::input::Input;
+use crate::status::remedies::hosts;
+use crate::waiting::WaitingReason;
 
-/// `known` are the conditions that were found so far. A cause among them hides its symptoms.
-pub(super) fn conditions(
-    model: &Assessment<'_>,
-    known: &[Condition],
-    trouble: Option<&HostTrouble>,
-) -> Vec<Condition> {
-    let holds = |code| known.iter().any(|condition| condition.code == code);
-    let lacks_certificates =
-        holds(Code::CertificateExpired) || holds(Code::CertificateUnusable);
-    let is_shut_out =
-        lacks_certificates || holds(Code::ShutOut) || holds(Code::UsersAreOn);
+pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
+    let (model, trouble) = (input.model, input.trouble.as_ref());
     let (mut conditions, mut serving) = (Vec::new(), Vec::new());
     let impact = impact_on_clients(model);
     for (pod, slot) in model.state.slots().iter() {
@@ -38,13 +34,14 @@ pub(super) fn conditions(
         } else {
             flapping.or(lost)
         });
-        let is_new = |fault: &Condition| {
-            !known
-                .iter()
-                .any(|other| (other.code, &other.subject) == (fault.code, &fault.subject))
-        };
-        conditions.extend(volume_fault(model, pod).filter(is_new));
-        if !lacks_certificates && let Some(host) = slot.hostname() {
+        let waiting = input
+            .facts
+            .waiting
+            .get(&pod)
+            .map(WaitingReason::condition_code);
+        conditions
+            .extend(volume_fault(model, pod).filter(|fault| Some(fault.code) != waiting));
+        if let Some(host) = slot.hostname() {
             conditions.extend(certificates::fault(
                 model,
                 pod,
@@ -66,8 +63,6 @@ pub(super) fn conditions(
                 continue;
             }
             status if !status.is_fault() => changing(model, pod),
-            // A member that is being updated may have a cause of its own.
-            _ if is_shut_out && slot.runs() && slot.updating().is_none() => continue,
             _ => {
                 conditions.extend(failing::repeated_crashes(model, pod));
                 if trouble.is_some_and(|trouble| trouble.explains_silence(model, pod)) {
@@ -122,42 +117,6 @@ fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
         .with(failing::remedies(model, pod))
 }
 
-/// If there is a fault but no next step, each member that has been failing or starting for long gets one. So does a
-/// condition whose first remedy would be refused.
-pub(super) fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
-    if conditions.iter().any(Condition::has_next_step)
-        || Verdict::of(conditions) < Verdict::Attention
-    {
-        return;
-    }
-    for condition in conditions {
-        if condition.needs_operator() {
-            condition.remedies.insert(0, instead_of_refused(condition));
-            continue;
-        }
-        let (Code::Degraded | Code::MemberChanging, Some(pod)) =
-            (condition.code, condition.pod())
-        else {
-            continue;
-        };
-        condition.remedies.extend(failing::last_resort(model, pod));
-    }
-}
-
-/// What is left to do about a condition whose first remedy would be refused.
-fn instead_of_refused(condition: &Condition) -> Remedy {
-    let actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
-    let log = actions
-        .filter(|action| matches!(action, Action::ShowLogs { .. }))
-        .cloned()
-        .chain(condition.pod().map(Action::logs))
-        .next();
-    match log {
-        Some(log) => Remedy::command("Look for the cause in", log),
-        None => Remedy::manual("Look for the cause in `events`"),
-    }
-}
-
 fn unreachable_agent(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -179,9 +138,18 @@ fn unreachable_agent(
     };
     Some(
         Condition::new(Code::AgentUnreachable, pod, cause)
-            .with(rollback::remedy(model, slot))
+            .with(roll_restore_back(model, slot))
             .with(bring_back_host(model, pod, slot)),
     )
+}
+
+fn roll_restore_back(model: &Model, slot: &Slot) -> Option<Remedy> {
+    rollback::would_unblock(model, slot).then(|| {
+        Remedy::command(
+            "The restore waits for this member to stop. To serve the previous data without it, run",
+            Action::plan(PlanCommand::Stop, PlanName::Restore),
+        )
+    })
 }
 
 /// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
@@ -238,7 +206,7 @@ pub(super) fn bring_back_host(
     // Without a quorum, any member may have the last copy of a write.
     let give_up = if model.has_quorum() && !slot.is_to_be_replaced() {
         Action::replace(pod)
-    } else if is_gone && !quorum_loss::is_recovery_paused(model) {
+    } else if is_gone && !hosts::is_recovery_paused(model) {
         Action::AgentGone { host: host.clone() }
     } else {
         return vec![Remedy::manual(format!("Bring back agent {host}"))];
@@ -262,8 +230,9 @@ fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     };
     let condition = |code| Condition::new(code, pod, cause);
     Some(match fault {
+        VolumeFault::Missing if model.state.lifecycle().lacks_source() => return None,
         VolumeFault::Missing => {
-            condition(Code::DataMissing).with(quorum_loss::repairs(model, [pod]))
+            condition(Code::DataMissing).with(hosts::repairs(model, [pod]))
         }
         _ if slot.is_to_be_replaced() || slot.membership().enrolled().is_none() => {
             return None;

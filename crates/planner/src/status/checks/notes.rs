@@ -2,24 +2,14 @@
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 
-use crate::changes::restore::notices;
+use super::replaced_data;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::Slot;
 use crate::places::placing;
 
-/// A sentence each, for `status`.
-pub fn notes(model: &Model) -> Vec<String> {
-    let newer = notices::newer_data(&model.state, model.clock, "ID");
-    conditions(model)
-        .iter()
-        .chain(&newer)
-        .map(ToString::to_string)
-        .collect()
-}
-
-pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
-    let mut notes: Vec<Condition> = notices::notes(model).collect();
+pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+    let mut notes: Vec<Condition> = replaced_data::notes(model).collect();
     notes.extend(model.state.unmanaged().iter().map(|member| {
         let cause =
             format!("The cluster has {member}, which the scheduler does not manage");

@@ -3,9 +3,9 @@
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
-use super::notes;
+use super::{notes, role, waiting};
 use crate::changes::replacement;
-use crate::changes::volumes::save;
+use crate::changes::volumes::retained;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::ReservationId;
@@ -14,13 +14,14 @@ use crate::model::state::{
     NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
 use crate::places::{exclusion, placing};
-use crate::plans::left_undone;
+use crate::plans::left_undone::{self, Undone};
+use crate::status::input::Input;
 use crate::status::volumes;
-use crate::view::kept_volumes;
 
-pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
+pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
+    let model = input.model;
     let mut conditions = notes::conditions(model);
-    conditions.extend(options(model));
+    conditions.extend(options(input));
     conditions.extend(super::open_files::warnings(model));
     conditions.extend(volumes(model));
     conditions.extend(failed_maintenance(model));
@@ -31,13 +32,23 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     }
     if model.state.uninstall().is_none() {
         conditions.extend(model.pods().filter_map(|pod| excluded_host(model, pod)));
-        conditions.extend(
-            PlanName::ALL
-                .into_iter()
-                .flat_map(|plan| left_undone::conditions(model, plan)),
-        );
+        for plan in PlanName::ALL {
+            let undone = left_undone::steps(model, plan).into_iter();
+            conditions
+                .extend(undone.map(|step| role::with_quota(input, undone_step(&step))));
+        }
     }
     conditions
+}
+
+fn undone_step(step: &Undone) -> Condition {
+    let code = if step.given_up.is_some() {
+        Code::NotReplaced
+    } else {
+        Code::LeftUndone
+    };
+    let (cause, remedy) = step.cause_and_remedy();
+    Condition::new(code, step.pod, cause).with(remedy)
 }
 
 fn excluded_host(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
@@ -87,7 +98,8 @@ fn failed_maintenance(model: &Model) -> Option<Condition> {
     Some(condition.with([Remedy::command("Once that is corrected, run", retry)]))
 }
 
-fn options(model: &Model) -> Vec<Condition> {
+fn options(input: &Input<'_>) -> Vec<Condition> {
+    let model = input.model;
     let (observed, state) = (&model.observed, &model.state);
     let mut conditions = Vec::new();
     for error in &observed.target_errors {
@@ -97,7 +109,11 @@ fn options(model: &Model) -> Vec<Condition> {
         );
         conditions.push(Condition::of_service(Code::OptionsRefused, cause));
     }
-    for option in &observed.set_since {
+    // The comparison was with the options file at the scheduler's start, which may have been corrected since.
+    let components = input.facts.components.as_ref();
+    let is_file_unchanged =
+        components.is_none_or(|facts| facts.process.changed_files.is_empty());
+    for option in observed.set_since.iter().filter(|_| is_file_unchanged) {
         let condition = Condition::of_service(Code::OptionsOverridden, option);
         conditions.push(condition.with([Remedy::manual("Correct the options file")]));
     }
@@ -183,8 +199,8 @@ fn volumes(model: &Model) -> Vec<Condition> {
         .filter(|old| !is_explained(old) && !was_never_granted(old))
         .filter(|old| !volumes::is_destroyed(model, old))
         .map(|old| {
-            if let Some(save) = kept_volumes::of_save(model, old) {
-                return save;
+            if let Some(save) = retained::unfinished_save(model, old) {
+                return waiting::of_volume(&save);
             }
             let what_follows = volumes::outlook(model, old);
             let (volume, host) = (&old.placement().volume_id, &old.placement().hostname);
@@ -193,13 +209,12 @@ fn volumes(model: &Model) -> Vec<Condition> {
                 old.pod(),
                 old.departure().map_or("", |left| &left.why)
             );
-            if let Some(result) = kept_volumes::describe_success(&save::state(model, old))
-            {
+            if let Some(result) = retained::save_result(model, old) {
                 cause += &format!(" It {result}.");
             }
             let release = persisted
                 .is_held_by_restore(old)
-                .then(|| kept_volumes::release_remedy(model, old.pod().slot()));
+                .then(|| retained::release_choice(model, old.pod().slot()).remedy());
             Condition::new(Code::VolumeLeft, old.pod(), cause).with(release)
         });
     let in_slots = persisted.slots().iter().filter_map(|(pod, slot)| {

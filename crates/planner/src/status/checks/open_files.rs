@@ -34,22 +34,22 @@ pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
     })
 }
 
-/// Where a lack of file descriptors explains a fault, that decides the next step instead of a guess at the network.
-pub(super) fn explain_faults(model: &Assessment<'_>, conditions: &mut [Condition]) {
-    for condition in conditions {
-        let is_guess = condition.code == Code::Degraded
-            || condition.remedies.iter().any(blames_network);
-        if !is_guess || !condition.is_fault() {
-            continue;
-        }
-        if let Some(pod) = exhausted_member(model, condition) {
-            condition.remedies.retain(|remedy| !blames_network(remedy));
-            let text = format!(
-                "{pod} has reached its limit of open files. Raise LimitNOFILE of its Mesos agent, and restart the pod"
-            );
-            condition.remedies.insert(0, Remedy::manual(text));
-        }
+/// The remedies of a fault that a lack of file descriptors explains, in place of a guess at the network.
+pub(crate) fn remedies(model: &Assessment<'_>, fault: &Condition) -> Option<Vec<Remedy>> {
+    let is_guess =
+        fault.code == Code::Degraded || fault.remedies.iter().any(blames_network);
+    if !is_guess || !fault.is_fault() {
+        return None;
     }
+    let pod = exhausted_member(model, fault)?;
+    let raise_limit = Remedy::manual(format!(
+        "{pod} has reached its limit of open files. Raise LimitNOFILE of its Mesos agent, and restart the pod"
+    ));
+    let others = fault
+        .remedies
+        .iter()
+        .filter(|remedy| !blames_network(remedy));
+    Some([raise_limit].into_iter().chain(others.cloned()).collect())
 }
 
 /// The member whose lack of file descriptors causes this fault.

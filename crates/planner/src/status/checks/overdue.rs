@@ -2,12 +2,14 @@
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
 
-use super::refusals;
+use super::{refusals, role};
 use crate::model::assessment::Assessment;
 use crate::model::state::Slot;
+use crate::status::input::Input;
 
 /// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
-pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Condition> {
+pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Condition> {
+    let model = input.model;
     let has_next_step = |subject: &Subject| {
         let mut faults = known.iter().filter(|fault| fault.is_fault());
         faults.any(|fault| fault.subject == *subject && fault.has_next_step())
@@ -18,8 +20,14 @@ pub(super) fn conditions(model: &Assessment<'_>, known: &[Condition]) -> Vec<Con
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;
-let is_replaced = matches!(subject, Subject::Pod(pod) if model.state.slots().get(pod.0).is_some_and(Slot::is_to_be_replaced));
-if has_next_step(subject) && !is_replaced { return None; }
+            let slot = match subject {
+                Subject::Pod(pod) => model.state.slots().get(pod.0),
+                _ => None,
+            };
+            let is_replaced = slot.is_some_and(Slot::is_to_be_replaced);
+            if has_next_step(subject) && !is_replaced {
+                return None;
+            }
             let cause = format!(
                 "no progress for over {} s: {}",
                 overdue.deadline.as_secs(),
@@ -33,7 +41,9 @@ if has_next_step(subject) && !is_replaced { return None; }
                 || vec![remedy(model, subject, overdue.code)],
                 |wait| wait.remedies.clone(),
             );
-            Some(Condition::new(Code::Overdue, subject.clone(), cause).with(remedies))
+            let overdue =
+                Condition::new(Code::Overdue, subject.clone(), cause).with(remedies);
+            Some(role::with_quota(input, overdue))
         })
         .collect()
 }

@@ -11,19 +11,27 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
 use crate::model::member_status::Gap;
+use crate::status::input::Input;
 
 /// Each member gets a new connection within this time, so an error that lasts has been seen again.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
+pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
+    Vec::from_iter(match &input.trouble {
+        Some(trouble) => Some(trouble.condition(input.model)),
+        None => pauses(input.model),
+    })
+}
+
 /// Trouble that makes the scheduler's requests to some members fail. Those failures get no conditions of their own.
-pub(super) struct HostTrouble {
+pub(crate) struct HostTrouble {
     condition: Condition,
     affected: Vec<SlotName>,
     affects_majority: bool,
 }
 
 impl HostTrouble {
-    pub(super) fn find(model: &Assessment<'_>) -> Option<Self> {
+    pub(crate) fn find(model: &Assessment<'_>) -> Option<Self> {
         let mut affected = quorum::voters(&model.state);
         let majority = quorum::majority(affected.len());
         let condition = match lacks_resources(model).or_else(|| is_overloaded(model)) {
@@ -78,7 +86,7 @@ impl HostTrouble {
             && outage.impact != Verdict::Down
     }
 
-    pub(super) fn into_condition(self, model: &Assessment<'_>) -> Condition {
+    fn condition(&self, model: &Assessment<'_>) -> Condition {
         let detail = |pod: &SlotName| {
             if model.status(*pod).is_fault() && self.explains_silence(model, *pod) {
                 return Some(failing::condition(model, *pod).labelled_cause());
@@ -86,7 +94,7 @@ impl HostTrouble {
             Some(evidence::failed_client_check(model, *pod)?.labelled_cause())
         };
         let details = self.affected.iter().filter_map(detail).collect();
-        let mut condition = self.condition;
+        let mut condition = self.condition.clone();
         condition.details = details;
         // With checks that fail, the members are not known to be healthy.
         condition.impact = Verdict::Degraded;
@@ -132,7 +140,7 @@ fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
 }
 
 /// A pause has no symptoms, since the checks that span it are discarded.
-pub(super) fn pauses(model: &Model) -> Option<Condition> {
+fn pauses(model: &Model) -> Option<Condition> {
     let host = &model.observed.host;
     let paused: Duration = host
         .pauses

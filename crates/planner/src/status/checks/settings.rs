@@ -16,23 +16,6 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     conditions
 }
 
-/// No firewall is to blame if the others dial a peer URL that was changed by hand.
-pub(super) fn explain_failed_links(conditions: &mut [Condition]) {
-    let changed: Vec<Condition> = conditions
-        .iter()
-        .filter(|condition| condition.code == Code::SettingDiffers)
-        .cloned()
-        .collect();
-    for link in conditions
-        .iter_mut()
-        .filter(|condition| condition.code == Code::PeerLinkDown)
-    {
-        if let Some(url) = changed.iter().find(|url| url.subject == link.subject) {
-            link.remedies.clone_from(&url.remedies);
-        }
-    }
-}
-
 fn shell(command: impl Into<String>) -> Action {
     Action::Shell {
         command: command.into(),

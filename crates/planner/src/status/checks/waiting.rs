@@ -6,105 +6,130 @@ use etcd_conditions::{
 use etcd_launch::SlotName;
 
 use super::failing::ADVISED_AFTER;
-use crate::changes::{pause, rotate_ca, switch_tls, update};
+use super::role;
+use crate::changes::update;
+use crate::changes::volumes::retained;
+use crate::health::planned;
 use crate::model::Model;
+use crate::model::adoption::NotAdopted;
 use crate::model::assessment::Assessment;
-use crate::model::state::{Initiator, NewPlace, Slot};
+use crate::model::overrides::PlanName;
+use crate::model::state::{NewPlace, Slot};
 use crate::places::placing::fit;
-use crate::places::{earlier_service, lent_memory};
-use crate::plans::PlanView;
-use crate::waiting::WaitingReason;
+use crate::status::input::{Control, Input};
+use crate::waiting::{RetainedVolume, WaitingReason, silent_with_restored_cas};
 
 fn condition(subject: impl Into<Subject>, reason: &WaitingReason) -> Condition {
     let (cause, remedies) = reason.cause_and_remedies();
     Condition::new(reason.condition_code(), subject, cause).with(remedies)
 }
 
-/// The condition of the service's waiting reason. `None` for the reasons that have a check of
-/// their own, which finds all their instances.
-#[must_use]
-pub fn of_service(reason: &WaitingReason) -> Option<Condition> {
-    let advice = match reason.condition_code() {
-        Code::NoQuorum
-        | Code::ShutOut
-        | Code::OtherCluster
-        | Code::UsersAreOn
-        | Code::NoSpace
-        | Code::DataDiffers => return None,
-        code if Code::RISKS.contains(&code) => return None,
-        Code::NotConnected => {
-            Some("Check the Mesos masters, and the option scheduler.masters")
+pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
+    let (model, Some(reason)) = (input.model, &input.facts.service_waiting) else {
+        return Vec::new();
+    };
+    let remedy = match reason {
+        // These have checks of their own, which find all their instances.
+        WaitingReason::Fault(_) | WaitingReason::ShutOut { .. } => return Vec::new(),
+        WaitingReason::NotConnected { .. } if planned::is_subscribing(model) => {
+            return vec![Condition::of_service(
+                Code::Subscribing,
+                "connecting to a Mesos master",
+            )];
         }
-        Code::NoStore => {
-            Some("Check the state store: ZooKeeper, or the disk of scheduler.state_dir")
+        WaitingReason::NotAdopted {
+            why: NotAdopted::NoAuthorities(framework),
+        } if model.inventory.has_restored_cas => {
+            let (cause, remedies) = silent_with_restored_cas(framework);
+            return vec![Condition::of_service(Code::NotAdopted, cause).with(remedies)];
         }
-        Code::CannotBePlaced => {
-            let remedy = Remedy::new(
-                "Add agents, or change node.placement_constraint",
-                [Action::AddAgent],
-            );
-            return Some(condition(Subject::Service, reason).with([remedy]));
-        }
+        WaitingReason::NotConnected { .. } => Some(Remedy::manual(
+            "Check the Mesos masters, and the option scheduler.masters",
+        )),
+        WaitingReason::NoStore { .. } => Some(Remedy::manual(
+            "Check the state store: ZooKeeper, or the disk of scheduler.state_dir",
+        )),
+        WaitingReason::CannotBePlaced { .. } => Some(Remedy::new(
+            "Add agents, or change node.placement_constraint",
+            [Action::AddAgent],
+        )),
         _ => None,
     };
-    Some(condition(Subject::Service, reason).with(advice.map(Remedy::manual)))
+    vec![condition(Subject::Service, reason).with(remedy)]
 }
 
 /// The reasons of whole plans and phases.
-pub(super) fn of_plans<'a>(
-    model: &'a Model,
-    plans: &'a [PlanView],
-) -> impl Iterator<Item = Condition> {
-    plans
-        .iter()
-        .filter(|plan| plan.is_active())
-        .flat_map(move |plan| {
-            plan.waiting_reasons().filter_map(move |reason| {
-                match reason.condition_code() {
-                    Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
-                    Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
-                    Code::VolumeUnread | Code::VolumeUnwritable => None,
-                    _ => Some(condition(Subject::Plan(plan.name.to_owned()), reason)),
-                }
-            })
-        })
+pub(super) fn of_plans(input: &Input<'_>) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    for plan in input.plans.iter().filter(|plan| plan.is_active()) {
+        for reason in plan.waiting_reasons() {
+            if !matches!(reason, WaitingReason::RetainedVolume(_)) {
+                conditions.push(condition(Subject::Plan(plan.name.to_owned()), reason));
+            }
+        }
+    }
+    conditions
 }
 
-/// The operator who has paused a pod.
-pub(super) fn paused_by(slot: &Slot) -> Option<&Initiator> {
-    let paused = slot.paused().filter(|_| !slot.is_being_compared())?;
-    Some(&paused.by)
+pub(super) fn of_retained_volumes(input: &Input<'_>) -> Vec<Condition> {
+    retained::awaiting_operator(input.model)
+        .map(|volume| of_volume(&volume))
+        .collect()
 }
 
-pub(super) fn of_pod(
+pub(super) fn of_volume(volume: &RetainedVolume) -> Condition {
+    let (cause, remedies) = volume.cause_and_remedies();
+    Condition::new(volume.code(), volume.pod, cause).with(remedies)
+}
+
+pub(super) fn of_pods(input: &Input<'_>) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    for (pod, reason) in &input.facts.waiting {
+        let is_about_outdated_state = input.control == Control::OutdatedState
+            && matches!(reason, WaitingReason::LaterClusterRuns { .. });
+        if input.control.is_state_trusted() || is_about_outdated_state {
+            conditions.extend(
+                of_pod(input.model, *pod, reason)
+                    .map(|wait| role::with_quota(input, wait)),
+            );
+        }
+    }
+    conditions
+}
+
+fn of_pod(
     model: &Assessment<'_>,
     pod: SlotName,
     reason: &WaitingReason,
 ) -> Option<Condition> {
-    let slot = model.state.slots().get(pod);
-    match reason.condition_code() {
+    let of_plan = |plan: PlanName| condition(Subject::Plan(plan.to_string()), reason);
+    Some(match reason.condition_code() {
         // These have checks of their own.
         Code::DataDeleted
         | Code::AgentUnreachable
         | Code::ClockSkew
-        | Code::UpdateFailed => None,
+        | Code::UpdateFailed => return None,
         Code::NoRoomToGrow | Code::NoPlaceToMove | Code::CannotMove => {
-            let mut blocked = with_remedies(model, pod, condition(pod, reason));
-            blocked.cause = update::changed_options::append_to(
-                &blocked.cause,
+            let (cause, remedies) = reason.cause_and_remedies();
+            let cause = update::changed_options::append_to(
+                &cause,
                 &model.state,
                 &model.target,
                 pod,
             );
-            Some(blocked)
+            with_remedies(
+                model,
+                pod,
+                Condition::new(reason.condition_code(), pod, cause).with(remedies),
+            )
         }
-        Code::TooLittleMemory => lent_memory::condition(slot?),
-        Code::Paused => Some(pause::paused(slot?, paused_by(slot?)?)),
-        Code::EarlierService => earlier_service::found(model, &model.state),
-        Code::ClientsSwitch => Some(switch_tls::awaiting_clients(model)),
-        Code::ClientsRenew => Some(rotate_ca::awaiting_clients()),
-        _ => Some(with_remedies(model, pod, condition(pod, reason))),
-    }
+        // No member is launched before the next restore, whatever is mounted.
+        Code::DataMissing if model.state.lifecycle().lacks_source() => return None,
+        Code::EarlierService => condition(Subject::Service, reason),
+        Code::ClientsSwitch => of_plan(PlanName::SwitchTls),
+        Code::ClientsRenew => of_plan(PlanName::RotateCa),
+        _ => with_remedies(model, pod, condition(pod, reason)),
+    })
 }
 
 /// Adds what the reason's own text cannot know.

@@ -413,7 +413,7 @@ fn only_an_operator_frees_space_on_a_version_that_a_defragmentation_can_corrupt(
         assert_eq!(cluster.cared.model.state.maintenance().round, None);
 
         let decision = plan(&cluster.cared.model, &turn_at(cluster.cared.now));
-        let advice = decision.service_waiting.unwrap().to_string();
+        let advice = service_text(&cluster.cared.model, &decision).unwrap();
         for expected in [
             "defragment --free-space",
             &format!("upgrade to etcd {fixed_in}"),

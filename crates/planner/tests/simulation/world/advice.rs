@@ -4,7 +4,7 @@ use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save;
 use etcd_planner::model::state::VolumeFault;
-use etcd_planner::status::checks::command_for;
+use etcd_planner::status::command_for;
 
 use super::shut_out::OBEDIENT;
 use super::{TaskPhase, World};

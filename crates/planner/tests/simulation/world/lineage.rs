@@ -10,7 +10,7 @@ use etcd_launch::{
 };
 use etcd_planner::model::offer::ReservationId;
 use etcd_planner::model::state::{MemberData, Membership, PersistedState};
-use etcd_planner::status::checks::command_for;
+use etcd_planner::status::command_for;
 
 use super::{Agent, World};
 use crate::etcd::Wal;

@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, PlanCommand, Pod};
 use etcd_planner::commands::judging::Command;
 use etcd_planner::model::overrides::{PhaseName, PlanName};
-use etcd_planner::status::checks::command_for;
+use etcd_planner::status::command_for;
 
 use super::World;
 

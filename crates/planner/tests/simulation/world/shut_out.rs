@@ -6,7 +6,7 @@ use etcd_planner::model::command::Command;
 use etcd_planner::model::inventory::{StoredBackup, StoredBackups};
 use etcd_planner::model::observed::NoAnswer;
 use etcd_planner::model::state::{MemberData, MembersPhase};
-use etcd_planner::status::checks::command_for;
+use etcd_planner::status::command_for;
 
 use super::*;
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
-use etcd_launch::SlotName;
+use etcd_planner::Decision;
 use etcd_planner::WaitingReason;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
-use etcd_planner::plans;
-use etcd_planner::status::checks;
+use etcd_planner::status::{SchedulerFacts, Status, status};
 
 use super::World;
 use super::hidden_faults::SEEN_WITHIN_TICKS;
@@ -25,9 +24,6 @@ const OBSERVED_AFTER_LOOKS: u32 = 3;
 
 /// The same for a fault. A link counts as failed only after half a minute.
 const REPORTED_AFTER_LOOKS: u32 = 7;
-
-/// The waiting reasons of the pods and of the service.
-pub(super) type Reasons = (BTreeMap<SlotName, WaitingReason>, Option<WaitingReason>);
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -50,21 +46,21 @@ impl World {
 
     pub(crate) fn conditions(&mut self) -> Vec<Condition> {
         let decision = self.decide();
-        self.conditions_of(&(decision.waiting, decision.service_waiting))
+        self.status_after(&decision).conditions
     }
 
-    fn conditions_of(&self, (waiting, service_waiting): &Reasons) -> Vec<Condition> {
-        let plans = plans::plans(&self.model, waiting);
-        checks::all(&self.model, waiting, service_waiting.as_ref(), &plans)
+    /// What the API would show after this decision.
+    pub(super) fn status_after(&self, decision: &Decision) -> Status {
+        status(&self.model, &SchedulerFacts::after(decision))
     }
 
     /// No pass of a history with only planned work reports a fault.
-    pub(super) fn check_pass(&mut self, reasons: &Reasons) -> Result<(), String> {
-        let (waiting, service_waiting) = (&reasons.0, reasons.1.as_ref());
-        let plans = plans::plans(&self.model, waiting);
-        let conditions = checks::all(&self.model, waiting, service_waiting, &plans);
+    pub(super) fn check_pass(&mut self, facts: &SchedulerFacts) -> Result<(), String> {
+        let Status {
+            conditions, plans, ..
+        } = status(&self.model, facts);
         if let Some(digest) = &mut self.digest {
-            digest.add_waiting(waiting, service_waiting);
+            digest.add_waiting(&facts.waiting, facts.service_waiting.as_ref());
             digest.add_status(self.tick, &conditions);
             digest.add_plans(&plans);
         }
@@ -100,8 +96,7 @@ impl World {
         for pod in decision.waiting.keys() {
             self.check_refusals(etcd_conditions::Pod(*pod))?;
         }
-        let conditions =
-            self.conditions_of(&(decision.waiting, decision.service_waiting));
+        let conditions = self.status_after(&decision).conditions;
         self.check_symptoms(&conditions)?;
         self.check_deadlines(&conditions)?;
         // With a source that fails, the others need some time. `check_symptoms` bounds it.

@@ -1,7 +1,7 @@
 //! A year in a data centre with three zones. The operator types only what `status` names. Between two
 //! events the clock jumps.
 
-use etcd_planner::status::checks::notes::notes;
+use etcd_planner::status::{SchedulerFacts, status};
 
 use super::*;
 
@@ -51,7 +51,10 @@ impl World {
         zone.iter().for_each(|number| self.kill_host(*number));
         let named = format!("Zone {} is lost", placement.domain.unwrap().zone);
         self.wait_for(&named, |world| {
-            notes(&world.model).iter().any(|it| it.starts_with(&named))
+            status(&world.model, &SchedulerFacts::default())
+                .conditions
+                .iter()
+                .any(|it| it.cause.starts_with(&named))
         })?;
         for number in zone {
             self.agents[number].is_dead = false;

@@ -224,7 +224,7 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     std::fs::write(&file, "the password of a start").unwrap();
     for (version, is_set, seconds) in [("3.4.8", true, 30), ("3.4.7", false, 1)] {
         let mut published = with_versions([version; 3]);
-        published.healthy.clear();
+        published.status.health.healthy.clear();
         *published.state.edit_authentication() = true;
         published.target.root_password = Some(file.path().display().to_string());
         let published = tokio::sync::watch::Sender::new(Arc::new(published));

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use etcd_conditions::Condition;
 use etcd_config::text_file;
+use etcd_planner::status::facts::CredentialProblem;
 use mesos_v1::Election;
 use tracing::{info, warn};
 use zookeeper_client::{Acl, AuthId, Client, Error, Permission};
@@ -181,12 +181,13 @@ impl ZooKeeper {
             .unwrap_or_default()
     }
 
-    pub(crate) fn credentials_condition(&self) -> Option<Condition> {
+    pub(crate) fn credentials_problem(&self) -> Option<CredentialProblem> {
         self.place
             .credentials
             .as_ref()?
             .file
-            .condition()
+            .failure()
+            .map(CredentialProblem::Unusable)
             .or_else(|| {
                 let fingerprints = self.place.fingerprints();
                 let mut standbys = self.standby_reports()?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_api::status::StandbyStatus;
-use etcd_conditions::{Code, Condition, Remedy};
+use etcd_planner::status::facts::CredentialProblem;
 use serde::{Deserialize, Serialize};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -41,16 +41,14 @@ impl StandbyReport {
         standbys: &[Self],
         secret: &Fingerprint,
         option: &str,
-    ) -> Option<Condition> {
+    ) -> Option<CredentialProblem> {
         let standby = standbys
             .iter()
             .find(|standby| !standby.secrets.contains(secret))?;
-        let cause = format!(
-            "The standby ({}) lacks the last line of {option}, so the old secret is still needed",
-            standby.status.label()
-        );
-        let remedy = Remedy::manual("Copy the file to its host");
-        Some(Condition::of_service(Code::RotationWaits, cause).with([remedy]))
+        Some(CredentialProblem::StandbyLacksSecret {
+            standby: standby.status.label().to_owned(),
+            option: option.to_owned(),
+        })
     }
 }
 

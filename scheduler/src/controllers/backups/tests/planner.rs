@@ -244,12 +244,12 @@ fn the_view_tells_a_lost_quorum_from_members_out_of_reach() {
         (256 << 20, 20_480, 16_384)
     );
 
-    published.healthy.clear();
+    published.status.health.healthy.clear();
     for (serving, expected) in [
         (Serving::Absent("it has no leader".to_owned()), false),
         (Serving::Seen(Witness::Executor), true),
     ] {
-        for voter in published.serving.values_mut() {
+        for voter in published.status.health.serving.values_mut() {
             *voter = serving.clone();
         }
         let members = view::of(&published).members;

@@ -114,7 +114,7 @@ async fn a_backup_from_the_future_is_not_the_newest_in_the_metrics() {
 #[tokio::test]
 async fn a_failed_backup_has_one_event_and_outlasts_the_scheduler() {
     let site = Site::new().await;
-    site.publish(|published| published.healthy.clear());
+    site.publish(|published| published.status.health.healthy.clear());
     let running = site.backups.create("alice", None).await.unwrap();
     let failed = format!("backup {} failed", running.backup.id);
     assert!(running.result().await.is_err());

@@ -61,7 +61,7 @@ fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) ->
     let (started, state) = (started(is_on_dcos, failed), samples::formed_state());
     let rollback = choose(&started, failed, previous, &state);
     let Rollback::Cancel(file) = &rollback else {
-        return rollback.alternative().unwrap().text;
+        return rollback.manual().unwrap().remedy().text;
     };
     let file = file.to_string();
     let current = configuration_of(failed).unwrap();

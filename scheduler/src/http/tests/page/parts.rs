@@ -71,12 +71,8 @@ async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
         identify_initial_members: crate::simulation::world::identify,
     };
     let decision = etcd_planner::plan(model, &turn);
-    let published = Published::of(
-        model,
-        decision.waiting,
-        decision.service_waiting,
-        samples::NOW,
-    );
+    let published =
+        samples::published_with(model, decision.waiting, decision.service_waiting);
     let page = writer(&Service::showing(published))
         .get("/page/")
         .await

@@ -188,7 +188,7 @@ impl Installation {
         let body = self.document(line).to_string();
         let (world, (sender, mut orders)) = (&mut self.world, Orders::channel());
         self.service.state.commands = sender;
-        let published = Published::of(&world.model, BTreeMap::new(), None, world.now);
+        let published = Published::of(&world.model, Default::default(), world.now);
         let (agents, totals) = world.agents_with_totals();
         let list = AgentList { agents, totals };
         self.service.state.agent_list.set_latest(list);

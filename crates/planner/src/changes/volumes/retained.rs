@@ -1,0 +1,107 @@
+//! What each former volume waits for, and which commands an operator has for it.
+
+use etcd_launch::SlotName;
+
+use super::release;
+use super::save::{self, VolumeState};
+use crate::model::Model;
+use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::state::Volume;
+use crate::waiting::{
+    ReleaseChoice, RetainedState, RetainedVolume, SaveChoice, SaveResult,
+};
+
+/// The volumes that only an operator releases.
+pub(crate) fn awaiting_operator(model: &Model) -> impl Iterator<Item = RetainedVolume> {
+    let kept = model.state.kept_for_operator();
+    kept.map(|volume| {
+        unfinished_save(model, volume).unwrap_or_else(|| at_rest(model, volume))
+    })
+}
+
+/// Describes a volume whose `backup create --retained` runs or has failed.
+pub(crate) fn unfinished_save(model: &Model, volume: &Volume) -> Option<RetainedVolume> {
+    let state = save::state(model, volume);
+    let Some(failure) = state.failure() else {
+        let progress = save::progress(model, volume)?;
+        return Some(without_commands(volume, RetainedState::Saving(progress)));
+    };
+    let is_releasable = release::releasable(model).any(|other| other == volume);
+    Some(RetainedVolume {
+        save: save_choice(model, volume),
+        release: is_releasable.then(|| release_choice(model, volume.pod().slot())),
+        ..without_commands(volume, RetainedState::SaveFailed(failure.to_owned()))
+    })
+}
+
+/// Returns `None` unless a save of the volume has succeeded.
+pub(crate) fn save_result(model: &Model, volume: &Volume) -> Option<SaveResult> {
+    match save::state(model, volume) {
+        VolumeState::Empty => Some(SaveResult::Empty),
+        VolumeState::Saved(backups) => Some(SaveResult::Backups(backups)),
+        _ => None,
+    }
+}
+
+fn at_rest(model: &Model, volume: &Volume) -> RetainedVolume {
+    let pod = volume.pod().slot();
+    let (state, save) = if volume.is_unwritable() {
+        (RetainedState::Unwritable, None)
+    } else if save::has_unsaved_data(model, volume) {
+        (RetainedState::Unsaved, save_choice(model, volume))
+    } else if let Some(result) = save_result(model, volume) {
+        (RetainedState::Saved(result), None)
+    } else {
+        let has_successor = model.state.slots().has(pod);
+        return without_commands(volume, RetainedState::Redundant { has_successor });
+    };
+    RetainedVolume {
+        save,
+        release: Some(release_choice(model, pod)),
+        ..without_commands(volume, state)
+    }
+}
+
+fn without_commands(volume: &Volume, state: RetainedState) -> RetainedVolume {
+    RetainedVolume {
+        pod: volume.pod().slot(),
+        host: volume.placement().hostname.clone(),
+        state,
+        save: None,
+        release: None,
+    }
+}
+
+fn save_choice(model: &Model, volume: &Volume) -> Option<SaveChoice> {
+    if !save::is_agent_listed(model, volume) {
+        return Some(SaveChoice::AfterAgentReturns);
+    }
+    if !save::can_be_saved(model, volume.id()) {
+        return None;
+    }
+    Some(match save::state(model, volume) {
+        VolumeState::Failed(_) => SaveChoice::AfterRepair,
+        _ => SaveChoice::Possible,
+    })
+}
+
+/// What the release of all retained volumes of a pod would do.
+pub(crate) fn release_choice(model: &Model, pod: SlotName) -> ReleaseChoice {
+    let plan = PlanName::Decommission;
+    let part = PlanPart::phase(plan, PhaseName::of(plan, pod));
+    let volumes = || release::of_pod(model, pod);
+    let unwritable = volumes().filter(|volume| volume.is_unwritable());
+    let has_failed = |volume| save::state(model, volume).failure().is_some();
+    ReleaseChoice {
+        pod,
+        volumes: volumes().count(),
+        unwritable_on: unwritable
+            .map(|volume| volume.placement().hostname.clone())
+            .collect(),
+        is_unsavable: volumes().any(has_failed) || release::keeps_any(model, &part),
+        needs_save: volumes().any(|volume| {
+            save::state(model, volume).is_unsaved()
+                && save::may_have_only_copy(model, volume)
+        }),
+    }
+}

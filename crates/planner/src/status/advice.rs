@@ -1,0 +1,247 @@
+//! Completes the advice: marks the remedies that would be refused, and gives each fault a next step.
+
+use etcd_conditions::{
+    Action, Category, Code, Condition, Pod, Precondition, Remedy, Verdict, accepted,
+};
+use etcd_launch::SlotName;
+
+use super::checks::{self, failing, open_files, overdue};
+use super::facts::ManualRollback;
+use super::input::Input;
+use super::remedies::command_for;
+use crate::health::{alarms, links, planned};
+use crate::members::launch_config;
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::command::Command;
+
+/// Returns the conditions as operators see them. Those of overdue waits are added here, since a subject that has a next
+/// step needs no second one.
+pub(super) fn complete(
+    input: &Input<'_>,
+    mut conditions: Vec<Condition>,
+) -> Vec<Condition> {
+    if !input.control.is_state_trusted() {
+        return conditions;
+    }
+    let model = input.model;
+    for condition in &mut conditions {
+        if let Some(remedies) = open_files::remedies(model, condition) {
+            condition.remedies = remedies;
+        }
+        // A finding of `doctor` says what has to come before its command, such as another agent.
+        if condition.code.category() != Category::Setup {
+            mark_refused(model, &mut condition.remedies);
+        }
+    }
+    conditions.extend(overdue::conditions(input, &conditions));
+    checks::sort_by_urgency(&mut conditions);
+    for condition in &mut conditions {
+        append_last_remedy(model, condition);
+    }
+    advise_on_full_database(model, &mut conditions);
+    ensure_next_step(model, &mut conditions);
+    replace_cancel(input, &mut conditions);
+    conditions
+}
+
+fn mark_refused(model: &Assessment<'_>, remedies: &mut Vec<Remedy>) {
+    for remedy in remedies.iter_mut() {
+        remedy.refused = refusal(model, remedy);
+    }
+    let refused_restart = remedies.iter().position(|remedy| {
+        remedy.refused.is_some()
+            && matches!(remedy.actions.last(), Some(Action::RestartPod { .. }))
+    });
+    // Without a quorum, the refusal would say that the restart loses it, and name the other members as the ones to repair.
+    if let Some(first) = refused_restart
+        && !model.pods().any(|pod| model.is_seen_serving(pod))
+    {
+        remedies.truncate(first);
+    }
+}
+
+/// The cause of a member's fault may be beyond repair. So its advice ends with a way to do without that host.
+fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
+    let Some(pod) = faulty_member(model, condition) else {
+        return;
+    };
+    let mut actions = accepted(&condition.remedies)
+        .iter()
+        .flat_map(|remedy| &remedy.actions);
+    let has_way_out = actions
+        .any(|action| matches!(action, Action::ReplacePod { .. } | Action::CancelUpdate));
+    if has_way_out || !model.has_quorum() {
+        return;
+    }
+    let remedy = way_out(model, pod).only_if(Precondition::NothingElseHelps);
+    if refusal(model, &remedy).is_none() {
+        condition
+            .remedies
+            .retain(|earlier| earlier.refused.is_none());
+        condition.remedies.push(remedy);
+    }
+}
+
+/// The member whose replacement would end this fault.
+fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotName> {
+    let pod = condition.pod().filter(|_| condition.needs_operator())?;
+    match condition.code {
+        // A new member would not help if only the scheduler's view of this one is disturbed.
+        Code::Degraded if model.finding(pod).is_only_cut_off() => None,
+        Code::Flapping
+            if model.status(pod).gap().is_some()
+                && model.finding(pod).is_only_cut_off() =>
+        {
+            None
+        }
+        Code::Degraded | Code::Flapping | Code::RepeatedCrashes => Some(pod),
+        // The fault may be at either end.
+        Code::PeerLinkDown => {
+            let sources = links::failed(model)
+                .filter(|link| link.to == pod)
+                .map(|link| link.from);
+            [pod]
+                .into_iter()
+                .chain(sources)
+                .find(|end| model.status(*end).is_fault())
+        }
+        Code::Overdue | Code::ExecutorSilent => {
+            planned::is_stop_overdue(model, pod).then_some(pod)
+        }
+        _ => None,
+    }
+}
+
+fn way_out(model: &Model, pod: SlotName) -> Remedy {
+    let has_old_member = !pod.is_leaving() && model.state.slots().has(pod.leaving());
+    let pod = Pod(pod);
+    if has_old_member {
+        Remedy::command(
+            "If the fault stays, keep the old member with",
+            Action::CancelReplacement { pod },
+        )
+    } else {
+        Remedy::command("If the fault stays, run", Action::replace(pod.0))
+    }
+}
+
+/// If a full database waits for a pod that has no voter to replace, that pod's next step ends the outage.
+fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition]) {
+    let is_unadvised = |condition: &Condition| {
+        condition.code == Code::NoSpace && condition.remedies.is_empty()
+    };
+    let Some(outage) = conditions.iter().position(is_unadvised) else {
+        return;
+    };
+    let Some(pod) = alarms::blocking_member(model) else {
+        return;
+    };
+    let mut remedies = vec![Remedy::manual(format!(
+        "Writes depend on {pod}, which has to serve first"
+    ))];
+    let mut of_pod = conditions
+        .iter()
+        .filter(|condition| condition.pod() == Some(pod));
+    if let Some(fault) = of_pod.find(|condition| condition.needs_operator()) {
+        remedies.extend_from_slice(&fault.remedies);
+    }
+    conditions[outage].remedies = remedies;
+}
+
+/// If there is a fault but no next step, each member that has been failing or starting for long gets one. So does a
+/// condition whose first remedy would be refused.
+fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
+    if conditions.iter().any(Condition::has_next_step)
+        || Verdict::of(conditions) < Verdict::Attention
+    {
+        return;
+    }
+    for condition in conditions {
+        if condition.needs_operator() {
+            condition.remedies.insert(0, instead_of_refused(condition));
+            continue;
+        }
+        let (Code::Degraded | Code::MemberChanging, Some(pod)) =
+            (condition.code, condition.pod())
+        else {
+            continue;
+        };
+        condition.remedies.extend(failing::last_resort(model, pod));
+    }
+}
+
+/// What is left to do about a condition whose first remedy would be refused.
+fn instead_of_refused(condition: &Condition) -> Remedy {
+    let actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
+    let log = actions
+        .filter(|action| matches!(action, Action::ShowLogs { .. }))
+        .cloned()
+        .chain(condition.pod().map(Action::logs))
+        .next();
+    match log {
+        Some(log) => Remedy::command("Look for the cause in", log),
+        None => Remedy::manual("Look for the cause in `events`"),
+    }
+}
+
+/// `update cancel` is advised only where it can roll back.
+fn replace_cancel(input: &Input<'_>, conditions: &mut [Condition]) {
+    let components = input.facts.components.as_ref();
+    let Some(rollback) = components.and_then(|facts| facts.manual_rollback.as_ref())
+    else {
+        return;
+    };
+    if !launch_config::has_failed_update(input.model) {
+        return;
+    }
+    for remedy in conditions
+        .iter_mut()
+        .flat_map(|condition| &mut condition.remedies)
+    {
+        if remedy.actions.contains(&Action::CancelUpdate) {
+            *remedy = rollback.remedy();
+        }
+    }
+}
+
+impl ManualRollback {
+    /// What to do instead of `update cancel`.
+    #[must_use]
+    pub fn remedy(&self) -> Remedy {
+        match self {
+            ManualRollback::SetEtcd(options) => Remedy::command(
+                "To return to the previous etcd, run",
+                Action::SetOptions {
+                    options: options.clone(),
+                },
+            ),
+            ManualRollback::RestorePackage => Remedy::manual(
+                "To return to the previous binaries, go back to the previous package version. \
+                 `update package-versions` lists the versions",
+            ),
+            ManualRollback::RestoreBinaries => Remedy::manual(
+                "To return to the previous binaries, put them back on the scheduler's host, and restart the scheduler",
+            ),
+            ManualRollback::Unknown => Remedy::manual(
+                "No earlier options are known that all members ran. Correct the options with `update start`",
+            ),
+        }
+    }
+}
+
+/// Why the repair of a pod that a remedy ends with would be refused now.
+fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
+    let command = command_for(remedy.actions.last()?)?;
+    let is_repair = matches!(
+        command,
+        Command::RestartPod { .. }
+            | Command::ReplacePod { .. }
+            | Command::ForceRestartPod { .. }
+            | Command::CancelReplace { .. }
+    );
+    let refusal = is_repair
+        .then(|| command.judge(model, String::new()).err())
+        .flatten()?;
+    Some(refusal.to_string())
+}

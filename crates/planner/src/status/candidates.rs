@@ -1,0 +1,115 @@
+//! The [ranking](crate::copies) as operators see it: one row for each copy that matters, with its command.
+
+use std::collections::BTreeSet;
+
+use etcd_conditions::{Action, Candidate, Condition, Pod};
+
+use super::remedies::recovery;
+use crate::changes::agents;
+use crate::changes::lifecycle::choice;
+use crate::changes::lifecycle::selection::Doubt;
+use crate::copies::{self, Access, KnownCopy, Location, Ranking};
+use crate::model::Model;
+use crate::model::state::Lifecycle;
+
+/// Adds the ranking to the condition of an outage.
+///
+/// The rows have commands only if the operator has to choose. While members can simply come back, a command beside
+/// each copy would invite a recovery that loses writes.
+pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
+    let ranking = copies::rank(model);
+    let mut actions = outage.remedies.iter().flat_map(|remedy| &remedy.actions);
+    let is_recovery_advised = actions.any(|action| {
+        matches!(
+            action,
+            Action::Reseed { .. } | Action::Restore { .. } | Action::SaveVolume { .. }
+        )
+    });
+    let is_choice = is_recovery_advised
+        || match model.state.lifecycle() {
+            Lifecycle::AwaitingSource(_) => true,
+            Lifecycle::Adopting => {
+                let doubt = choice::choose(model, &model.state, &ranking).doubt;
+                doubt.is_some_and(|doubt| doubt != Doubt::NoReadableVolume)
+            }
+            _ => false,
+        };
+    for copy in shown(&ranking) {
+        let mut row = describe(copy);
+        if is_choice {
+            row.action = action(model, &ranking, copy);
+        }
+        outage.candidates.push(row);
+    }
+    outage
+}
+
+/// First the copies that nobody has read, since they may be the newest. Then all copies of the newest readable
+/// cluster and of any later one, and the best one of each earlier cluster.
+fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
+    let newest = ranking.newest_readable().and_then(|copy| copy.cluster);
+    let (mut unknown, mut known) = (Vec::new(), Vec::new());
+    let mut earlier = BTreeSet::new();
+    for copy in ranking.iter().filter(|copy| !copy.is_empty()) {
+        let Some(cluster) = copy.cluster else {
+            unknown.push(copy);
+            continue;
+        };
+        let is_earlier = newest.is_some_and(|newest| ranking.is_later(newest, cluster));
+        if !is_earlier || earlier.len() < MAX_EARLIER_CLUSTERS && earlier.insert(cluster)
+        {
+            known.push(copy);
+        }
+    }
+    let (idle, mut rows): (Vec<_>, Vec<_>) = unknown
+        .into_iter()
+        .partition(|copy| copy.access == Access::NotRead);
+    rows.extend(known.into_iter().chain(idle));
+    rows
+}
+
+/// The backup store may have many, and `backup list` shows them all.
+const MAX_EARLIER_CLUSTERS: usize = 3;
+
+fn describe(copy: &KnownCopy) -> Candidate {
+    let name = match &copy.location {
+        Location::Backup(id) => format!("backup {id}"),
+        Location::SetAside(volume) => {
+            format!("{} on {}, set aside", volume.pod, volume.host)
+        }
+        Location::InPlace(volume) if volume.is_retained => {
+            format!("{} on {}, retained", volume.pod, volume.host)
+        }
+        Location::InPlace(volume) => format!("{} on {}", volume.pod, volume.host),
+    };
+    let obstacle = match &copy.access {
+        Access::Readable => None,
+        Access::NotRead if copy.position.is_some() => None,
+        Access::NotRead => Some("not read".to_owned()),
+        Access::Reading => Some("being read".to_owned()),
+        Access::Unreachable => Some("unreachable".to_owned()),
+        Access::Gone => Some("host gone".to_owned()),
+        Access::Unreadable(why) => Some(why.clone()),
+    };
+    Candidate {
+        name,
+        pod: copy.volume().map(|volume| Pod(volume.pod)),
+        cluster_id: copy.cluster.map(|cluster| cluster.to_string()),
+        term: copy.position.map(|position| position.term),
+        index: copy.position.map(|position| position.index),
+        obstacle,
+        ..Candidate::default()
+    }
+}
+
+fn action(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> Option<Action> {
+    match (&copy.access, copy.volume()) {
+        (Access::Readable, _) => recovery::command(model, ranking, copy).ok(),
+        (Access::Unreachable, Some(volume)) => {
+            agents::judge_gone(model, &volume.host).ok()?;
+            let host = volume.host.0.clone();
+            Some(Action::AgentGone { host })
+        }
+        _ => None,
+    }
+}

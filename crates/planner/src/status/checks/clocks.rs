@@ -1,0 +1,36 @@
+//! Clocks of the scheduler and of the members' hosts that differ.
+
+use etcd_conditions::{Code, Condition, Remedy};
+use etcd_launch::SlotName;
+
+use crate::health::clocks;
+use crate::model::Model;
+use crate::waiting::ClockSkew;
+
+/// One condition if several hosts agree with each other, and otherwise one for each host that differs.
+pub(super) fn conditions(model: &Model) -> Vec<Condition> {
+    let pods = model.pods();
+    let skews: Vec<_> = pods
+        .filter(|pod| clocks::is_reported(model, *pod))
+        .map(|pod| (pod, clocks::skew(model, pod)))
+        .collect();
+    if let [(_, Some(first)), others @ ..] = skews.as_slice()
+        && !others.is_empty()
+        && others
+            .iter()
+            .all(|(_, skew)| skew.is_some_and(|skew| skew.is_like(*first)))
+    {
+        let cause =
+            format!("the scheduler's clock is {first} those of the members' hosts");
+        let remedy = Remedy::manual("Set the clock of the scheduler's host");
+        return vec![Condition::of_service(Code::ClockSkew, cause).with([remedy])];
+    }
+    let of_pod = |(pod, skew): (SlotName, Option<ClockSkew>)| {
+        let host = model.state.slots()[pod].hostname()?;
+        let cause = format!("the scheduler's clock is {} that of agent {host}", skew?);
+        let remedy =
+            format!("Synchronize the clocks of agent {host} and of the scheduler's host");
+        Some(Condition::new(Code::ClockSkew, pod, cause).with([Remedy::manual(remedy)]))
+    };
+    skews.into_iter().filter_map(of_pod).collect()
+}

@@ -1,0 +1,49 @@
+//! Why the scheduler does not manage the members as usual.
+
+use etcd_conditions::{Code, Condition};
+
+use super::other_clusters;
+use crate::model::Model;
+use crate::model::adoption::NotAdopted;
+use crate::model::observed::MesosLink;
+use crate::status::input::{Control, Input};
+use crate::waiting::WaitingReason;
+
+pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
+    let model = input.model;
+    let mut conditions = match input.control {
+        Control::OutdatedState => {
+            return Vec::from_iter(other_clusters::of_outdated_state(model));
+        }
+        Control::AdoptionHeld => {
+            let cause = "the members have a quorum, and are not managed yet";
+            return vec![Condition::of_service(Code::NotManaged, cause)];
+        }
+        Control::EarlierService => vec![earlier_members(model)],
+        Control::Uninstalling | Control::Managed => Vec::new(),
+    };
+    conditions.extend(other_clusters::of_earlier_clusters(model));
+    // The uninstall has no waiting reason of its own while the service waits for something else, such as a master.
+    let is_said = matches!(
+        input.facts.service_waiting,
+        Some(WaitingReason::Uninstalling { .. } | WaitingReason::Uninstalled { .. })
+    );
+    if model.state.uninstall().is_some() && !is_said {
+        conditions.push(Condition::of_service(
+            Code::Uninstalling,
+            "the service is being uninstalled",
+        ));
+    }
+    conditions
+}
+
+/// A scheduler without state asks no member, so it cannot call the service down.
+fn earlier_members(model: &Model) -> Condition {
+    let mut cause = "no member is managed yet, and those of an earlier service may still serve clients".to_owned();
+    if let Some(NotAdopted::HasScheduler(_)) = model.observed.not_adopted
+        && let MesosLink::Disconnected { why } = &model.observed.mesos
+    {
+        cause += &format!(" ({why})");
+    }
+    Condition::of_service(Code::NotManaged, cause)
+}

@@ -1,0 +1,181 @@
+//! Databases that are full or nearly full, and etcd's alarms.
+
+use std::collections::BTreeSet;
+
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy, Report};
+use etcd_launch::{MemberId, SlotName};
+
+use crate::health::alarms::{self, COMPACT_FROM_PERCENT, megabytes};
+use crate::health::{defragmenting, quorum};
+use crate::model::Model;
+use crate::model::alarm::{Alarm, AlarmKind};
+use crate::model::assessment::Assessment;
+
+/// From this share of the quota on, `status` warns.
+const WARNS_FROM_PERCENT: u64 = 80;
+
+/// Snapshots of earlier releases can have an alarm for this member, which does not exist: a restore shut out clients
+/// with it. The ID is the word "restore".
+const HOLDS_WRITES: MemberId = MemberId(0x0072_6573_746f_7265);
+
+pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
+    let state = &model.state;
+    let pods = alarms::full_members(model).into_iter();
+    let told: Vec<String> = pods.map(|pod| describe_usage(model, pod)).collect();
+    if told.is_empty() {
+        return None;
+    }
+    let cause = format!(
+        "the database is full, and etcd refuses writes: {}",
+        told.join(", ")
+    );
+    let is_mended = alarms::is_freeing_space(state);
+    if let Some(pod) = alarms::blocking_member(model).filter(|_| is_mended) {
+        let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
+        let slot = &model.state.slots()[pod];
+        if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {
+            return Some(Condition::of_service(Code::NoSpace, cause));
+        }
+        let remedy = if model.finding(pod).is_only_cut_off() {
+            let check = format!(
+                "Writes depend on {pod}: check the network between it and the scheduler"
+            );
+            Remedy::new(check, [Action::CheckNetwork])
+        } else {
+            Remedy::command(
+                format!("Writes depend on {pod}: bring it back, or run"),
+                Action::replace(pod),
+            )
+        };
+        return Some(Condition::of_service(Code::NoSpace, cause).with([remedy]));
+    }
+    if alarms::is_being_cleared(model, state) {
+        let cause = "the NOSPACE alarm is being cleared, since the databases have enough space again";
+        return Some(Condition::of_service(Code::NoSpace, cause));
+    }
+    if is_mended {
+        let cause =
+            format!("{cause}. Space is being freed, see `plan status maintenance`");
+        return Some(Condition::of_service(Code::NoSpace, cause));
+    }
+    let (free, usage) = (
+        Action::FreeSpace,
+        Action::Show {
+            report: Report::Usage,
+        },
+    );
+    let (cause, advice) = match defragmenting::unsafe_version(
+        model,
+        quorum::voters(state),
+    ) {
+        None => (cause, format!("Run {free}, which deletes old revisions")),
+        Some(version) => (
+            format!("{cause}. {version}"),
+            format!(
+                "Stop the clients that delete keys or hold leases, and run {free}, which deletes old revisions. Then \
+                 upgrade to etcd {} or later",
+                version.fixed_in
+            ),
+        ),
+    };
+    Some(
+        Condition::of_service(Code::NoSpace, cause).with([
+            Remedy::new(advice, [free]),
+            Remedy::new(
+                format!(
+                    "Only if {usage} shows few of them, delete keys, or raise etcd.quota"
+                ),
+                [usage],
+            )
+            .only_if(Precondition::NothingElseHelps),
+        ]),
+    )
+}
+
+fn describe_usage(model: &Model, pod: SlotName) -> String {
+    let quota = alarms::quota(&model.state.slots()[pod]).unwrap_or_default();
+    match model.readings(pod) {
+        Some(readings) => alarms::fullness(
+            pod,
+            readings.db_size_bytes(),
+            readings.db_size_in_use_bytes(),
+            quota,
+        ),
+        None => format!("{pod} has raised the alarm and does not answer"),
+    }
+}
+
+/// Warns of the member that is closest to its quota. Everyone who may read the status sees this, so it names no key and
+/// no prefix.
+pub(super) fn near_quota(model: &Model) -> Option<Condition> {
+    // An automatic compaction leaves a large file, whose space etcd reuses.
+    let has_compacted = !model.target.keeps_history
+        && model.state.maintenance().reclaim.compaction.is_some();
+    let usage = model.last_answers().filter_map(|(pod, answer)| {
+        let quota = alarms::quota(&model.state.slots()[pod])?;
+        let in_use = answer.db_size_in_use_bytes;
+        if has_compacted && in_use * 100 < quota * COMPACT_FROM_PERCENT {
+            return None;
+        }
+        Some((
+            answer.db_size_bytes * 100 / quota.max(1),
+            pod,
+            quota,
+            in_use,
+        ))
+    });
+    let (percent, pod, quota, in_use) = usage.max()?;
+    if percent < WARNS_FROM_PERCENT {
+        return None;
+    }
+    let cause = format!(
+        "The database of {pod} fills {percent} % of etcd.quota ({} MB, {} MB in use). `usage` shows what fills it",
+        megabytes(quota),
+        megabytes(in_use),
+    );
+    Some(Condition::of_service(Code::DatabaseFillsUp, cause))
+}
+
+/// Lists the errors that members report. Every member reports the same alarms, so each alarm is listed once.
+pub(super) fn reported_errors(model: &Model) -> Vec<Condition> {
+    let mut raised = BTreeSet::new();
+    let mut others = Vec::new();
+    for (pod, answer) in model.last_answers() {
+        for error in &answer.errors {
+            match Alarm::parse(error) {
+                Some(alarm) => {
+                    raised.insert(alarm);
+                }
+                None => others.push(format!("{pod}: {}", error.trim())),
+            }
+        }
+    }
+    let causes = raised
+        .iter()
+        .map(|alarm| describe_alarm(model, alarm))
+        .chain(others);
+    causes
+        .map(|cause| Condition::of_service(Code::Alarm, cause))
+        .collect()
+}
+
+fn describe_alarm(model: &Model, alarm: &Alarm) -> String {
+    let Alarm { kind, member_id } = alarm;
+    let pod = match alarms::pod_of(model, alarm) {
+        Some(pod) => pod.to_string(),
+        None => "not a member of this service".to_owned(),
+    };
+    let advice = match kind {
+        AlarmKind::NoSpace => {
+            ": the database is full, so etcd refuses writes. Free space with `defragment --free-space`."
+        }
+        _ if *member_id == HOLDS_WRITES => {
+            ": a restore by release 1.0.0 has blocked writes. The scheduler clears the alarm."
+        }
+        _ => "",
+    };
+    format!(
+        "alarm {} of member {member_id} ({pod}){advice}",
+        kind.as_str()
+    )
+}

@@ -1,0 +1,122 @@
+//! What `status` says about the tasks of a cluster or of members that the persisted state has never known.
+
+use std::collections::BTreeSet;
+
+use etcd_conditions::{Candidate, Code, Condition, Pod, Precondition, Remedy, Verdict};
+use etcd_launch::ClusterId;
+
+use crate::health::newer_members;
+use crate::health::other_clusters::{self, Hold};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::task_list::LabelledTask;
+use crate::status::candidates;
+
+const ADOPT: &str = "stop the scheduler, move its state aside, and start it again, so that it adopts that cluster. See \
+    \"An older state\" in recovery/scheduler-loss.md of the manual";
+
+/// The fault of a service whose state may be out of date, and whose members are held back for that.
+pub(super) fn of_outdated_state(model: &Assessment<'_>) -> Option<Condition> {
+    of_later_cluster(model).or_else(|| of_newer_members(model))
+}
+
+/// The fault of a state that lacks some of its cluster's members.
+fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
+    let mut tasks: Vec<&LabelledTask> = newer_members::tasks(model).collect();
+    tasks.sort_by_key(|task| task.pod);
+    let cluster = tasks.first()?.cluster_id;
+    let cause = format!(
+        "cluster {cluster} has members on {} that the scheduler's state has never had, so that state may be an older \
+         copy. No member is stopped, started, added or removed",
+        hosts(model, &tasks)
+    );
+    let adopt = Remedy::manual(format!(
+        "To continue with all members of cluster {cluster}, {ADOPT}"
+    ));
+    let mut condition = Condition::of_service(Code::OtherCluster, cause).with([adopt]);
+    condition.candidates = tasks.iter().map(|task| row(model, task)).collect();
+    Some(candidates::attach(model, condition))
+}
+
+/// The fault of a state from before a restore or reseed, with the copies of both clusters.
+fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
+    let Some(Hold::LaterCluster(later)) = other_clusters::hold(model) else {
+        return None;
+    };
+    let tasks = tasks_of(model, later);
+    let cause = format!(
+        "cluster {later} has tasks on {}, but the scheduler's state has {}, and may be an older copy. So no member \
+         is stopped or started",
+        hosts(model, &tasks),
+        recorded(model)
+    );
+    let adopt = Remedy::manual(format!("To continue with cluster {later}, {ADOPT}"));
+    let give_up = Remedy::manual(format!(
+        "Only if the data of cluster {later} is not needed: end its tasks, and the recorded members start"
+    ));
+    let mut condition = Condition::of_service(Code::OtherCluster, cause)
+        .with([adopt, give_up.only_if(Precondition::DataNotNeeded)]);
+    if !tasks.iter().any(|task| task.is_reachable) {
+        condition.impact = Verdict::Down;
+    }
+    condition.candidates = tasks.iter().map(|task| row(model, task)).collect();
+    Some(candidates::attach(model, condition))
+}
+
+/// A notice for each cluster whose tasks run on, and hold nothing back.
+pub(super) fn of_earlier_clusters(model: &Assessment<'_>) -> Vec<Condition> {
+    let running = other_clusters::spared(model).filter(|task| task.is_reachable);
+    let clusters: BTreeSet<ClusterId> = running.map(|task| task.cluster_id).collect();
+    let describe = |cluster| {
+        let cause = format!(
+            "The earlier cluster {cluster} has tasks on {}, which may serve old data. They are stopped as soon as {} serves",
+            hosts(model, &tasks_of(model, cluster)),
+            recorded(model)
+        );
+        Condition::of_service(Code::MemberNote, cause)
+    };
+    clusters.into_iter().map(describe).collect()
+}
+
+fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m LabelledTask> {
+    let tasks = other_clusters::spared(model).filter(|task| task.cluster_id == cluster);
+    let mut tasks: Vec<&LabelledTask> = tasks.collect();
+    tasks.sort_by_key(|task| task.pod);
+    tasks
+}
+
+fn recorded(model: &Model) -> String {
+    match model.state.cluster().id() {
+        Some(cluster) => format!("cluster {cluster}"),
+        None => "another cluster".to_owned(),
+    }
+}
+
+fn hosts(model: &Model, tasks: &[&LabelledTask]) -> String {
+    let hosts: Vec<String> = tasks.iter().map(|task| host(model, task)).collect();
+    hosts.join(", ")
+}
+
+/// The master does not list the name of an agent that it does not reach.
+fn host(model: &Model, task: &LabelledTask) -> String {
+    let agents = model.observed.agents.as_ref();
+    match agents.and_then(|agents| agents.get(&task.agent_id)) {
+        Some(agent) => agent.hostname.0.clone(),
+        None => task.agent_id.0.clone(),
+    }
+}
+
+fn row(model: &Model, task: &LabelledTask) -> Candidate {
+    let obstacle = if task.is_reachable {
+        "running, not managed"
+    } else {
+        "unreachable"
+    };
+    Candidate {
+        name: format!("{} on {}", task.pod, host(model, task)),
+        pod: Some(Pod(task.pod)),
+        cluster_id: Some(task.cluster_id.to_string()),
+        obstacle: Some(obstacle.to_owned()),
+        ..Candidate::default()
+    }
+}

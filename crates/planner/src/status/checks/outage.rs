@@ -1,0 +1,321 @@
+//! Why no member serves, and how the cluster comes back.
+
+use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Verdict};
+use etcd_launch::SlotName;
+
+use super::{certificates, members, risks};
+use crate::changes::lifecycle::choice::{self, Step};
+use crate::changes::lifecycle::selection::Doubt;
+use crate::copies;
+use crate::floor::plan_order;
+use crate::health::quorum_loss::{self, Outage};
+use crate::health::{links, quorum};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::finding::ProbeResult;
+use crate::model::member_status::Symptom;
+use crate::model::state::Lifecycle;
+use crate::status::candidates;
+use crate::status::input::Input;
+use crate::status::remedies::{hosts, recovery};
+use crate::waiting::{WaitingReason, group_by_error};
+
+pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
+    let outage = condition(input.model).filter(|outage| {
+        let trouble = input.trouble.as_ref();
+        !trouble.is_some_and(|trouble| trouble.explains_outage(outage))
+    });
+    outage
+        .into_iter()
+        .chain(without_cluster(input.model))
+        .collect()
+}
+
+/// The condition of a formed cluster that serves nobody, unless its members only start or restart as planned.
+fn condition(model: &Assessment<'_>) -> Option<Condition> {
+    let (cause, remedies) = match quorum_loss::unplanned_outage(model)? {
+        Outage::CertificatesRejected(pod) => return certificates::outage(model, pod),
+        Outage::AuthenticationRejects => return Some(authentication_rejects()),
+        Outage::ShutOut { is_served, silent } => {
+            return Some(shut_out(model, is_served, silent));
+        }
+        _ if model.state.lifecycle() == Lifecycle::Adopting
+            && let Some(advice) = of_adoption(model) =>
+        {
+            advice
+        }
+        Outage::AllDataLost => (
+            "the data of all members is lost".to_owned(),
+            recovery::remedies(model),
+        ),
+        Outage::HostsMoved => {
+            let cause = "the hosts have other addresses than before, so the members do not find each other";
+            (cause.to_owned(), recovery::remedies(model))
+        }
+        Outage::PeerLinkDown => {
+            let link = risks::failed_links(model).into_iter().next()?;
+            (link.cause, link.remedies)
+        }
+        Outage::NoLeader {
+            answering,
+            pod,
+            symptom,
+        } => (
+            format!("{answering} voters answer, but {pod} {symptom}, and none serves"),
+            without_leader(model, pod)?,
+        ),
+        Outage::TooFewVoters { up, down } => {
+            let voters = quorum::voter_count(&model.state);
+            let needed = quorum::majority(voters);
+            (
+                format!("{up} of {voters} voters are up, and {needed} are needed"),
+                bring_back_voters(model, up, &down),
+            )
+        }
+    };
+    let outage = Condition::of_service(Code::NoQuorum, format!("no quorum: {cause}"))
+        .with(resume_first(model, remedies));
+    Some(candidates::attach(model, outage))
+}
+
+fn shut_out(
+    model: &Assessment<'_>,
+    is_served: bool,
+    silent: Vec<(SlotName, String)>,
+) -> Condition {
+    let members = group_by_error(&silent);
+    let (cause, remedies) =
+        WaitingReason::ShutOut { is_served, silent }.cause_and_remedies();
+    match seen_failing(model, &quorum::voters(&model.state)) {
+        Some(failing) if !is_served => {
+            let cause =
+                format!("{failing}, and the scheduler gets no answer from {members}");
+            // The silent ones could have a quorum behind a firewall, but all that can be seen is an outage.
+            Condition {
+                impact: Verdict::Down,
+                ..Condition::of_service(Code::ShutOut, cause).with(remedies)
+            }
+        }
+        _ => Condition::of_service(Code::ShutOut, cause).with(remedies),
+    }
+}
+
+fn without_leader(model: &Assessment<'_>, pod: SlotName) -> Option<Vec<Remedy>> {
+    let port = model.placement(pod)?.needs.peer_port;
+    let logs = Action::logs(pod);
+    let check = format!(
+        "Check port {port} between the members' hosts, and their disks. Then read {logs}"
+    );
+    let mut remedies = vec![Remedy::new(check, [Action::CheckNetwork, logs])];
+    remedies.extend(hosts::repairs(model, model.pods()));
+    let running = model
+        .pods()
+        .filter(|pod| quorum_loss::runs_within_reach(model, *pod));
+    remedies.extend(hosts::restart_remedy(model, running));
+    Some(remedies)
+}
+
+/// Advises a recovery only if too few voters can come back, since a recovery may lose the newest writes.
+fn bring_back_voters(
+    model: &Assessment<'_>,
+    up: usize,
+    down: &[(SlotName, String)],
+) -> Vec<Remedy> {
+    let needed = quorum::majority(quorum::voter_count(&model.state));
+    let with_data = quorum_loss::voters_with_data(&model.state);
+    let has_enough_data = with_data.len() >= needed;
+    let can_return = has_enough_data && !quorum_loss::is_deadlocked(model);
+    let mut remedies = hosts::repairs(model, model.pods());
+    if can_return || hosts::is_being_restored(model) {
+        remedies.push(Remedy::manual(format!(
+            "Bring back {} of: {}. The cluster then continues by itself",
+            needed.saturating_sub(up),
+            listed(model, down.iter())
+        )));
+        remedies.extend(
+            with_data
+                .iter()
+                .filter_map(|pod| hosts::if_host_is_lost(model, *pod)),
+        );
+        remedies.extend(
+            down.iter()
+                .find_map(|(pod, _)| if_port_is_blocked(model, *pod)),
+        );
+        let mut running = with_data;
+        running.retain(|pod| quorum_loss::runs_within_reach(model, *pod));
+        // With fewer, the silent ones only wait for a quorum.
+        if running.len() >= needed {
+            remedies.extend(hosts::restart_remedy(model, running.into_iter()));
+        }
+    } else if remedies.is_empty() {
+        let gone = down.iter().filter(|(pod, _)| !with_data.contains(pod));
+        remedies.push(Remedy::manual(if has_enough_data {
+            "All members with data have run for minutes without electing a leader"
+                .to_owned()
+        } else {
+            format!("Too many are permanently gone: {}", listed(model, gone))
+        }));
+        remedies.extend(recovery::remedies(model));
+    } else {
+        remedies.extend(hosts::as_last_resort(recovery::remedies(model)));
+    }
+    remedies
+}
+
+/// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
+fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
+    let ranking = copies::rank(model);
+    let is_selected = model.state.cluster().selected().is_some();
+    let choice = choice::choose(model, &model.state, &ranking);
+    let doubt = match choice.doubt {
+        Some(doubt) if is_selected || !matches!(choice.step, Step::Start { .. }) => doubt,
+        None if is_selected => return None,
+        _ => {
+            return Some(("the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(), vec![Remedy::manual(recovery::WAITING_FOR_MEMBERS)]));
+        }
+    };
+    let why = match doubt {
+        Doubt::NoReadableVolume if ranking.iter().next().is_some() => return None,
+        Doubt::NoReadableVolume => "no volume has data".to_owned(),
+        Doubt::NewerCluster { found, newer } => format!(
+            "it starts no volume of cluster {found}, because cluster {newer} ran later"
+        ),
+        Doubt::TaskElsewhere { found, pod } => format!(
+            "it does not start the volume of {pod} from cluster {found}, because that pod last ran on another one, which may have a newer cluster"
+        ),
+        Doubt::Minority { found } => {
+            format!("too few volumes of cluster {found} can be read for a quorum")
+        }
+    };
+    let repairs = hosts::repairs(model, model.pods());
+    let mut recovery = recovery::remedies(model);
+    if !repairs.is_empty() {
+        recovery = hosts::as_last_resort(recovery);
+    }
+    Some((
+        format!("the scheduler has lost its state, and {why}"),
+        [repairs, recovery].concat(),
+    ))
+}
+
+/// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
+fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+    let (_, report) = links::report(model, pod)?;
+    let is_silent = model.status(pod).symptom() == Some(Symptom::NoAnswer);
+    let port = model.placement(pod)?.needs.client_port;
+    (is_silent && report.diagnostics.process.is_none()).then(|| {
+        let text =
+            format!("If their etcd runs, check that no firewall blocks port {port}");
+        Remedy::new(text, [Action::CheckNetwork])
+    })
+}
+
+/// What the first voter that is heard of, or its executor, says against a quorum.
+fn seen_failing(model: &Assessment<'_>, voters: &[SlotName]) -> Option<String> {
+    let answering = voters
+        .iter()
+        .find_map(|pod| match model.finding(*pod).probe {
+            ProbeResult::Faulty(symptom) => Some((pod, symptom)),
+            _ => None,
+        });
+    let witnessed = || {
+        let pod = voters
+            .iter()
+            .find(|pod| model.finding(**pod).fails_executor)?;
+        Some(format!("{pod} does not serve its own executor"))
+    };
+    answering
+        .map(|(pod, symptom)| format!("{pod} {symptom}"))
+        .or_else(witnessed)
+}
+
+fn listed<'b>(
+    model: &Assessment<'_>,
+    pods: impl Iterator<Item = &'b (SlotName, String)>,
+) -> String {
+    let unmanaged = model.state.unmanaged_voters();
+    let entries: Vec<String> = pods
+        .map(|(pod, why)| format!("{pod} ({why})"))
+        .chain(unmanaged.map(|member| format!("{member} (added manually)")))
+        .collect();
+    entries.join(", ")
+}
+
+fn authentication_rejects() -> Condition {
+    let cause = "clients are served, but etcd authentication is enabled and rejects the scheduler. It \
+                 repairs, changes and saves nothing";
+    Condition::of_service(Code::UsersAreOn, cause).with([
+        Remedy::command("Run", Action::DisableAuthentication),
+        Remedy::manual(
+            "If clients need authentication, set etcd.auth_enabled after that",
+        ),
+    ])
+}
+
+/// What the service does while it has no cluster.
+fn without_cluster(model: &Model) -> Option<Condition> {
+    let cause = match model.state.lifecycle() {
+        Lifecycle::Adopting
+        | Lifecycle::Running
+        | Lifecycle::Staging
+        | Lifecycle::Joining => {
+            return None;
+        }
+        Lifecycle::Absent if model.observed.not_adopted.is_some() => {
+            "the members of an earlier service are down"
+        }
+        Lifecycle::Absent if !model.state.has_begun() && model.session().is_none() => {
+            "the scheduler has no state, and has yet to look for earlier members"
+        }
+        Lifecycle::Absent | Lifecycle::Bootstrapping | Lifecycle::AbandoningBootstrap => {
+            "no cluster yet"
+        }
+        Lifecycle::Switching(_) | Lifecycle::CheckingSource(_) => {
+            "the members restart for a restore"
+        }
+        Lifecycle::RollingBack(_) => "the members restart to roll a restore back",
+        Lifecycle::AwaitingSource(_) => {
+            // Only an operator ends this, so it comes before what single pods wait for.
+            let cause = "a restore has failed after the members had stopped for it";
+            let failed = Condition::of_service(Code::NoQuorum, cause)
+                .with(recovery::remedies(model));
+            return Some(candidates::attach(model, failed));
+        }
+    };
+    Some(Condition::of_service(Code::NoCluster, cause))
+}
+
+/// A paused member is the vote that is easiest to bring back. While `recovery` is paused, no member comes back by itself.
+fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy> {
+    let mut slots = model.state.slots().iter();
+    let paused =
+        slots.find(|(_, slot)| slot.paused().is_some() && !slot.is_being_compared());
+    if let Some((pod, _)) = paused {
+        return vec![Remedy::command("Run", Action::ResumePod { pod: Pod(pod) })];
+    }
+    let is_away = |pod| members::is_agent_away(model, pod);
+    let held = model.pods().find_map(|pod| {
+        if is_away(pod) {
+            plan_order::obstacle_to_repair(&model.state, pod)
+        } else {
+            plan_order::obstacle_to_launch(&model.state, pod).filter(|_| !model.runs(pod))
+        }
+    });
+    let Some(WaitingReason::Interrupted { part, .. }) = held else {
+        return remedies;
+    };
+    let resume = part.resume_action();
+    if model.pods().any(is_away) {
+        // With a quorum, service.replace_after would replace a member whose host is only late.
+        let text = format!(
+            "Stopped members start only after {resume}. Run that once all agents are back, or if one is permanently lost"
+        );
+        remedies.insert(remedies.len().min(1), Remedy::manual(text));
+    } else {
+        remedies.insert(
+            0,
+            Remedy::command("Let the stopped members start with", resume),
+        );
+    }
+    remedies
+}

@@ -1,0 +1,85 @@
+//! Whether the service could be rebuilt from the backup store and the files that its operator keeps.
+
+use etcd_conditions::{Action, Code, Condition, Remedy};
+use etcd_config::Signer;
+
+use super::risk;
+use crate::model::Model;
+use crate::status::facts::ComponentFacts;
+
+pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+    let rebuild = &facts.rebuild;
+    let mut conditions = Vec::from_iter(missing_copy(model, facts));
+    conditions.extend(rebuild.copy_failure.iter().map(|why| {
+        Condition::of_service(
+            Code::StateCopyFails,
+            format!("The CAs and options cannot be copied to the backup store: {why}"),
+        )
+        .with([Remedy::manual(
+            "Correct that, and the scheduler tries again by itself",
+        )])
+    }));
+    if !rebuild.has_key || facts.process.is_on_dcos {
+        return conditions;
+    }
+    if !rebuild.changed_files.is_empty() {
+        let cause = format!(
+            "Your copy of the scheduler's files is outdated: {} changed. Copy them off this host again first",
+            rebuild.changed_files.join(", ")
+        );
+        conditions.push(risk(Code::KeptFilesOutdated, cause, Action::MarkFilesKept));
+    }
+    if rebuild.is_store_overridden {
+        let cause = "The options file lacks the backup.store or backup.credentials in use, so a rebuild would not find the backups";
+        let remedy = Remedy::manual(
+            "Write both into that file and your copy of it, and restart the schedulers",
+        );
+        conditions
+            .push(Condition::of_service(Code::KeptFilesOutdated, cause).with([remedy]));
+    }
+    conditions
+}
+
+fn missing_copy(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
+    let has_store = facts.options.backup.store.is_some();
+    let has_cas = model.target.tls.has_certificates()
+        && facts.options.signer() == Signer::Scheduler;
+    // DC/OS keeps the options. Without a store, `local_backups` comes first.
+    if has_store && facts.rebuild.has_key
+        || !has_cas && (facts.process.is_on_dcos || !has_store)
+    {
+        return None;
+    }
+    let cause = if has_cas {
+        "The CAs and options are in no backup, so a loss of the scheduler's state locks out all clients"
+    } else {
+        "The options are in no backup, so a loss of the scheduler's state undoes each `update start`"
+    };
+    Some(if has_store {
+        let cause =
+            format!("{cause}. Their copies need a key that you keep off this host");
+        if has_cas {
+            let ((option, key), keep_key) = facts.current_ca_key();
+            risk(
+                Code::NoStateCopy,
+                format!("{cause}. {keep_key}"),
+                facts.set_at_start(&[(option, &key)]),
+            )
+        } else {
+            risk(
+                Code::NoStateCopy,
+                cause,
+                facts.set_at_start(&[facts.new_ca_key()]),
+            )
+        }
+    } else {
+        risk(
+            Code::NoStateCopy,
+            cause,
+            Action::set(&[
+                ("backup.store", "STORE_URL"),
+                ("backup.credentials", "CREDENTIALS"),
+            ]),
+        )
+    })
+}

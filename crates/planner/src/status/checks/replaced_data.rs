@@ -1,0 +1,53 @@
+//! What `status` says about the data that a restore has replaced.
+
+use std::time::Duration;
+
+use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
+
+use crate::changes::restore::saving::to_be_saved;
+use crate::model::Model;
+use crate::model::state::PersistedState;
+use crate::model::time::Timestamp;
+
+const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+
+/// Points to the safety backup with writes that a recovery has left behind. Only the scheduler knows its ID.
+pub(super) fn newer_data(
+    state: &PersistedState,
+    now: Timestamp,
+    safety_backup: &str,
+) -> Option<Condition> {
+    let saved_at = state.restore()?.saved_newer_data_at?;
+    let cause = format!(
+        "A volume had newer log entries than the data that the cluster began with. They are in the safety backup {safety_backup}"
+    );
+    let remedy = Remedy::manual(format!(
+        "Compare it with `backup diff {safety_backup} now`. To add the missing keys and keep later writes, run \
+         `restore {safety_backup} --all-keys --only-missing`. Otherwise this warning ends after a day"
+    ));
+    (now.since(saved_at) < NEWER_DATA_IS_SHOWN_FOR)
+        .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
+}
+
+/// Names unsaved data and where it is, for `status`.
+pub(super) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
+    let state = &model.state;
+    to_be_saved(state).map(|data| {
+        let copies = state.copies_of(data);
+        let mut volumes: Vec<String> = copies.unsaved().map(|(volume, _)| format!("{} on {}", volume.pod(), volume.placement().hostname)).collect();
+        volumes.dedup();
+        let (id, volumes) = (data.cluster_id, volumes.join(", "));
+        let kept = format!(
+            "The data from before a restore (cluster {id}) is in no backup yet. It is kept on the volumes \
+             of {volumes}"
+        );
+        match &data.failures.last {
+            None => Condition::of_service(Code::MemberNote, kept),
+            Some(why) => {
+                let cause = format!("{kept}. The scheduler keeps trying to save it: {why}");
+                let discard = Remedy::command("To delete it instead, run", Action::DiscardKeptData);
+                Condition::of_service(Code::UnsavedData, cause).with([discard.only_if(Precondition::DataNotNeeded)])
+            }
+        }
+    })
+}

@@ -1,0 +1,268 @@
+//! The production check of the cluster's options.
+
+use std::collections::BTreeMap;
+
+use crate::health::alarms::megabytes;
+use crate::model::Model;
+use crate::model::overrides::PlanName;
+use crate::model::target::Target;
+use crate::status::facts::ComponentFacts;
+use etcd_conditions::{Action, Code, Condition, PlanCommand, Pod};
+use etcd_config::Signer;
+use etcd_launch::spec::AutoCompaction;
+use etcd_launch::{SlotName, TlsStage};
+
+use super::risk;
+
+pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+    [
+        access(model, facts),
+        availability(model, facts),
+        database(model),
+    ]
+    .concat()
+}
+
+fn database(model: &Model) -> Vec<Condition> {
+    let target = &model.target;
+    let mut conditions = Vec::new();
+    if target.keeps_history && target.tuning.auto_compaction.is_none() {
+        conditions.push(risk(
+            Code::NoCompaction,
+            "Compaction is off, so history fills the quota and writes then fail",
+            Action::set(&[("etcd.reclaim_history", "true")]),
+        ));
+    }
+    conditions.extend(unsafe_compaction(target));
+    let largest = model
+        .last_answers()
+        .map(|(_, answer)| answer.db_size_bytes)
+        .max();
+    let (size, memory) = (megabytes(largest.unwrap_or_default()), target.needs.mem.0);
+    if size > memory {
+        let cause = format!(
+            "The database has {size} MB and a member {memory} MB of memory, so reads wait for the disk and a start takes minutes"
+        );
+        let enough = (size * 3 / 2).next_multiple_of(256).to_string();
+        conditions.push(risk(
+            Code::DatabaseExceedsMemory,
+            cause,
+            Action::set(&[("node.mem", &enough)]),
+        ));
+    }
+    conditions
+}
+
+/// etcd compacts at any revision, whereas the scheduler avoids those at which keys are lost.
+fn unsafe_compaction(target: &Target) -> Option<Condition> {
+    let option = match target.tuning.auto_compaction? {
+        AutoCompaction::Revisions(_) => "etcd.auto_compaction_revisions",
+        AutoCompaction::Seconds(_) => "etcd.auto_compaction_period",
+    };
+    let mut changes = vec![(option, "0")];
+    if target.keeps_history {
+        changes.push(("etcd.reclaim_history", "true"));
+    }
+    let cause = format!(
+        "{option} enables etcd's own compaction, which can crash all members and lose keys after a transaction \
+         that deletes with --from-key and puts the same keys again (etcd#22376). The scheduler's compaction avoids that bug"
+    );
+    Some(risk(Code::UnsafeCompaction, cause, Action::set(&changes)))
+}
+
+/// Each step needs the one before it.
+fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+    let target = &model.target;
+    let mut conditions = Vec::from_iter(encryption(model, facts));
+    if !target.tuning.client_cert_auth {
+        let cause = "Anyone who reaches a member can read and write all keys. Enable TLS and give each client a certificate (`tls issue`) first";
+        conditions.push(risk(
+            Code::NoClientCertificates,
+            cause,
+            Action::set(&[("etcd.client_cert_auth", "true")]),
+        ));
+    }
+    if !target.authentication {
+        let cause = "Authentication is off, so every client has full access. Require client certificates and give each client a user with a role first";
+        conditions.push(risk(
+            Code::NoAuth,
+            cause,
+            Action::set(&[("etcd.auth_enabled", "true")]),
+        ));
+    }
+    if target.user == "root" {
+        let cause = "etcd runs as root. Changing `service.user` replaces the members, one at a time";
+        conditions.push(risk(
+            Code::RunsAsRoot,
+            cause,
+            Action::set(&[("service.user", "nobody")]),
+        ));
+    }
+    conditions
+}
+
+fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
+    let (target, state) = (&model.target, &model.state);
+    if facts.options.signer() == Signer::Members {
+        return Some(self_signed(model, facts));
+    }
+    if target.tls == TlsStage::Off {
+        let mut with_tls = facts.options.clone();
+        with_tls.etcd.tls_enabled = true;
+        let lacks_ca_key = with_tls
+            .check()
+            .0
+            .iter()
+            .any(|problem| problem.option == "scheduler.ca_key_file");
+        let enable = ("etcd.tls_enabled", "true");
+        let fix = if lacks_ca_key {
+            facts.set_at_start(&[enable, facts.new_ca_key()])
+        } else {
+            Action::set(&[enable])
+        };
+        return Some(risk(
+            Code::NoTls,
+            "Client and peer traffic is not encrypted",
+            fix,
+        ));
+    }
+    let mut launch_configs = state
+        .slots()
+        .values()
+        .filter_map(|slot| slot.last_launch_config());
+    launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
+        let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
+        risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
+    })
+}
+
+/// The CA can change only while no member has certificates.
+fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
+    let (target, state) = (&model.target, &model.state);
+    let (step, fix) = if target.tls != TlsStage::Off {
+        (
+            "To change to a CA, disable TLS first",
+            Action::set(&[("etcd.tls_enabled", "false")]),
+        )
+    } else if state
+        .launch_configs()
+        .any(|launch_config| launch_config.tls.has_certificates())
+    {
+        (
+            "When the plan switch-tls pauses, move all clients to http first",
+            Action::plan(PlanCommand::Resume, PlanName::SwitchTls),
+        )
+    } else {
+        (
+            "TLS is off; change to a CA before you enable it",
+            facts.set_at_start(&[("etcd.use_auto_tls", "false")]),
+        )
+    };
+    risk(
+        Code::SelfSigned,
+        format!("Self-signed certificates authenticate nobody. {step}"),
+        fix,
+    )
+}
+
+fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
+    let (target, state) = (&model.target, &model.state);
+    let mut zones: BTreeMap<Option<&str>, Vec<SlotName>> = BTreeMap::new();
+    for (pod, slot) in state.slots().iter().filter(|(pod, _)| !pod.is_leaving()) {
+        if let Some(place) = slot.placement() {
+            zones
+                .entry(place.domain.as_ref().map(|domain| domain.zone.as_str()))
+                .or_default()
+                .push(pod);
+        }
+    }
+    let mut conditions = Vec::new();
+    if target.members == 1 {
+        conditions.push(risk(
+            Code::OneMember,
+            "A single member tolerates no failure",
+            Action::set(&[("node.count", "3")]),
+        ));
+    } else if let Some((zone, pods)) = zones
+        .iter()
+        .find(|(_, pods)| 2 * pods.len() > target.members.into())
+    {
+        let cause = match zone {
+            Some(zone) => format!("{} of {} members are in zone {zone}, so its loss costs the quorum", pods.len(), target.members),
+            None => "The agents have no fault domain (--domain), so all members may be in one zone".to_owned(),
+        };
+        let fix = Action::ReplacePod {
+            pod: Pod(pods[pods.len() - 1]),
+            elsewhere: true,
+        };
+        conditions.push(risk(
+            Code::OneZone,
+            format!("{cause}. Provide an agent in a zone without a member first"),
+            fix,
+        ));
+    }
+    conditions.extend(state_on_one_disk(model, facts));
+    conditions
+}
+
+fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
+    if facts.options.scheduler.zookeeper.is_some() {
+        return None;
+    }
+    let mut cause = if facts.process.has_temporary_sandbox {
+        "The scheduler's state, including the CAs, is in its sandbox, and is lost with each restart. Also after this update, the next scheduler has to adopt the members"
+    } else {
+        "The scheduler's state, including the CAs, is on one disk. A restart with this option moves it to ZooKeeper"
+    }
+    .to_owned();
+    let mut options = vec![("scheduler.zookeeper", "ZK_URL")];
+    let ((key_option, key), keep_key) = facts.current_ca_key();
+    let has_cas = model.target.tls.has_certificates()
+        && facts.options.signer() == Signer::Scheduler;
+    if has_cas && !facts.rebuild.has_key {
+        options.insert(0, (key_option, &key));
+        cause = format!("{cause}. {keep_key}");
+    }
+    Some(risk(
+        Code::StateOnOneDisk,
+        cause,
+        facts.set_at_start(&options),
+    ))
+}
+
+/// The commands that set options differ between DC/OS and plain Mesos.
+impl ComponentFacts {
+    /// The option that names the CA encryption key, with a placeholder. The package has no option for a file.
+    pub(super) fn new_ca_key(&self) -> (&'static str, &'static str) {
+        if self.process.is_on_dcos {
+            ("etcd.tls_ca_key_uri", "KEY_URL")
+        } else {
+            ("scheduler.ca_key_file", "KEY_FILE")
+        }
+    }
+
+    /// The option and value that keep the key with which the CAs are encrypted now, and a sentence
+    /// that says so. With any other key, no member could start again.
+    pub(super) fn current_ca_key(&self) -> ((&'static str, String), String) {
+        let file = self.certificates.default_key_file.display().to_string();
+        let (option, placeholder) = self.new_ca_key();
+        if self.process.is_on_dcos {
+            let step = format!(
+                "Keep the current key: serve the scheduler's file {file} at {placeholder} first"
+            );
+            ((option, placeholder.to_owned()), step)
+        } else {
+            ((option, file), "Keep the current key".to_owned())
+        }
+    }
+
+    /// The command for options that only a start of the scheduler changes.
+    pub(super) fn set_at_start(&self, options: &[(&str, &str)]) -> Action {
+        match Action::set(options) {
+            Action::SetOptions { options } if !self.process.is_on_dcos => {
+                Action::RestartScheduler { options }
+            }
+            on_dcos => on_dcos,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! What every check reads.
+
+use crate::health::other_clusters;
+use crate::model::adoption::NotAdopted;
+use crate::model::assessment::Assessment;
+use crate::plans::PlanView;
+use crate::status::checks::scheduler_host::HostTrouble;
+use crate::status::facts::SchedulerFacts;
+use crate::waiting::WaitingReason;
+
+pub(super) struct Input<'a> {
+    pub(super) model: &'a Assessment<'a>,
+    pub(super) facts: &'a SchedulerFacts,
+    pub(super) plans: &'a [PlanView],
+    pub(super) control: Control,
+    /// Trouble on the scheduler's own host that makes its requests to members fail.
+    pub(super) trouble: Option<HostTrouble>,
+}
+
+/// How far the scheduler is in control of the members. It decides which checks would tell the truth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Control {
+    /// The state may be an older copy. Advice that follows from it could destroy the current data.
+    OutdatedState,
+    /// Members with a quorum are not adopted yet. The state lacks their IDs, so checks would take them for failed.
+    AdoptionHeld,
+    /// The scheduler has no state and has found an earlier service, whose members it does not probe.
+    EarlierService,
+    /// The members are being removed, so their absence is no fault.
+    Uninstalling,
+    Managed,
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(
+        model: &'a Assessment<'a>,
+        facts: &'a SchedulerFacts,
+        plans: &'a [PlanView],
+    ) -> Self {
+        let control = Control::of(model, facts);
+        let trouble = match control {
+            Control::Managed => HostTrouble::find(model),
+            _ => None,
+        };
+        Input {
+            model,
+            facts,
+            plans,
+            control,
+            trouble,
+        }
+    }
+}
+
+impl Control {
+    fn of(model: &Assessment<'_>, facts: &SchedulerFacts) -> Self {
+        let state = &model.state;
+        let is_held = matches!(
+            facts.service_waiting,
+            Some(WaitingReason::NotAdopted { .. })
+        );
+        // If most volumes are missing, the earlier members are known to be down.
+        let may_have_members = !matches!(
+            model.observed.not_adopted,
+            None | Some(NotAdopted::VolumesMissing { .. })
+        );
+        if other_clusters::is_state_outdated(model) {
+            Control::OutdatedState
+        } else if is_held && state.is_adopting() && model.inventory.needed_count.is_some()
+        {
+            Control::AdoptionHeld
+        } else if may_have_members && !state.has_begun() {
+            Control::EarlierService
+        } else if state.uninstall().is_some() {
+            Control::Uninstalling
+        } else {
+            Control::Managed
+        }
+    }
+
+    pub(super) fn is_state_trusted(self) -> bool {
+        !matches!(self, Control::OutdatedState | Control::AdoptionHeld)
+    }
+}

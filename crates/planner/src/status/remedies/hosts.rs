@@ -1,0 +1,206 @@
+//! What an operator can do about a host that is away, a volume that is unusable, or a member that may hang.
+
+use std::time::Duration;
+
+use etcd_conditions::{Action, Pod, Precondition, Remedy};
+use etcd_launch::SlotName;
+
+use crate::health::quorum_loss::{is_host_away, is_not_offered, volume_fault};
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::offer::Hostname;
+use crate::model::overrides::{PlanName, PlanPart};
+use crate::model::state::{Placement, Slot, VolumeFault};
+
+/// After a task has ended, its agent's first offers may still lack the volume.
+const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
+
+/// A restore that has not replaced this cluster yet is the remedy already.
+pub(crate) fn is_being_restored(model: &Assessment<'_>) -> bool {
+    let since = model.state.cluster().since();
+    model.state.restore().is_some_and(|restore| {
+        restore.is_under_way() && since.is_some_and(|since| since < restore.since)
+    })
+}
+
+/// How the data on the volumes of these pods may become usable again.
+pub(crate) fn repairs(
+    model: &Assessment<'_>,
+    pods: impl IntoIterator<Item = SlotName>,
+) -> Vec<Remedy> {
+    let (mut remedies, mut forgotten) = (Vec::new(), Vec::new());
+    for pod in pods {
+        let Some(placement) = placement_with_data(model, pod) else {
+            continue;
+        };
+        let task = match volume_fault(model, pod) {
+            None | Some(VolumeFault::Damaged) => continue,
+            Some(VolumeFault::Unwritable | VolumeFault::Unusable) => "Repair the volume",
+            Some(VolumeFault::Missing) if is_being_restored(model) => {
+                remedies
+                    .push(Remedy::manual(format!("The restore gives {pod} new data")));
+                continue;
+            }
+            Some(VolumeFault::Missing)
+                if is_not_offered(model, pod, VOLUME_IS_OFFERED_WITHIN) =>
+            {
+                forgotten.push((pod, placement));
+                "If only a disk is missing, mount it"
+            }
+            Some(VolumeFault::Missing) => "Mount the disk with the missing data",
+        };
+        remedies.push(repair(model, pod, &placement.hostname, task));
+    }
+    // A cluster with a quorum has every write, and a restore would lose the newest ones.
+    let salvage = salvage(&forgotten).filter(|_| !model.has_quorum());
+    salvage.into_iter().chain(remedies).collect()
+}
+
+/// The placement of a member that may have voted, unless its host is given up.
+fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
+    let may_vote = |slot: &&Slot| {
+        let has_started = slot
+            .membership()
+            .enrolled()
+            .is_some_and(|member| member.started);
+        !slot.notes().host_gone && (slot.votes() || has_started)
+    };
+    let slot = model.state.slots().get(pod).filter(may_vote);
+    slot?.placement()
+}
+
+fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
+    // The refusal of a restart would hide the remedies that follow.
+    if model.is_unreachable(pod) {
+        return Remedy::manual(format!(
+            "{task} on agent {host}, and bring the agent back"
+        ));
+    }
+    let restart = Action::RestartPod { pod: Pod(pod) };
+    let text = format!("{task} on agent {host}, then run {restart}");
+    let host = host.0.clone();
+    Remedy::new(text, [Action::RepairHost { host }, restart])
+}
+
+/// How to get at the data of reservations that their agents have forgotten.
+fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
+    let directory = |placement: &Placement| {
+        // Mesos writes the slashes of a role as spaces.
+        let role = placement
+            .role
+            .as_deref()
+            .unwrap_or("ROLE")
+            .replace('/', " ");
+        format!("{role}/{}", placement.volume_id)
+    };
+    let whereabouts = match forgotten {
+        [] => return None,
+        [(pod, placement)] => format!(
+            "Agent {} no longer knows the reservation of {pod}. The data may still be in WORK_DIR/volumes/roles/{} there",
+            placement.hostname,
+            directory(placement)
+        ),
+        several => {
+            let directories: Vec<String> = several
+                .iter()
+                .map(|(_, placement)| {
+                    format!("{} on {}", directory(placement), placement.hostname)
+                })
+                .collect();
+            format!(
+                "The agents no longer know the reservations. The data may still be under WORK_DIR/volumes/roles: {}",
+                directories.join(", ")
+            )
+        }
+    };
+    Some(Remedy::manual(format!(
+        "{whereabouts}. Start etcd with `--force-new-cluster` on a copy of each member's, and restore the snapshot with \
+         the highest revision. Keep the originals, since that drops the last writes that a member did not know as committed"
+    )))
+}
+
+/// A recovery gives up the data that a repair could bring back.
+pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
+    for remedy in &mut remedies {
+        remedy.only_if.get_or_insert(Precondition::NothingElseHelps);
+    }
+    if let Some(first) = remedies.first_mut() {
+        first
+            .text
+            .insert_str(0, "Only if that data is permanently lost: ");
+    }
+    remedies
+}
+
+/// Applies if Mesos does not reach the agent of a pod.
+pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
+    let placement = model.placement(pod)?;
+    let answers = model.responds(pod);
+    (is_host_away(model, pod)
+        && !answers
+        && !placement.notes.host_gone
+        && !is_recovery_paused(model))
+    .then(|| declare_gone(&placement.hostname))
+}
+
+/// An operator pauses the whole plan before switching hosts off, so their absence is no reason to give them up.
+pub(crate) fn is_recovery_paused(model: &Model) -> bool {
+    let recovery = PlanPart::plan(PlanName::Recovery);
+    model.state.overrides().interruption(&recovery).is_some()
+}
+
+/// The advice for a host that may never return.
+pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
+    let gone = Action::AgentGone {
+        host: host.0.clone(),
+    };
+    Remedy::command(format!("If host {host} is permanently lost, run"), gone).only_if(
+        Precondition::HostLost {
+            host: host.0.clone(),
+        },
+    )
+}
+
+/// An election, or the start of a small member, takes less.
+const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
+
+/// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
+pub(crate) fn restart_remedy(
+    model: &Assessment<'_>,
+    pods: impl Iterator<Item = SlotName>,
+) -> Option<Remedy> {
+    let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
+    let silent =
+        pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
+    // An adoption does not know which pods are members, so a second restart helps no more than the first.
+    let is_restarted = |pod: &SlotName| {
+        let launch = model.running(*pod).filter(|launch| launch.follows_stop);
+        let outage = model
+            .observed
+            .without_quorum_since
+            .filter(|_| model.state.is_adopting());
+        launch
+            .zip(outage)
+            .is_some_and(|(launch, since)| launch.issued >= since)
+    };
+    let pod = silent
+        .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())
+        .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
+    // A restart that was requested waits until the other members have started.
+    let is_requested = model
+        .state
+        .slots()
+        .get(pod)
+        .is_some_and(|slot| slot.restart().is_some());
+    (!is_requested).then(|| restart_if_hanging(pod))
+}
+
+pub(crate) fn restart_if_hanging(pod: SlotName) -> Remedy {
+    let pod = Pod(pod);
+    let (logs, restart) = (Action::logs(pod.0), Action::RestartPod { pod });
+    Remedy::new(
+        format!("If {logs} shows no progress, run {restart}"),
+        [logs, restart],
+    )
+    .only_if(Precondition::NoProgress { pod })
+}

@@ -1,0 +1,258 @@
+//! What an operator is advised to do when no quorum can return by itself: the command that recovers the newest copy in
+//! the [ranking](crate::copies), or what has to happen before that is known.
+
+use etcd_conditions::{Action, Pod, Precondition, Remedy};
+use etcd_launch::SlotName;
+
+use super::hosts;
+use crate::changes::lifecycle::backup_comparison::{self, READ_WITHIN, Uncertainty};
+use crate::changes::lifecycle::choice::{self, Step};
+use crate::changes::lifecycle::reseed;
+use crate::changes::restore::{RestoreRefusal, judge, judge_member, judge_unsaved};
+use crate::changes::volumes::save;
+use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume};
+use crate::health::{links, quorum};
+use crate::model::Model;
+use crate::model::state::VolumeFault;
+
+pub(crate) const WAITING_FOR_MEMBERS: &str =
+    "Waiting up to 1 min to see which member has the newest data";
+
+/// The placeholder for a backup that the operator has to choose.
+const ANY_BACKUP: &str = "BACKUP";
+
+/// The command that recovers the newest data, or what has to happen first.
+pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
+    let ranking = copies::rank(model);
+    let choice = choice::choose(model, &model.state, &ranking);
+    let recovery = match (choice.absent, choice.step) {
+        (Some(volume), _) => bring_back(model, volume),
+        (None, Step::Start { .. } | Step::StartFrom(_) | Step::Wait) => {
+            vec![Remedy::manual(WAITING_FOR_MEMBERS)]
+        }
+        (
+            None,
+            Step::Recover {
+                newest,
+                uncertainty,
+            },
+        ) => match uncertainty {
+            None => recover(model, &ranking, newest),
+            // The advice to restore says what has to be repaired.
+            Some(Uncertainty::Unreadable(_)) if newest.is_none() => {
+                recover(model, &ranking, None)
+            }
+            Some(why @ (Uncertainty::Reading | Uncertainty::Unreadable(_))) => {
+                vec![uncertain_backups(why, newest)]
+            }
+            Some(why @ (Uncertainty::Overdue | Uncertainty::UnstoredChanges(_))) => {
+                let recovery = recover(model, &ranking, newest);
+                let mut remedies = vec![uncertain_backups(why, newest)];
+                remedies.extend(hosts::as_last_resort(recovery));
+                remedies
+            }
+        },
+    };
+    save_deleted_files(model)
+        .into_iter()
+        .chain(recovery)
+        .chain(start_over(model, &ranking))
+        .collect()
+}
+
+/// The state may have been lost before the first members had met.
+fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
+    // A minority alone has committed nothing.
+    let (gone, others): (Vec<_>, Vec<_>) =
+        ranking.iter().partition(|copy| copy.access == Access::Gone);
+    let is_unused = others.into_iter().all(KnownCopy::has_had_no_leader)
+        && gone.len() < quorum::majority(quorum::voter_count(&model.state));
+    if !model.state.is_adopting() || !is_unused {
+        return None;
+    }
+    let uninstall = Action::Uninstall {
+        skip_lost_agents: false,
+    };
+    let text =
+        format!("If the service never had data, {uninstall} it and start it again");
+    Some(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData))
+}
+
+fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {
+    let (pod, host) = (volume.pod, &volume.host);
+    if !volume.is_retained {
+        let first =
+            format!("Bring back the host of {pod} first, which may have the newest data");
+        let mut remedies = vec![Remedy::manual(first)];
+        remedies.extend(hosts::if_host_is_lost(model, pod));
+        return remedies;
+    }
+    vec![
+        Remedy::manual(format!(
+            "Bring back host {host} first, whose volume of {pod} may have the newest data"
+        )),
+        hosts::declare_gone(host),
+    ]
+}
+
+/// The command that continues from a copy, or why it would be refused now.
+pub(crate) fn command(
+    model: &Model,
+    ranking: &Ranking,
+    copy: &KnownCopy,
+) -> Result<Action, RestoreRefusal> {
+    match &copy.location {
+        Location::Backup(id) => {
+            let restore = |without_saving| Action::Restore {
+                backup: id.clone(),
+                without_saving,
+            };
+            // The members that are left may be too few for a complete safety backup.
+            let mut volumes = ranking.readable().filter_map(KnownCopy::in_place);
+            let has_member = model.state.cluster().is_formed()
+                && volumes.any(|volume| !volume.is_retained);
+            if has_member {
+                judge_unsaved(model, &[]).map(|()| restore(true))
+            } else {
+                judge(model, &[]).map(|()| restore(false))
+            }
+        }
+        Location::InPlace(volume) | Location::SetAside(volume) => {
+            let pod = Pod(volume.pod);
+            let is_source = match reseed::source(model, ranking, volume.pod) {
+                Some(source) => source == copy,
+                None => copy.in_place().is_some() && !volume.is_retained,
+            };
+            if is_source {
+                judge_member(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
+            } else if save::can_be_saved(model, &volume.reservation) {
+                Ok(Action::SaveVolume { pod })
+            } else {
+                Err(RestoreRefusal::DataUnusable(volume.pod))
+            }
+        }
+    }
+}
+
+fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Remedy> {
+    let is_current = |copy: &KnownCopy| {
+        let current = model.state.known_cluster();
+        current.is_none() || copy.cluster == current
+    };
+    let has_volume = ranking.readable().any(|copy| copy.volume().is_some());
+    // Nobody is advised to go back to a backup of a cluster that an operator has replaced, or to repeat a failed restore.
+    let is_repetition = model.state.lifecycle().lacks_source() && !has_volume;
+    let best =
+        best.filter(|copy| copy.volume().is_some() || is_current(copy) && !is_repetition);
+
+    let remedy = match best {
+        None => without_copy(model),
+        Some(copy) => command(model, ranking, copy).map(|action| {
+            let introduction = match action {
+                Action::SaveVolume { .. } => "Save the remaining data as a backup, to restore that afterwards:",
+                Action::Reseed { .. } if !is_current(copy) => "Only data from before a restore is left. To re-bootstrap from it, run",
+                Action::Reseed { .. } => "Re-bootstrap from the remaining data:",
+                _ if has_volume => "A backup is newer than the remaining data:",
+                _ => "Restore the newest backup:",
+            };
+            Remedy::command(introduction, action)
+        }),
+    };
+    let mut remedies = match remedy {
+        Ok(remedy) => vec![remedy],
+        Err(RestoreRefusal::DataUnusable(_)) if let Ok(remedy) = without_copy(model) => {
+            vec![remedy]
+        }
+        Err(refusal) => {
+            let text = format!("The cluster cannot be recovered yet: {refusal}");
+            let fences = model
+                .pods()
+                .filter_map(|pod| hosts::if_host_is_lost(model, pod));
+            return [Remedy::manual(text)].into_iter().chain(fences).collect();
+        }
+    };
+    if ranking.rests_on_clocks() && best.is_some() {
+        remedies.push(Remedy::manual(
+            "The copies of different clusters cannot be compared, so their order follows the hosts' clocks",
+        ));
+    }
+    remedies.extend(damaged_volume(model));
+    remedies
+}
+
+fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
+    // A pod that no new member reads keeps the restore from saving, although its volume has nothing.
+    let without_saving =
+        judge(model, &[]).is_err() && copies::rank(model).iter().all(KnownCopy::is_empty);
+    if without_saving {
+        judge_unsaved(model, &[])?;
+    } else {
+        judge(model, &[])?;
+    }
+    let restore = |backup: &str| Action::Restore {
+        backup: backup.to_owned(),
+        without_saving,
+    };
+    Ok(match backup_comparison::validate(model, None) {
+        _ if model.state.lifecycle().lacks_source() => {
+            Remedy::command("It waits for a backup. Start", restore(ANY_BACKUP))
+        }
+        Err(Uncertainty::Unreadable(why)) => Remedy::command(
+            format!("The newest backup cannot be read: {why}. Repair that, then run"),
+            restore("latest"),
+        ),
+        Err(_) => {
+            Remedy::command("Choose a backup or a snapshot file:", restore(ANY_BACKUP))
+        }
+        Ok(()) => Remedy::command(
+            "The store has no usable backup of this cluster, so choose another one or a snapshot file:",
+            restore(ANY_BACKUP),
+        ),
+    })
+}
+
+/// An etcd whose files were deleted under it is the only holder of its data.
+fn save_deleted_files(model: &Model) -> Option<Remedy> {
+    let is_only_in_memory =
+        |pod: &SlotName| links::is_data_deleted(model, *pod) && model.responds(*pod);
+    let pod = model.pods().find(is_only_in_memory)?;
+    let backup = Action::CreateBackup;
+    let text = format!("Run {backup} first, since {pod} runs on deleted files");
+    Some(Remedy::new(text, [backup]))
+}
+
+/// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
+fn damaged_volume(model: &Model) -> Option<Remedy> {
+    let is_damaged =
+        |pod: &SlotName| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
+    let pod = model.pods().find(is_damaged)?;
+    Some(Remedy::manual(format!(
+        "The damaged volume of {pod} may have newer data. What is readable becomes a safety backup, which `status` then names"
+    )))
+}
+
+/// What the scheduler waits for, or what an operator has to do first.
+fn uncertain_backups(why: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
+    let pod = best.and_then(KnownCopy::volume).map(|volume| volume.pod);
+    Remedy::manual(match (why, pod) {
+        (Uncertainty::Reading, None) => "Looking for the newest backup".to_owned(),
+        (Uncertainty::Reading, Some(pod)) => {
+            format!("Reading the newest backup, to compare it with the data of {pod}")
+        }
+        (Uncertainty::Overdue, _) => format!(
+            "The newest backup may have the newest data, and has not been read within {} s. The scheduler keeps \
+                 reading it. If `backup list` does not answer, repair the backup store",
+            READ_WITHIN.as_secs()
+        ),
+        (Uncertainty::Unreadable(why), None) => {
+            format!("Bring back the backup store first: {why}")
+        }
+        (Uncertainty::Unreadable(why), Some(pod)) => format!(
+            "Bring back the backup store first, which may have newer data than {pod}: {why}"
+        ),
+        (Uncertainty::UnstoredChanges(why), _) => format!(
+            "Free space in the backup store, or repair it, and do not restart the scheduler. It has recorded \
+                 changes that may be the newest data, and cannot store them: {why}"
+        ),
+    })
+}

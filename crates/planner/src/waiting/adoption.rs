@@ -1,0 +1,186 @@
+//! Why an earlier service is not taken over, and what an operator can do about it.
+
+use std::fmt;
+
+use etcd_conditions::{Action, PlanCommand, Precondition, Remedy, explanation};
+
+use crate::model::adoption::NotAdopted;
+use crate::model::offer::FrameworkId;
+
+impl fmt::Display for NotAdopted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (cause, remedies) = self.cause_and_remedies();
+        f.write_str(&explanation(&cause, &remedies))
+    }
+}
+
+impl std::error::Error for NotAdopted {}
+
+impl NotAdopted {
+    pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
+        let (cause, mut remedies) = self.cause_and_steps();
+        if remedies
+            .iter()
+            .flat_map(|remedy| &remedy.actions)
+            .any(|action| matches!(action, Action::Shell { .. }))
+        {
+            remedies.push(Remedy::manual("On a secured Mesos, use https:// and add `--cacert CA_FILE -u PRINCIPAL`"));
+        }
+        (cause, remedies)
+    }
+
+    fn cause_and_steps(&self) -> (String, Vec<Remedy>) {
+        let manual = |text: &str| vec![Remedy::manual(text)];
+        match self {
+            NotAdopted::HasScheduler(framework) => (
+                format!("its scheduler is connected to Mesos as framework {framework}"),
+                manual(
+                    "To take the service over, stop that scheduler. If its host is dead, restart the leading Mesos master, which \
+                     stops no task, or wait up to 20 minutes. A drill needs another Mesos",
+                ),
+            ),
+            NotAdopted::SeveralFrameworks(frameworks) => (
+                format!("several frameworks have its name and tasks: {frameworks}"),
+                vec![Remedy::command("Stop the wrong one with", teardown("ID"))],
+            ),
+            NotAdopted::AgentsAway(agents) => (
+                format!("agents {agents} are not connected to the new Mesos master yet"),
+                manual(&format!(
+                    "Bring back agents {agents}, or wait until the Mesos master marks them unreachable, by default 10 minutes \
+                     after its election. Until then, `agent list` and `agent gone` know no host"
+                )),
+            ),
+            NotAdopted::VolumesMissing { volumes, running } => {
+                let stop = running.as_ref().map(|framework| teardown(&framework.0));
+                let first = stop
+                    .as_ref()
+                    .map(|stop| format!("stop the last members with {stop}, and then "));
+                let release = Action::ReleaseReservations;
+                let read = Remedy::command(
+                    "If they are permanently lost, have the remaining volumes compared with the backups, which starts no member:",
+                    Action::plan(PlanCommand::Start, "recovery"),
+                );
+                let text = format!(
+                    "To delete those volumes instead, with any writes that no backup has, {}run {release}",
+                    first.unwrap_or_default()
+                );
+                (
+                    format!(
+                        "it has no quorum, and no agent shows the volume of {volumes}"
+                    ),
+                    vec![
+                        Remedy::manual("Bring back the agents"),
+                        read.only_if(Precondition::NothingElseHelps),
+                        Remedy::new(text, stop.into_iter().chain([release]))
+                            .only_if(Precondition::DataNotNeeded),
+                    ],
+                )
+            }
+            NotAdopted::Hidden { what, principal } => (
+                format!(
+                    "the Mesos master does not show all {what} to principal {principal}, so members may run unseen"
+                ),
+                manual(&format!(
+                    "Give this principal the Mesos permission view_{what}{}",
+                    if *what == "frameworks" {
+                        " for service.user, or change that option and restart the scheduler"
+                    } else {
+                        ""
+                    }
+                )),
+            ),
+            NotAdopted::PlacesUnknown => (
+                "the Mesos master does not show which volume each member uses".to_owned(),
+                Vec::new(),
+            ),
+            NotAdopted::SeveralClusters => (
+                "its members belong to several clusters".to_owned(),
+                manual("Stop the wrong ones"),
+            ),
+            NotAdopted::NoAuthorities(framework) => {
+                let stop = teardown(&framework.0);
+                let text = format!(
+                    "Or stop the members with {stop}. They start again with their data and this scheduler's CAs. Unless \
+                     you have restored those, all clients are locked out until they have new certificates"
+                );
+                (
+                    "its members use TLS, and the lost state store had the CAs"
+                        .to_owned(),
+                    vec![
+                        restore_state_location(),
+                        Remedy::command(
+                            "If the backup store has a copy, start with the kept ca.key and backup options, and run",
+                            Action::RestoreState,
+                        ),
+                        Remedy::new(text, [stop]).only_if(Precondition::NothingElseHelps),
+                    ],
+                )
+            }
+            NotAdopted::StateCopyFound => (
+                "this scheduler has no state, and the backup store has the CAs and \
+                 options of an earlier installation"
+                    .to_owned(),
+                vec![
+                    restore_state_location(),
+                    Remedy::command(
+                        "To review and restore them, run",
+                        Action::RestoreState,
+                    ),
+                    ignore_state(),
+                ],
+            ),
+            NotAdopted::StateCopiesUnreadable(why) => (
+                format!(
+                    "this scheduler has no state, and cannot read the state's copies in the backup store: {why}"
+                ),
+                vec![
+                    Remedy::manual("Correct that, and the scheduler continues by itself"),
+                    ignore_state(),
+                ],
+            ),
+            NotAdopted::MoreMembers(count) => (
+                "it has more members than node.count".to_owned(),
+                manual(&format!("Start with node.count = {count}")),
+            ),
+            NotAdopted::OtherEtcd { running, ours } => (
+                format!("its members run etcd {running}, and this scheduler has {ours}"),
+                manual(&format!("Start with etcd {}", running.minor_version())),
+            ),
+        }
+    }
+}
+
+/// What [`NotAdopted::NoAuthorities`] means once `state restore` has succeeded.
+pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<Remedy>) {
+    let cause = "the CAs are restored, but no member answers, although Mesos lists most of them as running. They \
+                 may have lost their quorum, or use a CA from after the restored copy";
+    let stop = teardown(&framework.0);
+    let text = format!(
+        "Otherwise stop the members with {stop}. They start again with their data and the restored CAs, so only \
+         clients of a later CA are locked out"
+    );
+    let remedies = vec![
+        Remedy::manual(
+            "If hosts are off, wait until Mesos has noticed that, and the scheduler continues by itself",
+        ),
+        Remedy::new(text, [stop]).only_if(Precondition::NothingElseHelps),
+    ];
+    (cause.to_owned(), remedies)
+}
+
+/// A state that seems lost may only be at another path, and setting that back costs nothing.
+fn restore_state_location() -> Remedy {
+    Remedy::manual("If scheduler.zookeeper has changed, set it back")
+}
+
+/// The command that ends a framework with its tasks.
+fn teardown(id: &str) -> Action {
+    Action::Shell {
+        command: format!("curl -d frameworkId={id} http://MASTER:5050/master/teardown"),
+    }
+}
+
+fn ignore_state() -> Remedy {
+    let text = "For a drill or a new installation, whose new CAs lock out all earlier clients, run";
+    Remedy::command(text, Action::IgnoreState).only_if(Precondition::DataNotNeeded)
+}

@@ -1,0 +1,168 @@
+//! The facts inside waiting reasons that have several forms, with their sentences.
+
+use std::fmt;
+use std::time::Duration;
+
+use etcd_launch::volume_jobs::JobState;
+use etcd_launch::{Phase, SlotName};
+use thiserror::Error;
+
+use super::listed;
+use crate::model::offer::Megabytes;
+
+/// How far a member's launch has come.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the sentence says it")]
+pub enum LaunchStep {
+    #[error("the offer is being accepted")]
+    Accepting,
+    #[error("the agent prepares the container")]
+    PreparingContainer,
+    #[error("the agent prepares etcd")]
+    PreparingEtcd,
+    #[error("{0}")]
+    Executor(Phase),
+    #[error("etcd waits for {}, since a new cluster needs a majority", listed(.failing))]
+    AwaitingMajority { failing: Vec<SlotName> },
+    #[error("waiting for etcd to serve")]
+    AwaitingService,
+}
+
+/// What a restore does while the members still serve.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the sentence says it")]
+pub enum RestoreStep {
+    #[error("checking backup {backup}")]
+    CheckingBackup { backup: String },
+    #[error("checking backup {backup}, and {staging}")]
+    CheckingAndStaging {
+        backup: String,
+        staging: StagingProgress,
+    },
+    #[error("{0}")]
+    Staging(StagingProgress),
+    #[error("checking {source_name}")]
+    CheckingSource { source_name: String },
+    #[error("checking the members and their free disk space")]
+    CheckingMembers,
+}
+
+/// How far each executor is with preparing the data of a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StagingProgress {
+    /// The size of the backup.
+    pub megabytes: u64,
+    /// Each pod's job has no state until its executor has reported one.
+    pub jobs: Vec<(SlotName, Option<JobState>)>,
+}
+
+impl fmt::Display for StagingProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let describe = |(pod, job): &(SlotName, Option<JobState>)| match job {
+            None => format!("{pod} starting"),
+            Some(JobState::Transferring { percent }) => format!("{pod} {percent}%"),
+            Some(JobState::Processing) => format!("{pod} restoring"),
+            Some(JobState::Done) => format!("{pod} ready"),
+            Some(JobState::NoCapacity(why) | JobState::Failed(why)) => {
+                format!("{pod} not staged ({why})")
+            }
+        };
+        let jobs: Vec<String> = self.jobs.iter().map(describe).collect();
+        write!(
+            f,
+            "staging {} MB while members serve: {}",
+            self.megabytes,
+            jobs.join(", ")
+        )
+    }
+}
+
+/// How far the safety backup of a restore has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[expect(missing_docs, reason = "the sentence says it")]
+pub enum SaveProgress {
+    #[error("it is kept on the volumes until the members have reported it")]
+    AwaitingReports,
+    #[error("{pod} applies the WAL")]
+    ApplyingWal { pod: SlotName },
+    #[error("{pod} has sent {percent}%")]
+    Sending { pod: SlotName, percent: u8 },
+    #[error("storing and verifying the backup")]
+    Storing,
+}
+
+/// How the scheduler's clock relates to that of a member's host. It reads as "70 days ahead of".
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockSkew {
+    /// The difference between the two clocks.
+    pub difference: Duration,
+    /// Whether the scheduler's clock shows the later time.
+    pub is_ahead: bool,
+}
+
+impl ClockSkew {
+    /// Whether two hosts differ from the scheduler by the same amount, at the precision of the sentence.
+    pub(crate) fn is_like(self, other: ClockSkew) -> bool {
+        self.is_ahead == other.is_ahead && self.rounded() == other.rounded()
+    }
+
+    fn rounded(self) -> (u64, &'static str) {
+        let minutes = (self.difference.as_secs() + 30) / 60;
+        match minutes / 60 {
+            0..2 => (minutes, "min"),
+            hours @ 2..48 => (hours, "h"),
+            hours => (hours / 24, "days"),
+        }
+    }
+}
+
+impl fmt::Display for ClockSkew {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (amount, unit) = self.rounded();
+        let direction = if self.is_ahead { "ahead of" } else { "behind" };
+        write!(f, "{amount} {unit} {direction}")
+    }
+}
+
+/// A connection between two members that fails, although etcd runs at both ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkFailure {
+    /// The member that connects.
+    pub from: SlotName,
+    /// The member that is not reached.
+    pub to: SlotName,
+    /// The peer URL of the member that is not reached.
+    pub peer_url: String,
+    /// The error that the connecting etcd logs.
+    pub error: String,
+    /// The last connection that the other etcd has rejected, from its log.
+    pub rejected: Option<String>,
+}
+
+impl fmt::Display for LinkFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LinkFailure {
+            from,
+            to,
+            peer_url,
+            error,
+            rejected,
+        } = self;
+        write!(f, "{from} cannot connect to {to} at {peer_url} ({error})")?;
+        match rejected {
+            Some(rejected) => write!(f, ", and {to} last rejected {rejected}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A launch that has ended for lack of memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryShortage {
+    /// The memory that the replay of the WAL needs, if the executor has computed it.
+    pub needed: Option<Megabytes>,
+    /// The limit of the container.
+    pub limit: Megabytes,
+    /// A value for `node.mem` with which the next launch should succeed.
+    pub enough: Megabytes,
+}

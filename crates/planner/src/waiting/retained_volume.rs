@@ -1,0 +1,205 @@
+//! A former volume that waits for a save or for an operator's release.
+
+use std::fmt;
+
+use etcd_conditions::{Action, Code, PlanCommand, Pod, Precondition, Remedy};
+use etcd_launch::SlotName;
+
+use crate::model::offer::Hostname;
+use crate::model::overrides::{PhaseName, PlanName, PlanPart};
+use crate::model::state::VolumeBackup;
+
+/// A volume that its member has left, and what an operator can do with it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetainedVolume {
+    /// The pod that had the volume.
+    pub pod: SlotName,
+    /// The agent that has the volume.
+    pub host: Hostname,
+    /// What is known of its data.
+    pub state: RetainedState,
+    /// It is `None` if no save is needed or possible.
+    pub save: Option<SaveChoice>,
+    /// It is `None` if an operator cannot release the volume now.
+    pub release: Option<ReleaseChoice>,
+}
+
+/// What is known of the data on a retained volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RetainedState {
+    /// A save runs, and has come this far.
+    Saving(String),
+    /// A save has failed for this reason.
+    SaveFailed(String),
+    /// A save has succeeded.
+    Saved(SaveResult),
+    /// The agent cannot write to the volume, so it cannot delete it either.
+    Unwritable,
+    /// The volume may have data that is in no backup.
+    Unsaved,
+    /// The member has left the cluster, which has all its writes.
+    Redundant {
+        /// Whether the pod has another member now.
+        has_successor: bool,
+    },
+}
+
+/// The result of a successful save. It reads as the predicate of a sentence about the volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SaveResult {
+    /// The volume has no data that a client could have written.
+    Empty,
+    /// These backups have the volume's data.
+    Backups(Vec<VolumeBackup>),
+}
+
+/// What an operator needs to save a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveChoice {
+    /// The command is enough.
+    Possible,
+    /// The cause of the last failure has to be repaired first.
+    AfterRepair,
+    /// The agent has to return first.
+    AfterAgentReturns,
+}
+
+/// What the release of a pod's retained volumes would do. One command releases all of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleaseChoice {
+    /// The pod that had the volumes.
+    pub pod: SlotName,
+    /// The number of its retained volumes.
+    pub volumes: usize,
+    /// The agents on which a volume has to be repaired first.
+    pub unwritable_on: Vec<Hostname>,
+    /// Whether a volume cannot be saved, so that only a discard deletes it.
+    pub is_unsavable: bool,
+    /// Whether the release saves a volume first.
+    pub needs_save: bool,
+}
+
+impl RetainedVolume {
+    pub(crate) fn code(&self) -> Code {
+        match self.state {
+            RetainedState::Saving(_) => Code::SavingReplacedData,
+            RetainedState::SaveFailed(_) | RetainedState::Unsaved => Code::VolumeUnread,
+            RetainedState::Unwritable => Code::VolumeUnwritable,
+            RetainedState::Saved(_) | RetainedState::Redundant { .. } => Code::VolumeKept,
+        }
+    }
+
+    /// A volume that is only kept has no remedies, since nobody has to act. Its cause names the command instead.
+    pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
+        let RetainedVolume { pod, host, .. } = self;
+        let release = self.release.as_ref().map(ReleaseChoice::remedy);
+        let cause = match &self.state {
+            RetainedState::Saving(progress) => {
+                format!("saving the former volume of {pod} on agent {host}: {progress}")
+            }
+            RetainedState::SaveFailed(failure) => {
+                format!(
+                    "the former volume of {pod} on agent {host} is not saved: {failure}"
+                )
+            }
+            RetainedState::Unwritable => format!(
+                "the former volume of {pod} is unwritable, and deleting it would make the Mesos agent exit"
+            ),
+            RetainedState::Unsaved => format!(
+                "a former volume of {pod} on agent {host} may have data that is in no backup"
+            ),
+            RetainedState::Saved(result) => {
+                let cause = format!("its former volume on agent {host} {result}");
+                let text = etcd_conditions::explanation(&cause, release.as_slice());
+                return (text, Vec::new());
+            }
+            RetainedState::Redundant { has_successor } => {
+                let release = Action::plan(PlanCommand::Resume, PlanName::Decommission);
+                let who = if *has_successor {
+                    "its former member "
+                } else {
+                    ""
+                };
+                format!(
+                    "{who}left the cluster. Its volume on {host} is kept until you run {release}"
+                )
+            }
+        };
+        let save = self.save.map(|choice| self.save_remedy(choice));
+        (cause, save.into_iter().chain(release).collect())
+    }
+
+    fn save_remedy(&self, choice: SaveChoice) -> Remedy {
+        let save = Action::SaveVolume { pod: Pod(self.pod) };
+        match choice {
+            SaveChoice::Possible => Remedy::command("To save it as a backup, run", save),
+            SaveChoice::AfterRepair => {
+                let repair = Action::RepairHost {
+                    host: self.host.0.clone(),
+                };
+                Remedy::new(format!("Repair that, then run {save}"), [repair, save])
+            }
+            SaveChoice::AfterAgentReturns => Remedy::manual(format!(
+                "To save it, bring back agent {} first",
+                self.host
+            )),
+        }
+    }
+}
+
+impl ReleaseChoice {
+    pub(crate) fn remedy(&self) -> Remedy {
+        let (pod, plan) = (self.pod, PlanName::Decommission);
+        let resume = PlanPart::phase(plan, PhaseName::of(plan, pod)).resume_action();
+        let volumes = match self.volumes {
+            1 => "the volume".to_owned(),
+            count => format!("ALL {count} retained volumes of {pod}"),
+        };
+        let (action, effect) = if self.is_unsavable {
+            let discard = Action::DiscardVolumes { pod: Pod(pod) };
+            (discard, format!("{volumes} without a backup"))
+        } else if self.needs_save {
+            (resume, format!("{volumes} after a backup"))
+        } else {
+            (resume, volumes)
+        };
+        let hosts: Vec<String> = self
+            .unwritable_on
+            .iter()
+            .map(|host| host.0.clone())
+            .collect();
+        let remedy = if hosts.is_empty() {
+            Remedy::command(format!("To delete {effect}, run"), action)
+        } else {
+            let text = format!(
+                "Repair the volume on agent {}, then run {action}, which deletes {effect}",
+                hosts.join(" and on ")
+            );
+            let repairs = hosts.into_iter().map(|host| Action::RepairHost { host });
+            Remedy::new(text, repairs.chain([action]))
+        };
+        if self.is_unsavable {
+            remedy.only_if(Precondition::DataNotNeeded)
+        } else {
+            remedy
+        }
+    }
+}
+
+impl fmt::Display for SaveResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SaveResult::Backups(backups) = self else {
+            return f.write_str("is empty");
+        };
+        let describe = |backup: &VolumeBackup| {
+            let limit = if backup.is_database_only {
+                " (its database alone)"
+            } else {
+                ""
+            };
+            format!("backup {}{limit}", backup.id)
+        };
+        let backups: Vec<String> = backups.iter().map(describe).collect();
+        write!(f, "is saved as {}", backups.join(" and "))
+    }
+}

@@ -1,0 +1,84 @@
+//! Each code appears in a list that the product computes: in the simulation, or after a trigger in one of
+//! these tables.
+//!
+//! | file | a trigger changes |
+//! |---|---|
+//! | `model.rs` | the planner's model, by events and time |
+//! | `scheduler.rs` | the options, files and controllers of a scheduler |
+//! | `facts.rs` | what the checks read of ZooKeeper, the backup store and other parts that are not started here |
+
+mod facts;
+mod model;
+mod scenario;
+mod scheduler;
+
+use std::collections::BTreeSet;
+
+use etcd_conditions::{Code, Condition};
+use etcd_planner::Event;
+use etcd_planner::model::observation::Observation;
+
+/// A test of the simulation keeps this list current.
+const SIMULATED: &str =
+    include_str!("../../../../../../crates/planner/tests/simulation/codes.txt");
+
+#[test]
+fn every_code_has_a_trigger() {
+    let mut seen = BTreeSet::from_iter(SIMULATED.lines().map(Code::named));
+    // The default options fail parts of the production check.
+    seen.extend(codes(&scheduler::conditions_after(|_| {})));
+
+    let failures = [
+        check(model::TRIGGERS, |_| {}, model::conditions_after, &mut seen),
+        check(
+            scheduler::TRIGGERS,
+            |_| {},
+            scheduler::conditions_after,
+            &mut seen,
+        ),
+        check(facts::TRIGGERS, |_| {}, facts::conditions_after, &mut seen),
+    ]
+    .concat();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+
+    let missing = Vec::from_iter(Code::ALL.iter().filter(|code| !seen.contains(code)));
+    assert!(missing.is_empty(), "no trigger for {missing:?}");
+}
+
+/// Returns a message for each row whose trigger does not add its code to the list.
+fn check<Trigger: Copy>(
+    rows: &[(Code, Trigger)],
+    no_change: Trigger,
+    conditions_after: fn(Trigger) -> Vec<Condition>,
+    seen: &mut BTreeSet<Code>,
+) -> Vec<String> {
+    let before = codes(&conditions_after(no_change));
+    let mut failures = Vec::new();
+    for (code, trigger) in rows {
+        let added = &codes(&conditions_after(*trigger)) - &before;
+        if added.contains(code) {
+            seen.insert(*code);
+        } else {
+            failures.push(format!("the trigger of {code} adds only {added:?}"));
+        }
+    }
+    failures
+}
+
+fn codes(conditions: &[Condition]) -> BTreeSet<Code> {
+    conditions.iter().map(|condition| condition.code).collect()
+}
+
+/// A service whose members have not answered the scheduler for a minute, although their tasks run.
+pub(super) fn silent_members() -> etcd_planner::Model {
+    let mut scenario = scenario::Scenario::healthy();
+    for _ in 0..60 {
+        scenario.advance(1);
+        scenario.apply(Event::MasterHeard);
+        for pod in scenario::PODS {
+            scenario.observe(Observation::Probe(pod, Err("timeout".into())));
+        }
+        scenario.plan();
+    }
+    scenario.model
+}

@@ -1,0 +1,278 @@
+//! A model that changes as in the event loop: by events, time and the planner's decisions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_launch::health::{Diagnostics, HealthReport};
+use etcd_launch::{FORMAT, Phase, Refusal, Report, SlotName};
+use etcd_planner::model::command::Command;
+use etcd_planner::model::event::{TaskStatus, TaskVerdict};
+use etcd_planner::model::observation::{MonotonicTime, Observation};
+use etcd_planner::model::observed::{MemberAnswer, MemberSeen, TaskEnd, TaskState};
+use etcd_planner::model::offer::{
+    AgentFacts, Bundle, FrameworkId, Offer, OfferId, ReservedBundle, ReservedFor,
+    ReservedPorts,
+};
+use etcd_planner::model::state::{Placement, TargetId};
+use etcd_planner::status::SchedulerFacts;
+use etcd_planner::{Event, Model, Outcome, PersistedState, Target, Turn, plan};
+
+use crate::samples;
+use crate::state::published::Published;
+
+pub(super) const PODS: [SlotName; 3] =
+    [SlotName::of(0), SlotName::of(1), SlotName::of(2)];
+
+pub(super) struct Scenario {
+    pub(super) model: Model,
+}
+
+impl Scenario {
+    /// Three voters that have been healthy for a minute. etcd-0 leads.
+    pub(super) fn healthy() -> Self {
+        let mut scenario = Scenario {
+            model: samples::healthy_model(),
+        };
+        scenario.subscribe();
+        let members = PODS.map(|pod| {
+            let member = scenario.model.state.slots()[pod]
+                .membership()
+                .enrolled()
+                .unwrap();
+            MemberSeen {
+                member_id: member.member_id,
+                name: pod.task_name(),
+                peer_urls: vec![member.peer_url.clone()],
+                is_learner: false,
+            }
+        });
+        scenario.answer(&PODS, |answer| answer.members = members.to_vec());
+        scenario.wait(60);
+        scenario
+    }
+
+    /// Starts over with a scheduler whose state store is empty.
+    pub(super) fn clear_state(&mut self) {
+        let (id, clock) = (self.model.target_id.clone(), self.model.clock);
+        self.model = Model::new(id.clone(), samples::target(), PersistedState::new(id));
+        self.model.clock = clock;
+    }
+
+    pub(super) fn apply(&mut self, event: Event) {
+        self.model.apply(event, self.model.clock);
+    }
+
+    pub(super) fn observe(&mut self, observation: Observation) {
+        let now = MonotonicTime::new(self.model.clock, Duration::ZERO);
+        self.model.observe(observation, now, now);
+    }
+
+    /// Time passes without any observation.
+    pub(super) fn advance(&mut self, seconds: u64) {
+        let now = self.model.clock.plus(Duration::from_secs(seconds));
+        self.model.apply(Event::Tick, now);
+    }
+
+    /// Time passes, and then each member repeats its last answer, and the other sources report that all is well.
+    pub(super) fn wait(&mut self, seconds: u64) {
+        self.advance(seconds);
+        self.answer(&PODS, |_| {});
+        self.apply(Event::MasterHeard);
+        for pod in PODS {
+            self.observe(Observation::ClientCheck(pod, Ok(())));
+            self.report_health(pod, Diagnostics::default());
+        }
+    }
+
+    pub(super) fn report_health(&mut self, pod: SlotName, diagnostics: Diagnostics) {
+        self.apply(Event::HealthReported(HealthReport {
+            format: FORMAT,
+            pod,
+            generation: samples::formed_state().slots()[pod].generation(),
+            links: Default::default(),
+            is_data_deleted: false,
+            diagnostics,
+        }));
+    }
+
+    /// One pass of the planner. Its calls succeed, but no task, offer or member changes because of them.
+    pub(super) fn plan(&mut self) -> Published {
+        self.plan_with(Vec::new())
+    }
+
+    /// The same with further calls.
+    pub(super) fn plan_with(&mut self, effects: Vec<etcd_planner::Effect>) -> Published {
+        let now = self.model.clock;
+        let turn = Turn {
+            now,
+            entropy: now.0.into(),
+            identify_initial_members: |token, initial_members| {
+                Ok(etcd_admin::static_birth(token, initial_members))
+            },
+        };
+        let mut decision = plan(&self.model, &turn);
+        decision.effects.extend(effects);
+        let facts = SchedulerFacts::after(&decision);
+        let effects = self.model.absorb(decision, now);
+        let published = Published::of(&self.model, facts, now);
+        for (id, effect) in effects {
+            if effect.awaits_result() {
+                let outcome = Outcome::Done;
+                self.apply(Event::EffectDone { id, outcome });
+            }
+        }
+        published
+    }
+
+    pub(super) fn subscribe(&mut self) {
+        self.apply(Event::Subscribed {
+            epoch: 1,
+            framework_id: FrameworkId(samples::FRAMEWORK_ID.into()),
+            master_region: None,
+        });
+    }
+
+    /// Those of these members that answered the last probe answer again, with this change.
+    pub(super) fn answer(
+        &mut self,
+        pods: &[SlotName],
+        change: impl Fn(&mut MemberAnswer),
+    ) {
+        for &pod in pods {
+            let last = self.model.seen(pod).probe().cloned();
+            if let Some(mut answer) = last.and_then(|probe| probe.answer.ok()) {
+                change(&mut answer);
+                self.observe(Observation::Probe(pod, Ok(answer)));
+            }
+        }
+    }
+
+    pub(super) fn change_target(&mut self, change: impl FnOnce(&mut Target)) {
+        let mut target = Box::new(self.model.target.clone());
+        change(&mut target);
+        let id = TargetId(format!("{}+", self.model.target_id.0));
+        self.apply(
+            Command::ChangeTarget {
+                id,
+                target,
+                options: Default::default(),
+                previous: Default::default(),
+                from: None,
+            }
+            .by("alice"),
+        );
+    }
+
+    /// The pod's task ends, with the executor's reason if it has refused to start etcd.
+    pub(super) fn end_task(
+        &mut self,
+        pod: SlotName,
+        end: TaskEnd,
+        refusal: Option<Refusal>,
+    ) {
+        let launch = self.model.state.slots()[pod].launch().cloned().unwrap();
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id: launch.task_id,
+            agent_id: Some(launch.agent_id),
+            verdict: TaskVerdict::Over(end),
+            words: format!("{end:?}"),
+            report: refusal.map(|refusal| {
+                Report::new(pod, launch.generation, Phase::Refused(refusal))
+            }),
+        }));
+    }
+
+    /// The executor reports that etcd has exited once more.
+    pub(super) fn crash(&mut self, pod: SlotName, crashes: u32) {
+        let launch = self.model.state.slots()[pod].launch().cloned().unwrap();
+        self.apply(Event::TaskStatus(TaskStatus {
+            task_id: launch.task_id,
+            agent_id: Some(launch.agent_id),
+            verdict: TaskVerdict::Alive(TaskState::Running),
+            words: String::new(),
+            report: Some(Report::new(
+                pod,
+                launch.generation,
+                Phase::Crashed {
+                    exit: "exited with code 2".into(),
+                    last_log_lines: Vec::new(),
+                    crashes,
+                    restart_in_ms: 1000,
+                },
+            )),
+        }));
+    }
+
+    /// The master lists the three agents, each with its pod's reservation, after this change.
+    pub(super) fn list_agents(&mut self, change: impl FnOnce(&mut Vec<AgentFacts>)) {
+        let mut agents = PODS.map(agent).to_vec();
+        change(&mut agents);
+        self.apply(Event::Agents(agents));
+    }
+
+    /// The pod's agent offers these unreserved resources, and the pod's reservation if its task has ended.
+    pub(super) fn offer(&mut self, pod: SlotName, free: Bundle) {
+        let place = placement(pod);
+        let mut reserved = BTreeMap::new();
+        if self
+            .model
+            .state
+            .slots()
+            .get(pod)
+            .is_some_and(|slot| slot.running().is_none())
+        {
+            let bundle = ReservedBundle {
+                pod: Some(pod),
+                framework_id: None,
+                resources: place.needs.beside_volume(true),
+                volumes: [(place.volume_id, place.needs.volume)].into(),
+            };
+            reserved.insert(place.reservation_id, bundle);
+        }
+        self.apply(Event::Offers(vec![Offer {
+            id: OfferId(format!("{pod}-{}", self.model.clock.0)),
+            agent_id: place.agent_id,
+            hostname: place.hostname,
+            address: place.address,
+            attributes: BTreeMap::new(),
+            domain: None,
+            role: "etcd-role".into(),
+            unavailable_from: None,
+            free,
+            base: Vec::new(),
+            disks: Default::default(),
+            reserved,
+            received: self.model.clock,
+        }]));
+    }
+}
+
+/// Where the pod is in the healthy model.
+pub(super) fn placement(pod: SlotName) -> Placement {
+    samples::formed_state().slots()[pod]
+        .placement()
+        .cloned()
+        .unwrap()
+}
+
+fn agent(pod: SlotName) -> AgentFacts {
+    let place = placement(pod);
+    let reservation = ReservedFor {
+        role: "etcd-role".into(),
+        service: Some("etcd".into()),
+        id: Some(place.reservation_id),
+    };
+    AgentFacts {
+        id: place.agent_id,
+        hostname: place.hostname,
+        address: String::new(),
+        attributes: BTreeMap::new(),
+        domain: None,
+        tells_of_operations: true,
+        resizes_volumes: true,
+        reservations: [(reservation, ReservedPorts::default())].into(),
+        unavailable_from: None,
+        is_drained: false,
+        is_deactivated: false,
+    }
+}

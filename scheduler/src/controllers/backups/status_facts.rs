@@ -1,0 +1,171 @@
+//! Turns the facts of the backup service into those that `status` reads.
+
+use std::time::Duration;
+
+use etcd_api::keys::{PartialRestore, PartialState};
+use etcd_backup::catalog::{BackupKind, Warning};
+use etcd_backup_service::{BackupFacts, JobKind, OverdueJob};
+use etcd_planner::status::facts::{
+    BackupStoreFacts, BackupWarning, BackupWarningKind, JobCancellation,
+    OverdueBackupJob, PrefixRestoreFacts,
+};
+
+use crate::state::published::Published;
+
+/// `warnings` are those of the catalog, and of the breaker for requests to members.
+pub(crate) fn of(
+    backups: &BackupFacts,
+    warnings: &[Warning],
+    published: &Published,
+) -> BackupStoreFacts {
+    let moved = backups.moved.iter().map(|moved| BackupWarning {
+        kind: BackupWarningKind::Trouble,
+        text: moved.to_string(),
+    });
+    let age =
+        |taken_at_ms| Duration::from_millis(published.at.0.saturating_sub(taken_at_ms));
+    BackupStoreFacts {
+        newest_age: backups.newest_backup_at_ms().map(age),
+        last_verification: backups.catalog.last_verification(),
+        warnings: moved.chain(warnings.iter().map(classify)).collect(),
+        unencrypted: backups.catalog.unencrypted(),
+        newer_safety_backup: newer_safety_backup(backups, published),
+        is_migration_incomplete: backups.is_migration_incomplete,
+        comparison_error: backups.comparison_error.clone(),
+        prefix_restore: backups.prefix_restore.as_ref().and_then(unfinished),
+        overdue_jobs: backups.overdue_jobs.iter().map(overdue).collect(),
+    }
+}
+
+pub(crate) fn classify(warning: &Warning) -> BackupWarning {
+    let kind = match warning {
+        Warning::Unrestorable { .. } | Warning::RequestsSuspended(_) => {
+            BackupWarningKind::FailureWithAdvice
+        }
+        _ if warning.is_failure() => BackupWarningKind::Failure,
+        Warning::StoreChanged { .. } => BackupWarningKind::StoreChanged,
+        _ => BackupWarningKind::Trouble,
+    };
+    BackupWarning {
+        kind,
+        text: warning.to_string(),
+    }
+}
+
+/// Names the safety backup that has newer data than a recovery began with, until its keys have been restored.
+fn newer_safety_backup(backups: &BackupFacts, published: &Published) -> Option<String> {
+    let restore = published
+        .state
+        .restore()
+        .filter(|restore| restore.saved_newer_data_at.is_some())?;
+    let (catalog, cluster_id) = (&backups.catalog, published.cluster_id());
+    let manifests = catalog
+        .listing()
+        .backups
+        .iter()
+        .map(|entry| &entry.manifest);
+    let safety = manifests
+        .filter(|backup| {
+            BackupKind::of(backup) == BackupKind::Safety
+                && backup.cluster_id != cluster_id
+                && backup.ended_at_ms >= restore.since.0
+        })
+        .max_by_key(|backup| backup.revision)?;
+    let mut others = catalog
+        .listing()
+        .backups
+        .iter()
+        .map(|entry| &entry.manifest);
+    let is_repeat = others.any(|other| {
+        other.cluster_id == safety.cluster_id
+            && other.ended_at_ms < restore.since.0
+            && other.revision >= safety.revision
+    });
+    let is_merged = backups.prefix_restore.as_ref().is_some_and(|merge| {
+        merge.state == PartialState::Complete && merge.order.backup == safety.id
+    });
+    (!is_repeat && !is_merged).then(|| safety.id.clone())
+}
+
+fn unfinished(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {
+    if matches!(
+        restore.state,
+        PartialState::Complete | PartialState::Stopped
+    ) {
+        return None;
+    }
+    Some(PrefixRestoreFacts {
+        backup: restore.order.backup.clone(),
+        state: restore.state.said().to_owned(),
+        progress: restore.progress(),
+    })
+}
+
+fn overdue(job: &OverdueJob) -> OverdueBackupJob {
+    OverdueBackupJob {
+        work: job.kind.to_string(),
+        cancellation: match &job.kind {
+            JobKind::Backup(id) => JobCancellation::DeleteBackup(id.clone()),
+            JobKind::RestoreCheck => JobCancellation::StopRestore,
+            JobKind::PrefixRestore => JobCancellation::StopPrefixRestore,
+            _ => JobCancellation::Reconfigure,
+        },
+        deadline: job.deadline,
+        limit: job.limit,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_conditions::Code;
+    use etcd_planner::status::facts::ComponentFacts;
+
+    use super::*;
+    use crate::samples;
+
+    fn warning(code: Code, backups: BackupStoreFacts) -> String {
+        let facts = ComponentFacts {
+            backups,
+            ..ComponentFacts::default()
+        };
+        let conditions = samples::conditions(&samples::healthy_model(), facts);
+        conditions
+            .iter()
+            .find(|condition| condition.code == code)
+            .unwrap()
+            .to_string()
+    }
+
+    #[test]
+    fn the_warning_of_a_prefix_restore_names_no_key() {
+        let mut restore = PartialRestore::default();
+        (restore.order.backup, restore.order.prefix) = ("1".into(), "/secret/".into());
+        let facts = BackupStoreFacts {
+            prefix_restore: unfinished(&restore),
+            ..BackupStoreFacts::default()
+        };
+        let warning = warning(Code::PartialRestore, facts);
+        assert!(
+            warning.contains("1 is in progress") && !warning.contains("secret"),
+            "{warning}"
+        );
+    }
+
+    #[test]
+    fn an_overdue_backup_names_the_command_that_cancels_it() {
+        let job = OverdueJob {
+            kind: JobKind::Backup("20270101-000000".to_owned()),
+            deadline: Duration::from_secs(300),
+            limit: Duration::from_secs(1800),
+        };
+        let facts = BackupStoreFacts {
+            overdue_jobs: vec![overdue(&job)],
+            ..BackupStoreFacts::default()
+        };
+        let warning = warning(Code::Overdue, facts);
+        assert!(
+            warning.contains("`backup delete 20270101-000000`"),
+            "{warning}"
+        );
+    }
+}
