@@ -9,6 +9,7 @@ mod code;
 mod condition;
 mod deadline;
 mod pod;
+mod predicate;
 mod remedy;
 
 pub use action::{Action, PlanCommand, Report};
@@ -17,4 +18,5 @@ pub use code::{Category, Code, Declaration, Progress};
 pub use condition::{Condition, Severity, Subject, Verdict, capitalized};
 pub use deadline::Deadline;
 pub use pod::Pod;
+pub use predicate::Predicate;
 pub use remedy::{Precondition, Remedy, accepted, advice, explanation, refusal};

@@ -1,15 +1,14 @@
 //! The text of each event. It says what happens in the terms of etcd and Mesos, and leaves codes to the JSON.
 
-mod predicates;
 #[cfg(test)]
 mod tests;
 
 use etcd_api::backups::name_some;
 use etcd_api::events::What;
+use etcd_conditions::Predicate;
 use etcd_conditions::{Code, Severity};
 use etcd_launch::SlotName;
 use etcd_planner::health::alarms::megabytes;
-use predicates::Predicate;
 
 /// Which of several situations an event is about, where its JSON is the same for all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,9 +163,10 @@ fn waiting(subject: &str, code: &str, detail: Option<Detail>) -> String {
         Some(Detail::Compacting) => Predicate::Is("compacting"),
         Some(Detail::Defragmenting) => Predicate::Is("defragmenting"),
         Some(Detail::StoppingForRestore) => Predicate::Is("stopping for a restore"),
-        Some(Detail::VolumeRetained) | None => {
-            predicates::of(Code::named(code)).unwrap_or(Predicate::Is("waiting"))
-        }
+        Some(Detail::VolumeRetained) | None => Code::named(code)
+            .declaration()
+            .predicate
+            .unwrap_or(Predicate::Is("waiting")),
     };
     format!("{subject} {}", predicate.affirmed())
 }
@@ -177,7 +177,7 @@ fn fault_began(subject: &str, code: &str, severity: Severity) -> String {
     } else {
         "a fault"
     };
-    match predicates::of(Code::named(code)) {
+    match Code::named(code).declaration().predicate {
         Some(predicate) => format!("{subject} has {fault}: it {}", predicate.affirmed()),
         None => format!("{subject} has {fault}"),
     }
@@ -185,7 +185,7 @@ fn fault_began(subject: &str, code: &str, severity: Severity) -> String {
 
 fn fault_ended(subject: &str, code: &str) -> String {
     let ended = format!("the fault of {subject} has ended");
-    match predicates::of(Code::named(code)) {
+    match Code::named(code).declaration().predicate {
         Some(predicate) => format!("{ended}: it {}", predicate.ended()),
         None => ended,
     }

@@ -36,8 +36,7 @@ fn each_waiting_reason_and_fault_has_a_predicate_of_its_own() {
     let mut known = Vec::new();
     for code in Code::ALL {
         if matches!(code.category(), Category::Waiting(_) | Category::Health) {
-            let predicate = predicates::of(*code);
-            assert!(predicate.is_some(), "add {code} to predicates.rs");
+            let predicate = code.declaration().predicate;
             assert!(!known.contains(&predicate), "{code} reads like another");
             known.push(predicate);
         }
