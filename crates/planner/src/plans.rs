@@ -10,16 +10,14 @@ use etcd_conditions::Code;
 pub use etcd_config::DeployStrategy as Strategy;
 use etcd_launch::SlotName;
 
-use crate::changes;
-use crate::changes::replacement;
-use crate::floor::plan_order;
+use crate::changes::progress::{self, needs_recovery};
+use crate::changes::{self, left_undone};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::waiting::WaitingReason;
 
-pub(crate) mod left_undone;
 mod maintenance;
 mod one_by_one;
 mod uninstalling;
@@ -316,9 +314,7 @@ fn deploy_step(
     waiting: &BTreeMap<SlotName, WaitingReason>,
     index: SlotName,
 ) -> StepView {
-    // A cluster that was adopted from its volumes has yet to serve.
-    if plan_order::is_deployed(&model.state, index) && !model.state.cluster().is_unknown()
-    {
+    if progress::has_been_deployed(model, index) {
         StepView::new(index, Status::Complete, None)
     } else {
         step(model, waiting, PlanName::Deploy, index)
@@ -340,12 +336,6 @@ fn phase(
         waiting: held.filter(|_| status == Status::Waiting),
         steps,
     }
-}
-
-/// Whether the pod is deployed, and not healthy now.
-fn needs_recovery(model: &Assessment<'_>, index: SlotName) -> bool {
-    plan_order::plan_of(&model.state, index) == PlanName::Recovery
-        && step_status(model, index) != Status::Complete
 }
 
 /// The name of a pod's step. It is the same in every plan.
@@ -376,9 +366,7 @@ fn step_status(model: &Assessment<'_>, index: SlotName) -> Status {
     let Some(slot) = model.state.slots().get(index) else {
         return Status::Pending;
     };
-    // A cancellation does not undo the stop.
-    let is_replaced = slot.is_to_be_replaced() || replacement::has_begun(slot);
-    if is_replaced || slot.restart().is_some() || !slot.runs() {
+    if progress::needs_launch(slot) {
         return Status::Pending;
     }
     if model.status(index).is_serving() {

@@ -6,10 +6,11 @@ use etcd_launch::SlotName;
 
 use super::one_by_one::out_of_order;
 use super::{PhaseView, Status, StepView, Strategy, agents, interruption};
+use crate::changes::left_undone;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::state::{PersistedState, Round, Stage, Step};
+use crate::model::state::{Round, Stage, Step};
 use crate::waiting::WaitingReason;
 
 const PLAN: PlanName = PlanName::Maintenance;
@@ -64,18 +65,6 @@ fn without_steps(name: &str, status: Status) -> PhaseView {
     }
 }
 
-/// Whether a step counts as complete without a defragmentation, as after `plan stop` or `plan force-complete`.
-pub(super) fn is_skipped(
-    state: &PersistedState,
-    round: &Round,
-    pod: SlotName,
-    step: &Step,
-) -> bool {
-    let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
-    step.stage == Stage::Pending
-        && (has_ended_without_error || state.overrides().is_forced(PLAN, pod))
-}
-
 fn step_view(
     model: &Model,
     waiting: &BTreeMap<SlotName, WaitingReason>,
@@ -88,7 +77,7 @@ fn step_view(
     let status = match step.stage {
         Stage::Done { .. } => Status::Complete,
         Stage::Begun { .. } => Status::Starting,
-        Stage::Pending if is_skipped(&model.state, round, index, step) => {
+        Stage::Pending if left_undone::is_skipped(&model.state, round, index, step) => {
             Status::Complete
         }
         Stage::Pending if has_failed && round.end.is_some() => Status::Error,

@@ -9,8 +9,7 @@ use super::{
 };
 use crate::changes::update::rolling;
 use crate::changes::volumes::retained;
-use crate::changes::{self, decommission};
-use crate::members::launch_config;
+use crate::changes::{self, decommission, progress};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -51,17 +50,12 @@ fn rolling_step(
 ) -> StepView {
     let state = &model.state;
     let slot = state.slots().get(index);
-    let failure = state
-        .slots()
-        .values()
-        .filter(|slot| plan == PlanName::Update && slot.pod().slot() == index)
-        .find_map(|slot| launch_config::update_failure(model, slot));
-    let is_forced = state.overrides().is_forced(plan, index);
+    let failure =
+        progress::update_failure(model, index).filter(|_| plan == PlanName::Update);
     let interrupted = interruption(model, &PlanPart::step(plan, index)).is_some();
-    let is_due = changes::is_due(model, state, plan, index)
-        && !slot.is_some_and(rolling::is_stopping);
+    let is_due = progress::awaits_stop(model, plan, index);
     let idle = not_started(model, plan).is_some();
-    let (status, said) = if let (Some(kept), false) = (failure, is_forced) {
+    let (status, said) = if let Some(kept) = failure {
         let reason = WaitingReason::UpdateFailed {
             why: kept.why.clone(),
             is_rolled_back: kept.is_rolled_back(),
@@ -69,22 +63,9 @@ fn rolling_step(
         (Status::Error, Some(reason))
     } else if idle {
         (Status::Pending, None)
-    } else if plan == PlanName::Update
-        && state.cluster().is_formed()
-        && !slot.is_some_and(|slot| {
-            let is_untouched =
-                slot.updating().is_none() && slot.update_failure().is_none();
-            slot.is_deployed() && (slot.votes() || is_untouched)
-        })
-        && !is_forced
-    {
+    } else if progress::awaits_member(model, plan, index) {
         (Status::Pending, waiting.get(&index).cloned())
-    } else if plan == PlanName::RollingRestart
-        && !state.rolling_restart().is_some_and(|it| it.is_complete)
-        && !is_due
-        && !is_forced
-        && !model.status(index).is_serving()
-    {
+    } else if progress::awaits_return(model, plan, index) {
         (Status::Starting, waiting.get(&index).cloned())
     } else if changes::is_done(model, state, plan, index) {
         (Status::Complete, None)

@@ -28,7 +28,13 @@ impl EventLoop {
                     .plan(part.plan.as_str())
                     .and_then(|it| it.waiting.as_ref());
                 waiting
-                    .filter(|it| it.code().starts_with("clients_"))
+                    .filter(|it| {
+                        matches!(
+                            it,
+                            WaitingReason::ClientsSwitch { .. }
+                                | WaitingReason::ClientsRenew
+                        )
+                    })
                     .map(|it| format!("Before you continue: {it}."))
             }
             Command::RestartPod { pod }

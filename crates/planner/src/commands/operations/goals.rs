@@ -1,14 +1,13 @@
 //! Whether an operation has reached its goal, cannot reach it any more, or still runs.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 
-use etcd_conditions::Code;
 use etcd_launch::{ClusterId, MemberId, SlotName};
 
 use crate::changes::agents::{self, HostNeeded};
-use crate::changes::decommission;
+use crate::changes::progress::{self, Work};
 use crate::changes::volumes::save::{self, VolumeState};
+use crate::changes::{self, decommission, left_undone};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -16,7 +15,7 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
 use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
-use crate::plans::{self, PlanView, Status};
+use crate::waiting::WaitingReason;
 
 /// How far an operation is that still runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -298,45 +297,43 @@ fn of_retained_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
     }
 }
 
-fn view(model: &Assessment<'_>, name: PlanName) -> PlanView {
-    plans::plan(model, &BTreeMap::new(), name)
-}
-
-/// A plan that nobody has started has no work either. A plan is also complete if it has given up.
-fn has_work(plan: &PlanView) -> ControlFlow<OperationResult, bool> {
-    if plan.outcome() == Status::Error {
-        let mut errors = plan.errors.join("; ");
-        if errors.is_empty() {
-            errors = format!("plan {} has errors", plan.name);
-        }
-        return Break(PlanFailed(errors));
+/// Ends with the procedure's errors, if it has given up.
+fn has_work(
+    model: &Assessment<'_>,
+    plan: PlanName,
+) -> ControlFlow<OperationResult, bool> {
+    match progress::work(model, plan) {
+        Work::Remains => Continue(true),
+        Work::Done => Continue(false),
+        Work::Failed(errors) => Break(PlanFailed(errors.join("; "))),
     }
-    let mut steps = plan.phases.iter().flat_map(|phase| &phase.steps);
-    // A paused plan `recovery` is never called complete.
-    let is_done = plan.name == PlanName::Recovery.as_str()
-        && steps.all(|step| step.status == Status::Complete);
-    Continue(plan.is_active() && !is_done)
 }
 
-fn fail_if_left_undone(plan: &PlanView) -> ControlFlow<OperationResult> {
-    match plan.left_undone.join("; ") {
+fn fail_if_left_undone(
+    model: &Assessment<'_>,
+    plan: PlanName,
+) -> ControlFlow<OperationResult> {
+    match left_undone::by(model, plan).join("; ") {
         undone if undone.is_empty() => Continue(()),
         undone => Break(Failed(undone)),
     }
 }
 
-fn of_plan(model: &Assessment<'_>, name: PlanName) -> Evaluation {
-    let plan = view(model, name);
-    if has_work(&plan)? {
-        let pause = plan
-            .waiting_reasons()
-            .find(|reason| reason.code().starts_with("clients_"));
-        return match pause {
-            Some(reason) => waits(Stage::AwaitingClients, name, Some(reason.to_string())),
-            None => follows(name),
-        };
+/// The progress of a procedure that has work left, which may wait for the clients.
+fn at_work(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
+    match changes::of(plan).awaits(model, &model.state) {
+        Some(
+            pause @ (WaitingReason::ClientsSwitch { .. } | WaitingReason::ClientsRenew),
+        ) => waits(Stage::AwaitingClients, plan, Some(pause.to_string())),
+        _ => follows(plan),
     }
-    fail_if_left_undone(&plan)?;
+}
+
+fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
+    if has_work(model, plan)? {
+        return at_work(model, plan);
+    }
+    fail_if_left_undone(model, plan)?;
     Break(Succeeded)
 }
 
@@ -374,10 +371,9 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
             ),
         });
     };
-    let plan = view(model, PlanName::Restore);
-    let has_work = has_work(&plan)?;
-    match plan.waiting {
-        Some(reason) if reason.condition_code() == Code::PreparingRestore => {
+    let has_work = has_work(model, PlanName::Restore)?;
+    match changes::of(PlanName::Restore).preparing(model) {
+        Some(WaitingReason::PreparingRestore { .. }) => {
             waits(Stage::Preparing, PlanName::Restore, None)
         }
         _ if has_work || restore.awaits_check() || !model.state.cluster().is_formed() => {
@@ -387,42 +383,26 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
     }
 }
 
-/// A rollback has succeeded once the old members serve again. The plan `restore` keeps the error
-/// of the stopped restore, so that error alone does not fail the rollback.
+/// A rollback has succeeded once the old members serve again. The stopped restore keeps its error, so that error alone
+/// does not fail the rollback.
 fn of_rollback(model: &Assessment<'_>) -> Evaluation {
-    let (cluster, plan) = (model.state.cluster(), view(model, PlanName::Restore));
-    if cluster.is_formed() && !plan.is_active() {
-        once_members_serve(model)
-    } else if !cluster.is_formed()
-        && cluster
-            .restore()
-            .is_some_and(|restore| restore.has_failed())
-    {
-        Break(PlanFailed(plan.errors.join("; ")))
-    } else {
-        follows(PlanName::Restore)
+    let cluster = model.state.cluster();
+    let has_failed = cluster
+        .restore()
+        .is_some_and(|restore| restore.has_failed());
+    match progress::work(model, PlanName::Restore) {
+        Work::Done | Work::Failed(_) if cluster.is_formed() => once_members_serve(model),
+        Work::Failed(errors) if has_failed => Break(PlanFailed(errors.join("; "))),
+        _ => follows(PlanName::Restore),
     }
 }
 
 /// The rollout goes through up to three plans.
 fn of_update(model: &Assessment<'_>) -> Evaluation {
-    let update = view(model, PlanName::Update);
-    if has_work(&update)? {
-        return follows(PlanName::Update);
-    }
-    let switch = view(model, PlanName::SwitchTls);
-    if let Some(reason) = switch
-        .waiting_reasons()
-        .find(|reason| reason.code() == "clients_switch")
-    {
-        return waits(
-            Stage::AwaitingClients,
-            PlanName::SwitchTls,
-            Some(reason.to_string()),
-        );
-    }
-    if has_work(&switch)? {
-        return follows(PlanName::SwitchTls);
+    for plan in [PlanName::Update, PlanName::SwitchTls] {
+        if has_work(model, plan)? {
+            return at_work(model, plan);
+        }
     }
     if model.state.slots().names().any(SlotName::is_leaving) {
         return follows(PlanName::Update);
@@ -430,7 +410,7 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
     if !decommission::surplus(&model.state, &model.target).is_empty() {
         return follows(PlanName::Decommission);
     }
-    fail_if_left_undone(&update)?;
+    fail_if_left_undone(model, PlanName::Update)?;
     once_members_serve(model)
 }
 

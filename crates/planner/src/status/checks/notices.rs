@@ -4,6 +4,7 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
 use super::{notes, role, waiting};
+use crate::changes::left_undone::{self, Undone};
 use crate::changes::replacement;
 use crate::changes::volumes::retained;
 use crate::model::Model;
@@ -14,7 +15,6 @@ use crate::model::state::{
     NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
 use crate::places::{exclusion, placing};
-use crate::plans::left_undone::{self, Undone};
 use crate::status::input::Input;
 use crate::status::volumes;
 

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use etcd_conditions::{Action, PlanCommand, Remedy, explanation};
 use etcd_launch::SlotName;
 
-use super::{maintenance, needs_recovery};
+use super::progress::needs_recovery;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
-use crate::model::state::PersistedState;
+use crate::model::state::{PersistedState, Round, Stage, Step};
 
 /// A step that counts as complete although its work was not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ fn not_defragmented(state: &PersistedState) -> Vec<String> {
     };
     let mut sentences = Vec::new();
     for (pod, step) in &round.steps {
-        if maintenance::is_skipped(state, round, *pod, step) {
+        if is_skipped(state, round, *pod, step) {
             sentences.push(format!(
                 "{pod} was not defragmented, because its step was skipped"
             ));
@@ -113,4 +113,17 @@ fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Und
         plan,
         given_up: None,
     })
+}
+
+/// Whether a step counts as complete without a defragmentation, as after `plan stop` or `plan force-complete`.
+pub(crate) fn is_skipped(
+    state: &PersistedState,
+    round: &Round,
+    pod: SlotName,
+    step: &Step,
+) -> bool {
+    let has_ended_without_error = round.end.as_ref().is_some_and(|end| end.why.is_none());
+    step.stage == Stage::Pending
+        && (has_ended_without_error
+            || state.overrides().is_forced(PlanName::Maintenance, pod))
 }

@@ -1,0 +1,179 @@
+//! How far the work of each procedure is, by the state and the members' health.
+//!
+//! Operations end by this evidence, and the plans that operators see show it.
+
+use etcd_launch::SlotName;
+
+use super::update::rolling;
+use super::volumes::retained;
+use super::{decommission, left_undone, replacement};
+use crate::floor::plan_order;
+use crate::members::launch_config;
+use crate::model::assessment::Assessment;
+use crate::model::overrides::PlanName;
+use crate::model::state::{Slot, Stage, UpdateFailure};
+
+/// Whether a procedure has anything left to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    Remains,
+    /// It has finished, or nobody has started it.
+    Done,
+    /// It has ended, or waits for an operator, with these errors.
+    Failed(Vec<String>),
+}
+
+pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
+    let (state, procedure) = (&model.state, super::of(plan));
+    let mut wanted = (0..model.target.members).map(SlotName::of);
+    let is_over = match plan {
+        PlanName::Deploy => {
+            wanted.all(|pod| has_been_deployed(model, pod) || is_at_rest(model, pod))
+        }
+        PlanName::Recovery => model.pods().all(|pod| !awaits_recovery(model, pod)),
+        PlanName::Decommission => {
+            decommission::surplus(state, &model.target).is_empty()
+                && retained::awaiting_operator(model).next().is_none()
+        }
+        PlanName::Maintenance => is_round_over(model),
+        PlanName::Restore
+            if state.restore().is_some_and(|restore| restore.has_failed()) =>
+        {
+            true
+        }
+        PlanName::Update
+            if wanted
+                .clone()
+                .any(|pod| update_failure(model, pod).is_some()) =>
+        {
+            true
+        }
+        PlanName::Update if procedure.preparing(model).is_some() => false,
+        PlanName::Update
+        | PlanName::RollingRestart
+        | PlanName::SwitchTls
+        | PlanName::RotateCa
+        | PlanName::Restore => {
+            procedure.is_idle(state) || wanted.all(|pod| has_finished(model, plan, pod))
+        }
+    };
+    if !is_over {
+        return Work::Remains;
+    }
+    match procedure.errors(model) {
+        errors if errors.is_empty() => Work::Done,
+        errors => Work::Failed(errors),
+    }
+}
+
+/// A round that only defragments is over with its last member. One that frees space also has to clear the alarm.
+fn is_round_over(model: &Assessment<'_>) -> bool {
+    let Some(round) = model.state.maintenance().open() else {
+        return true;
+    };
+    round.space.is_none()
+        && round.steps.iter().all(|(pod, step)| {
+            matches!(step.stage, Stage::Done { .. })
+                || left_undone::is_skipped(&model.state, round, *pod, step)
+        })
+}
+
+/// Whether the pod has had a healthy voter. A cluster that was adopted from its volumes has yet to serve.
+pub(crate) fn has_been_deployed(model: &Assessment<'_>, pod: SlotName) -> bool {
+    plan_order::is_deployed(&model.state, pod) && !model.state.cluster().is_unknown()
+}
+
+/// Whether the pod's task has to start, stop or be replaced. A cancelled replacement does not undo its stop.
+pub(crate) fn needs_launch(slot: &Slot) -> bool {
+    slot.is_to_be_replaced()
+        || replacement::has_begun(slot)
+        || slot.restart().is_some()
+        || !slot.runs()
+}
+
+/// Whether the pod has one member, which serves and is to stay as it is.
+pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
+    let slots = model.state.slots();
+    slots.get(pod).is_some_and(|slot| !needs_launch(slot))
+        && model.status(pod).is_serving()
+        && !slots.has(pod.leaving())
+}
+
+/// Whether the pod is deployed, and not healthy now.
+pub(crate) fn needs_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
+    plan_order::plan_of(&model.state, pod) == PlanName::Recovery
+        && !is_at_rest(model, pod)
+}
+
+/// A leaving member counts for its successor, and an operator may have forced the pod's recovery to complete.
+fn awaits_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
+    !pod.is_leaving()
+        && needs_recovery(model, pod)
+        && !model.state.overrides().is_forced(PlanName::Recovery, pod)
+}
+
+/// The failure of the current update on either member of the pod, unless an operator has skipped that pod.
+pub(crate) fn update_failure<'m>(
+    model: &'m Assessment<'_>,
+    pod: SlotName,
+) -> Option<&'m UpdateFailure> {
+    if model.state.overrides().is_forced(PlanName::Update, pod) {
+        return None;
+    }
+    let mut of_pod = model
+        .state
+        .slots()
+        .values()
+        .filter(|slot| slot.pod().slot() == pod);
+    of_pod.find_map(|slot| launch_config::update_failure(model, slot))
+}
+
+/// Whether an update waits for the pod to get a voter, as after a growth or a move.
+pub(crate) fn awaits_member(
+    model: &Assessment<'_>,
+    plan: PlanName,
+    pod: SlotName,
+) -> bool {
+    let state = &model.state;
+    let has_member = state.slots().get(pod).is_some_and(|slot| {
+        let is_untouched = slot.updating().is_none() && slot.update_failure().is_none();
+        slot.is_deployed() && (slot.votes() || is_untouched)
+    });
+    plan == PlanName::Update
+        && state.cluster().is_formed()
+        && !has_member
+        && !state.overrides().is_forced(plan, pod)
+}
+
+/// Whether the pod has yet to be stopped for this plan.
+pub(crate) fn awaits_stop(model: &Assessment<'_>, plan: PlanName, pod: SlotName) -> bool {
+    let is_stopping = model
+        .state
+        .slots()
+        .get(pod)
+        .is_some_and(rolling::is_stopping);
+    super::is_due(model, &model.state, plan, pod) && !is_stopping
+}
+
+/// Whether a rolling restart waits for the pod's member to serve again.
+pub(crate) fn awaits_return(
+    model: &Assessment<'_>,
+    plan: PlanName,
+    pod: SlotName,
+) -> bool {
+    let state = &model.state;
+    plan == PlanName::RollingRestart
+        && !state
+            .rolling_restart()
+            .is_some_and(|restart| restart.is_complete)
+        && !awaits_stop(model, plan, pod)
+        && !state.overrides().is_forced(plan, pod)
+        && !model.status(pod).is_serving()
+}
+
+/// Whether a plan that goes through all members is through with this pod.
+fn has_finished(model: &Assessment<'_>, plan: PlanName, pod: SlotName) -> bool {
+    !awaits_member(model, plan, pod)
+        && !awaits_return(model, plan, pod)
+        && super::is_done(model, &model.state, plan, pod)
+}
