@@ -140,6 +140,12 @@ pub struct Change {
 }
 
 impl Change {
+    /// Whether an operator can have meant the change. On DC/OS, each scheduler gets another port and sandbox by itself.
+    #[must_use]
+    pub fn is_asked_for(&self) -> bool {
+        !self.is_host_specific() || self.class.restarts_members()
+    }
+
     /// Whether two schedulers of one service may differ so: each host has its own addresses, and may keep the same
     /// files at other paths.
     #[must_use]

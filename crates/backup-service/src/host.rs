@@ -45,7 +45,9 @@ pub trait Host: Send + Sync {
     -> Result<Option<Deletions>, String>;
 
     /// Takes the result of the newest prefix restore. The same result may come again.
-    fn end_prefix_restore(&self, result: PrefixRestoreResult);
+    ///
+    /// `begun_at_ms` identifies the restore. It is `None` if the restore's record cannot be read.
+    fn end_prefix_restore(&self, begun_at_ms: Option<u64>, result: PrefixRestoreResult);
 
     /// Adds an event for operators.
     fn announce(&self, event: BackupEvent);

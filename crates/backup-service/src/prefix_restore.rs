@@ -128,7 +128,7 @@ impl PrefixRestore {
     }
 
     /// Ends the operation of a partial restore that no longer runs. Repeating this changes nothing.
-    pub(crate) fn report_result(&self) {
+    fn report_result(&self) {
         let Ok(restore) = self.partial_restore() else {
             return;
         };
@@ -144,7 +144,8 @@ impl PrefixRestore {
                 PrefixRestoreResult::Failed(cause)
             }
         };
-        self.env.host.end_prefix_restore(result);
+        let begun_at_ms = (restore.begun_at_ms > 0).then_some(restore.begun_at_ms);
+        self.env.host.end_prefix_restore(begun_at_ms, result);
     }
 
     /// It may have been under way, so operators have to know.

@@ -2,7 +2,6 @@
 //!
 //! A backup must not depend on the state store. So the change goes ahead without an ID if the event loop cannot store one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
@@ -45,19 +44,15 @@ pub(super) async fn track(
 }
 
 /// For a restore of single keys that has begun. Its controller reports the result.
-pub(super) async fn track_partial_restore(
+pub(super) async fn track_prefix_restore(
     state: &ApiState,
     by: Actor,
     request: String,
+    begun_at_ms: u64,
     response: Response,
 ) -> Response {
-    let stored = report_start(state, by, request, Goal::PartialRestore);
-    // The restore may end before its operation exists, and the event loop then ignores that result. So it is repeated.
-    let backups = Arc::clone(&state.backups);
-    let stored = once_stored(stored, move |_| async move {
-        backups.repeat_prefix_restore_result()
-    });
-    with_id(response, stored).await
+    let begun_at_ms = Some(begun_at_ms);
+    with_id(response, report_start(state, by, request, Goal::PrefixRestore { begun_at_ms })).await
 }
 
 /// Runs `report_end` in a task of its own once the operation is stored, and passes the ID on. A start is a command and

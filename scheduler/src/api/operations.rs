@@ -89,10 +89,7 @@ async fn list_updates(
             target_id: update.to.0.clone(),
             changes: changes
                 .iter()
-                // On DC/OS, each scheduler gets another port and sandbox, which nobody has asked for.
-                .filter(|change| {
-                    !change.is_host_specific() || change.class.restarts_members()
-                })
+                .filter(|change| change.is_asked_for())
                 .map(Change::redacted)
                 .map(|change| option_change(&change))
                 .collect(),
@@ -122,11 +119,15 @@ async fn await_target(
 }
 
 async fn announce_target(
-    Authorized(AnnounceTarget { id }): Authorized<AnnounceTarget>,
+    Authorized(AnnounceTarget { id, options }): Authorized<AnnounceTarget>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let command = Command::AnnounceTarget(super::configurations::understood(&id)?);
+    super::configurations::understood(&id)?;
+    // The names become part of the stored request, so only those of real options are kept.
+    let names = options.iter().flat_map(|names| names.split(','));
+    let known = names.filter_map(etcd_config::find_option);
+    let command = Command::AnnounceUpdate(known.map(|row| row.name.to_owned()).collect());
     started(
         &state,
         asking::ask_loop(&state, by, command).await?.operation,

@@ -46,7 +46,7 @@ use crate::told::events::Journal;
 use crate::told::metrics::Metrics;
 use crate::told::offer_history::OfferHistory;
 use etcd_backup_service::BackupService;
-use etcd_planner::model::state::OperationId;
+use etcd_planner::model::state::{OperationId, OperationResult};
 
 /// How long a compaction waits for the continuous backup, which needs the history.
 const COMPACTION_WAITS_FOR: Duration = Duration::from_secs(30);
@@ -173,6 +173,9 @@ pub(crate) struct EventLoop {
     /// To be given once the state is stored.
     answers: Vec<Answer>,
     started_jobs: Vec<(tokio::sync::oneshot::Sender<OperationId>, OperationId)>,
+    /// The results of the last prefix restores, by the times at which those began. A short one ends before its
+    /// operation has reached the loop.
+    prefix_results: BTreeMap<u64, OperationResult>,
     /// Offers that came before the master's list of agents.
     early_offers: Vec<Offer>,
     inverse_offers: InverseOffers,
@@ -204,6 +207,7 @@ impl EventLoop {
             launch_errors: BTreeMap::new(),
             answers: Vec::new(),
             started_jobs: Vec::new(),
+            prefix_results: BTreeMap::new(),
             early_offers: Vec::new(),
             inverse_offers: InverseOffers::default(),
             refused_certificates: Refusals::default(),
@@ -264,9 +268,9 @@ impl EventLoop {
                 self.apply(Event::Tick);
                 operations::finish_job(&mut self.model, id, result);
             }
-            Fact::PartialRestoreEnded(result) => {
+            Fact::PrefixRestoreEnded { begun_at_ms, result } => {
                 self.apply(Event::Tick);
-                operations::finish_partial_restore(&mut self.model, &result);
+                self.end_prefix_restore(begun_at_ms, result);
             }
         }
         Ok(())

@@ -24,7 +24,11 @@ pub(crate) enum Fact {
     /// A controller has ended the job of this operation.
     JobEnded(OperationId, Result<(), String>),
     /// The running partial restore has ended. The scheduler that ends it may not know the operation's ID.
-    PartialRestoreEnded(OperationResult),
+    PrefixRestoreEnded {
+        /// The time that identifies the restore, unless its record cannot be read.
+        begun_at_ms: Option<u64>,
+        result: OperationResult,
+    },
 }
 
 /// The event loop has ended, and takes no more facts.

@@ -78,13 +78,16 @@ impl ApiRequest for AwaitTarget {
     type Response = Operation;
 }
 
-/// Record the sender as the author of an update that DC/OS is about to make.
+/// Start the operation of an update that DC/OS is about to make, with the sender as its author.
 ///
-/// `update history` names that author if the scheduler next starts with this target. Nothing else changes.
+/// The operation continues once DC/OS has restarted the scheduler with the new options, and fails if that has not happened
+/// within 5 minutes. Nothing else changes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AnnounceTarget {
     /// The `target_id` of the update's dry run.
     pub id: String,
+    /// The names of the options that change, separated by commas. Without them, the next update counts as this one.
+    pub options: Option<String>,
 }
 
 impl ApiRequest for AnnounceTarget {
@@ -92,7 +95,7 @@ impl ApiRequest for AnnounceTarget {
         "/v1/configurations/{id}/announcement",
         Scope::Write,
         &[
-            json::<Operation>("200", "It is recorded."),
+            json::<Operation>("200", "The operation."),
             text("400", "That is no id."),
             problem("409", "The service is being uninstalled."),
         ],

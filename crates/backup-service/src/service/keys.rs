@@ -116,8 +116,4 @@ impl BackupService {
         self.prefix_restore.resume_partial_restore(stored);
     }
 
-    /// Gives the host the result of the newest prefix restore again, if it has ended.
-    pub fn repeat_prefix_restore_result(&self) {
-        self.prefix_restore.report_result();
-    }
 }

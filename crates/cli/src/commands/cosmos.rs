@@ -3,8 +3,8 @@
 mod description;
 
 use etcd_api::ServiceStatus;
-use etcd_api::configurations::ChangePreview;
-use etcd_api::requests::configurations::GetOptions;
+use etcd_api::configurations::{ChangePreview, TargetChange};
+use etcd_api::requests::configurations::{GetOptions, GetTargetId};
 use etcd_api::requests::operations::AnnounceTarget;
 use etcd_conditions::Code;
 use etcd_config::load::Origin;
@@ -164,18 +164,12 @@ pub(crate) async fn update(
     if restarts && args.wait.is_set {
         restart = Restart::prepare(client, update.deployment.as_ref()).await;
     }
-    // Some options, such as the permission to scale in, are not part of a target.
-    let change = preview.map(|preview| preview.change).filter(|change| {
-        !change.changes.is_empty() && change.target_id != change.previous_id
-    });
-    if let Some(change) = change.as_ref().filter(|_| version.is_none()) {
-        // Without it, the history names DC/OS as the author. The update does not depend on it.
-        let _ = client
-            .ask(&Request::of(&AnnounceTarget {
-                id: change.target_id.clone(),
-            }))
-            .await;
+    let change = preview.map(|preview| preview.change);
+    if restarts {
+        announce(client, change.as_ref(), version.is_some()).await;
     }
+    // Some options, such as the permission to scale in, are not part of a target.
+    let change = change.filter(|change| !change.changes.is_empty() && change.target_id != change.previous_id);
     let body = json!({
         "appId": service, "options": options, "replace": args.replace,
         "packageVersion": version,
@@ -189,6 +183,22 @@ pub(crate) async fn update(
         restart,
         old_target_id: change.map(|change| change.previous_id),
     })
+}
+
+/// Starts the update's operation in this operator's name. Without it, the history names DC/OS as the author, so the
+/// update goes on whatever the scheduler answers.
+async fn announce(client: &Client, change: Option<&TargetChange>, has_version: bool) {
+    let client = client.for_polling();
+    let names: Vec<&str> = change.iter().flat_map(|change| &change.changes).map(|change| change.option.as_str()).collect();
+    let id = match change {
+        Some(change) if has_version || change.target_id != change.previous_id => change.target_id.clone(),
+        // Nobody knows the target of another package version yet, so the current one stands for it.
+        None if has_version && let Ok(ids) = client.call(&GetTargetId {}).await => ids.concat(),
+        _ => return,
+    };
+    // Another package version brings changes of its own, which need not include the named ones.
+    let options = (!has_version && !names.is_empty()).then(|| names.join(","));
+    let _ = client.ask(&Request::of(&AnnounceTarget { id, options })).await;
 }
 
 /// One run of `update start` or `update cancel`.

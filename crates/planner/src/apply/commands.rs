@@ -93,7 +93,7 @@ impl Model {
             } => self.change_target(id, *target, previous),
             // These only need to be accepted.
             Command::AwaitTarget
-            | Command::AnnounceTarget(_)
+            | Command::AnnounceUpdate(_)
             | Command::MayDeleteHost { .. }
             | Command::FreeReservation { .. } => {}
         }

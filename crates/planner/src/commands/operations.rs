@@ -6,9 +6,11 @@
 mod goals;
 mod overlaps;
 
+use std::cmp::Ordering;
+
 use etcd_launch::SlotName;
 pub use goals::{Progress, Stage, progress};
-pub use overlaps::{Overlap, Relation, overlaps};
+pub use overlaps::{Overlap, Relation, Setback, overlaps};
 
 use crate::changes::agents;
 use crate::model::Model;
@@ -17,7 +19,7 @@ use crate::model::overrides::PlanName;
 use crate::model::plan_command::PlanVerb;
 use crate::model::state::{
     Goal, Operation, OperationId, OperationResult, PersistedState, PodGoal, TargetId,
-    UpdateGoal,
+    UpdateGoal, describe_update,
 };
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
@@ -93,6 +95,12 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         Command::DrainAgent { host } => Goal::Drain(host.clone()),
         Command::Maintain { .. } => Goal::Plan(PlanName::Maintenance),
         Command::TellPlan {
+            verb: PlanVerb::Start | PlanVerb::Restart | PlanVerb::Continue,
+            part,
+        } if matches!(part.plan, PlanName::Update | PlanName::SwitchTls) => {
+            Goal::Rollout(part.plan, before.target().clone())
+        }
+        Command::TellPlan {
             verb: PlanVerb::Start | PlanVerb::Restart,
             part,
         } => Goal::Plan(part.plan),
@@ -105,14 +113,17 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             verb: PlanVerb::Stop,
             part,
         } => Goal::Stop(part.plan),
-        Command::AgentGone { host } => Goal::ReplaceHost(host.clone()),
+        Command::AgentGone { host } => {
+            let pods = agents::pods_on(before, host).into_iter().map(SlotName::current);
+            Goal::GoneHost(host.clone(), pods.collect())
+        },
         Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
             number: before.cluster().restores() + 1,
             stopped_by: None,
         },
         Command::ChangeTarget { id, options, .. } => update(id, options.clone()),
         Command::AwaitTarget => update(before.target(), Default::default()),
-        Command::AnnounceTarget(target) => Goal::Announcement(target.clone()),
+        Command::AnnounceUpdate(options) => Goal::AnnouncedUpdate(options.clone()),
         Command::Uninstall { .. } => Goal::Uninstall,
         Command::SaveVolumes { pod } => Goal::SaveVolumes(*pod),
         Command::TellPlan { .. }
@@ -136,7 +147,7 @@ fn interruption(
     let superseded = |cause: String| Some(OperationResult::Superseded { by: id, cause });
     if let Command::TellPlan { verb, part } = command {
         return match (verb, &earlier.goal) {
-            (PlanVerb::Stop, Goal::Plan(plan)) if *plan == part.plan => {
+            (PlanVerb::Stop, Goal::Plan(plan) | Goal::Rollout(plan, _)) if *plan == part.plan => {
                 Some(stopped(*plan, author))
             }
             (PlanVerb::ForceComplete, Goal::Pod(pod, _))
@@ -154,7 +165,7 @@ fn interruption(
         };
     }
     match (&earlier.goal, goal) {
-        (Goal::Uninstall | Goal::Job | Goal::PartialRestore, _) => None,
+        (Goal::Uninstall | Goal::Job | Goal::PrefixRestore { .. }, _) => None,
         (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
         (Goal::Restore { .. } | Goal::Stop(PlanName::Restore), Goal::Restore { .. }) => {
             superseded("a later restore has replaced this one".to_owned())
@@ -169,9 +180,7 @@ fn interruption(
             );
             Some(OperationResult::Cancelled { by, cause })
         }
-        (Goal::Update(earlier), Goal::Update(later)) => {
-            interrupted_update(earlier, later, author, id)
-        }
+        (earlier, Goal::Update(later)) => interrupted_by_update(earlier, later, author, id),
         (Goal::Pod(pod, earlier), Goal::Pod(other, later)) if pod == other => {
             match (earlier, later) {
                 (PodGoal::Replace { .. }, PodGoal::Keep(_)) => {
@@ -196,14 +205,26 @@ fn interruption(
     }
 }
 
-/// A later update that keeps the changes of an earlier one rolls out both.
-fn interrupted_update(
-    earlier: &UpdateGoal,
+/// A later update that keeps the changes of an earlier one rolls out both. An operation that only waits for a target, or
+/// has approved it, ends with that target: its author has not seen the next one.
+fn interrupted_by_update(
+    earlier: &Goal,
     later: &UpdateGoal,
     author: &str,
     id: OperationId,
 ) -> Option<OperationResult> {
-    if later.to == earlier.from && earlier.from != earlier.to && later.from != later.to {
+    if later.from == later.to {
+        return None;
+    }
+    let earlier = match earlier {
+        Goal::Update(update) if update.from != update.to => update,
+        Goal::Update(_) | Goal::Rollout(..) => {
+            let cause = format!("{author} has changed the options before they were rolled out");
+            return Some(OperationResult::Superseded { by: id, cause });
+        }
+        _ => return None,
+    };
+    if later.to == earlier.from {
         return Some(OperationResult::Cancelled {
             by: author.to_owned(),
             cause: format!(
@@ -240,66 +261,71 @@ pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>
     model.state.operations_mut().finish(id, result, now);
 }
 
-/// Records the result of the one [`Goal::PartialRestore`] that runs, if it has none yet.
-pub fn finish_partial_restore(model: &mut Model, result: &OperationResult) {
+/// Records the result of the prefix restore that began at this time. Without a time, the scheduler cannot read which
+/// one it was.
+pub fn finish_prefix_restore(model: &mut Model, ended: Option<u64>, result: &OperationResult) {
     let now = model.clock;
-    let running = model.state.operations_mut().running_mut();
-    for operation in running.filter(|operation| operation.goal == Goal::PartialRestore) {
-        operation.finish(result.clone(), now);
-    }
-}
-
-/// Records what a scheduler finds at its start: options that differ from those of `before`, and jobs that have ended
-/// with its predecessor. `source` is the author of those options, unless an operator has announced them. The predecessor
-/// has named their target `previewed_as`.
-pub fn record_start(
-    state: &mut PersistedState,
-    update: Option<UpdateGoal>,
-    previewed_as: Option<&TargetId>,
-    source: &str,
-    now: Timestamp,
-) {
-    let mut ids = update.iter().map(|update| &update.to).chain(previewed_as);
-    let announcement = ids.find_map(|id| announcement(state, id)).cloned();
-    let author = &announcement
-        .as_ref()
-        .map_or(source, |announced| &announced.author)
-        .to_owned();
-    let id = state.operations().next_id(now);
-    for earlier in state.operations_mut().running_mut() {
-        let result = match (&earlier.goal, &update) {
-            (Goal::Job, _) => Some(OperationResult::Failed(
-                "a restart of the scheduler has interrupted it".to_owned(),
-            )),
-            (Goal::Update(earlier), Some(later)) => {
-                interrupted_update(earlier, later, author, id)
-            }
-            _ => None,
+    for operation in model.state.operations_mut().running_mut() {
+        let Goal::PrefixRestore { begun_at_ms } = operation.goal else {
+            continue;
         };
-        if let Some(result) = result {
-            earlier.finish(result, now);
+        match begun_at_ms.zip(ended).map(|(own, ended)| own.cmp(&ended)) {
+            None | Some(Ordering::Equal) => operation.finish(result.clone(), now),
+            // Only one runs at a time, so it has ended, and a restart of the scheduler has lost its result.
+            Some(Ordering::Less) => {
+                let cause = "it has ended, and its result is not known. See `events`".to_owned();
+                operation.finish(OperationResult::Failed(cause), now);
+            }
+            Some(Ordering::Greater) => {}
         }
     }
-    if let Some(update) = update {
-        let request = "change options".to_owned();
-        state
-            .operations_mut()
-            .add(request, author.clone(), Goal::Update(update), now);
-    }
-    if let Some(announcement) = announcement {
-        state.operations_mut().remove(announcement.id);
-    }
 }
 
-/// The announcement of this target since the last change of options.
-fn announcement<'s>(
-    state: &'s PersistedState,
-    target: &TargetId,
-) -> Option<&'s Operation> {
-    let newest_first = state.operations().all().iter().rev();
-    let mut since_update =
-        newest_first.take_while(|operation| operation.update().is_none());
-    since_update.find(|operation| operation.goal == Goal::Announcement(target.clone()))
+/// What a scheduler's start means for the options.
+#[derive(Clone, Debug)]
+pub enum StartedWith {
+    /// The options and binaries of the last start.
+    SameOptions,
+    /// Other options or binaries, which the scheduler has accepted.
+    Update(UpdateGoal),
+    /// Other options or binaries, which the scheduler has refused for these reasons.
+    Refusals(Vec<String>),
+}
+
+/// Records what a scheduler finds at its start, and ends the jobs that have ended with its predecessor. `source` is the
+/// author of an update that no operator has announced.
+pub fn record_start(state: &mut PersistedState, started: StartedWith, source: &str, now: Timestamp) {
+    let operations = state.operations_mut();
+    for operation in operations.running_mut() {
+        let cause = match (&operation.goal, &started) {
+            (Goal::Job, _) => "a restart of the scheduler has interrupted it".to_owned(),
+            (Goal::AnnouncedUpdate(_), StartedWith::Refusals(reasons)) => {
+                format!("the scheduler has refused the options: {}", reasons.join("; "))
+            }
+            _ => continue,
+        };
+        operation.finish(OperationResult::Failed(cause), now);
+    }
+    let StartedWith::Update(update) = started else {
+        return;
+    };
+    let announced = operations.running().filter(|operation| {
+        matches!(&operation.goal, Goal::AnnouncedUpdate(options)
+            if options.is_empty() || !options.is_disjoint(&update.options))
+    });
+    let announced = announced.last().map(|operation| (operation.id, operation.author.clone()));
+    let is_announced = announced.is_some();
+    let (id, author) = announced.unwrap_or_else(|| (operations.next_id(now), source.to_owned()));
+    for operation in operations.running_mut() {
+        if operation.id == id {
+            operation.deliver(update.clone());
+        } else if let Some(result) = interrupted_by_update(&operation.goal, &update, &author, id) {
+            operation.finish(result, now);
+        }
+    }
+    if !is_announced {
+        operations.add(describe_update(&update.options), author, Goal::Update(update), now);
+    }
 }
 
 /// Ends the operations that have a result. A pass that changes anything else leaves that to the next one, so that no

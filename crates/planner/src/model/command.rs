@@ -10,7 +10,7 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceOptions, TargetId,
+    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceOptions, TargetId, describe_update,
 };
 use crate::model::target::Target;
 
@@ -142,8 +142,8 @@ pub enum Command {
     },
     /// Start an operation that lasts until the current target is rolled out. Nothing else changes.
     AwaitTarget,
-    /// Record who is about to have DC/OS restart the scheduler with this target. Nothing else changes.
-    AnnounceTarget(TargetId),
+    /// Start the operation of an update that DC/OS is about to bring, which changes these options. Nothing else changes.
+    AnnounceUpdate(BTreeSet<String>),
     /// Restart a pod, even if only executors see the quorum.
     ForceRestartPod {
         /// Which.
@@ -194,7 +194,7 @@ impl Command {
             | Command::FreeReservation { .. }
             | Command::Uninstall { .. }
             | Command::AwaitTarget
-            | Command::AnnounceTarget(_)
+            | Command::AnnounceUpdate(_)
             | Command::ChangeTarget { .. } => None,
         }
     }
@@ -290,10 +290,7 @@ impl fmt::Display for Command {
                 write!(f, "free reservation {id} on agent {host}")
             }
             Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
-            Command::ChangeTarget { .. } => f.write_str("change options"),
-            Command::AnnounceTarget(_) => {
-                f.write_str("announce a change of options through DC/OS")
-            }
+            Command::ChangeTarget { options, .. } | Command::AnnounceUpdate(options) => f.write_str(&describe_update(options)),
             Command::AwaitTarget => {
                 f.write_str("wait for the rollout of the current options")
             }

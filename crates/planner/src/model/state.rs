@@ -62,6 +62,7 @@ pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
 pub use membership::{Enrolled, LossCause, Membership, Reached, UnmanagedMember};
+pub(crate) use operations::describe_update;
 pub use operations::{
     Goal, Operation, OperationId, OperationResult, Operations, PodGoal, UpdateGoal,
 };

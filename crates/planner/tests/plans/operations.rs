@@ -1,6 +1,6 @@
 //! Each command's operation, when its work succeeds, fails, is cancelled, is overtaken, or outlasts its scheduler.
 
-use etcd_planner::commands::operations::{self, Relation, Stage};
+use etcd_planner::commands::operations::{self, Relation, Setback, Stage, StartedWith};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -200,7 +200,7 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     );
     let stored = serde_json::to_string(&service.model.state).unwrap();
     service.model.state = serde_json::from_str(&stored).unwrap();
-    operations::record_start(&mut service.model.state, None, None, "DC/OS", service.now);
+    operations::record_start(&mut service.model.state, StartedWith::SameOptions, "DC/OS", service.now);
     assert_eq!(result(&service, replacement), None);
     // The first result stays.
     operations::finish_job(&mut service.model, backup, Ok(()));
@@ -211,37 +211,108 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     );
 }
 
+fn announce(service: &mut Service, option: &str, by: &str) -> OperationId {
+    send(service, Command::AnnounceUpdate([option.to_owned()].into()), by)
+}
+
+/// A scheduler starts on DC/OS with another value of this option.
+fn start_with(service: &mut Service, option: &str) {
+    let update = UpdateGoal {
+        from: service.model.target_id.clone(),
+        to: TargetId(option.to_owned()),
+        options: [option.to_owned()].into(),
+    };
+    let started = StartedWith::Update(update);
+    operations::record_start(&mut service.model.state, started, "DC/OS", service.now);
+}
+
 #[test]
-fn an_update_at_a_start_has_the_author_who_has_announced_its_target() {
+fn an_update_through_dcos_is_one_operation_with_its_author_and_options() {
     let mut service = Service::healthy(3);
-    let id = |name: &str| TargetId(name.to_owned());
-    send(&mut service, Command::AnnounceTarget(id("b")), "alice");
-    send(&mut service, Command::AnnounceTarget(id("c")), "bob");
-    for (from, to, author) in [("a", "b", "alice"), ("b", "c", "DC/OS")] {
-        let update = UpdateGoal {
-            from: id(from),
-            to: id(to),
-            options: Default::default(),
-        };
-        operations::record_start(
-            &mut service.model.state,
-            Some(update),
-            None,
-            "DC/OS",
-            service.now,
-        );
-        assert_eq!(
-            service
-                .model
-                .state
-                .operations()
-                .all()
-                .last()
-                .unwrap()
-                .author,
-            author
-        );
+    let id = announce(&mut service, "etcd.quota", "alice");
+    service.pass(3, |_, _| {});
+    assert_eq!(result(&service, id), None);
+    start_with(&mut service, "etcd.quota");
+    service.pass(3, |_, _| {});
+
+    let [operation] = service.model.state.operations().all() else {
+        panic!("{:?}", service.model.state.operations());
+    };
+    assert_eq!(operation.to_string(), format!("operation {id} (change options: etcd.quota, by alice)"));
+    assert!(operation.update().is_some());
+    assert_ended(&service, id, "Succeeded");
+}
+
+#[test]
+fn an_announcement_lends_its_author_to_no_other_update_and_expires() {
+    let mut service = Service::healthy(3);
+    let id = announce(&mut service, "etcd.quota", "alice");
+    start_with(&mut service, "node.cpus");
+    assert_eq!(service.model.state.operations().all().last().unwrap().author, "DC/OS");
+    service.pass(302, |_, _| {});
+    assert_ended(&service, id, "DC/OS has not restarted the scheduler");
+
+    let id = announce(&mut service, "etcd.quota", "alice");
+    let refused = StartedWith::Refusals(vec!["etcd.quota is too small".to_owned()]);
+    operations::record_start(&mut service.model.state, refused, "DC/OS", service.now);
+    assert_ended(&service, id, "refused the options: etcd.quota is too small");
+}
+
+#[test]
+fn an_approval_or_a_wait_is_superseded_with_its_target() {
+    let commands = [
+        tell(PlanVerb::Continue, PlanName::Update),
+        tell(PlanVerb::Continue, PlanName::SwitchTls),
+        tell(PlanVerb::Restart, PlanName::Update),
+        Command::AwaitTarget,
+    ];
+    for command in commands {
+        for is_on_dcos in [false, true] {
+            let mut service = Service::healthy(3);
+            let id = send(&mut service, command.clone(), "alice");
+            send(&mut service, Command::AwaitTarget, "carol");
+            assert_eq!(result(&service, id), None, "{command}");
+            if is_on_dcos {
+                start_with(&mut service, "etcd.quota");
+            } else {
+                let later = change(&service, "b", &["etcd.quota"]);
+                send(&mut service, later, "bob");
+            }
+            assert_ended(&service, id, "Superseded");
+        }
     }
+}
+
+#[test]
+fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
+    let mut service = Service::healthy(5);
+    let stuck = SlotName::of(4);
+    let host = service.slot(ONE).placement().unwrap().hostname.clone();
+    let id = send(&mut service, Command::AgentGone { host }, "alice");
+    let goal = &service.model.state.operations().get(id).unwrap().goal;
+    assert!(matches!(goal, Goal::GoneHost(_, pods) if *pods == [ONE]), "{goal:?}");
+
+    // The same goal, once the pod's new member serves on another host.
+    let mut service = Service::healthy(5);
+    service.pass(40, only(stuck, refused));
+    let gone = |pod| Goal::GoneHost(etcd_planner::model::offer::Hostname("10.0.9.9".into()), vec![pod]);
+    let [moved, waiting] = [ONE, stuck].map(|pod| operations::add(&mut service.model, String::new(), "alice", gone(pod)));
+    service.pass(3, only(stuck, refused));
+    assert_ended(&service, moved, "Succeeded");
+    assert_eq!(result(&service, waiting), None);
+}
+
+#[test]
+fn a_prefix_restore_never_gets_the_result_of_a_later_one() {
+    let mut service = Service::healthy(3);
+    let [first, second, third] = [1, 2, 3].map(|time| {
+        let goal = Goal::PrefixRestore { begun_at_ms: Some(time) };
+        operations::add(&mut service.model, String::new(), "alice", goal)
+    });
+    operations::finish_prefix_restore(&mut service.model, Some(2), &OperationResult::Succeeded);
+    assert_ended(&service, first, "its result is not known");
+    assert_ended(&service, second, "Succeeded");
+    assert_eq!(result(&service, third), None);
 }
 
 #[test]
@@ -357,7 +428,7 @@ fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
         (tell(PlanVerb::Stop, PlanName::Update), &[Relation::Paused]),
         (
             tell(PlanVerb::ForceComplete, PlanName::Update),
-            &[Relation::MayFail],
+            &[Relation::MayFail(Setback::StepsSkipped)],
         ),
         (tell(PlanVerb::Interrupt, PlanName::Maintenance), &[]),
         (change(&service, "c", &["etcd.quota"]), &[Relation::Merged]),

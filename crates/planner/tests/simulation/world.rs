@@ -55,6 +55,7 @@ mod hidden_faults;
 mod host_away;
 mod inbox;
 mod injected;
+mod interrupted_work;
 mod last_copies;
 mod lies;
 mod lineage;
@@ -348,6 +349,7 @@ pub(crate) struct World {
     shut_out: shut_out::ShutOut,
     restores: restores::Restores,
     saves: saves::Saves,
+    evidence: operations::Evidence,
     store: store::Store,
     hidden: hidden_faults::HiddenFaults,
     reader: status::Reader,
@@ -632,6 +634,7 @@ impl World {
             shut_out,
             restores: restores::Restores::default(),
             saves: saves::Saves::default(),
+evidence: operations::Evidence::default(),
             store: store::Store::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),

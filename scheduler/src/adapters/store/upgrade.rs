@@ -31,8 +31,8 @@ use crate::state::clock;
 /// Earlier releases created this empty table. Its node in ZooKeeper is still ours to protect and delete.
 pub(super) const UNUSED_TABLE: &str = "properties";
 
-/// This format lacks only the key of each reservation's ID. Release 2.0.0 would ignore that field, and take a volume
-/// with the new key for lost, so the next format makes it refuse the state.
+/// This format lacks the key of each reservation's ID, and the subjects of some operations. Release 2.0.0 would ignore
+/// that key, and take a volume with the new one for lost, so the next format makes it refuse the state.
 const FORMAT_OF_2_0_0: u32 = 5;
 
 impl Store {

@@ -112,7 +112,7 @@ impl Host for SchedulerHost {
         .await
     }
 
-    fn end_prefix_restore(&self, result: PrefixRestoreResult) {
+    fn end_prefix_restore(&self, begun_at_ms: Option<u64>, result: PrefixRestoreResult) {
         let result = match result {
             PrefixRestoreResult::Complete => OperationResult::Succeeded,
             PrefixRestoreResult::Stopped { by, cause } => {
@@ -120,7 +120,7 @@ impl Host for SchedulerHost {
             }
             PrefixRestoreResult::Failed(cause) => OperationResult::Failed(cause),
         };
-        self.facts.send_detached(Fact::PartialRestoreEnded(result));
+        self.facts.send_detached(Fact::PrefixRestoreEnded { begun_at_ms, result });
     }
 
     fn announce(&self, event: BackupEvent) {

@@ -6,8 +6,8 @@
 mod preview;
 mod stored_service;
 
-use etcd_config::{Change, GivenOptions, Options};
-use etcd_planner::commands::operations;
+use etcd_config::{Change, Options};
+use etcd_planner::commands::operations::{self, StartedWith};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{PreviousTargets, TargetId, UpdateGoal};
 use etcd_planner::{Model, PersistedState, Target};
@@ -22,8 +22,8 @@ use super::{inspection, rollback, unreadable};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::options_gate::{
-    self, Binaries, Configuration, Facts, Findings, Permit, Proposal, Refusals,
-    SCALE_IN_PERMISSION, Way, is_service_option,
+    self, Binaries, Facts, Findings, Permit, Proposal, Refusals,
+    SCALE_IN_PERMISSION, Way,
 };
 use crate::state::clock;
 
@@ -115,7 +115,7 @@ pub(crate) fn begin(
 
     let options = permit.configuration().options.clone();
     let id = store.put_target(&permit)?;
-    let state = state_with_target(store, &service, &id, &permit, !refusals.is_empty())?;
+    let state = state_with_target(store, &service, &id, &permit, &refusals)?;
     let mut version = service.stored.version;
     if state != service.stored.state {
         version = store.save(&state, version)?;
@@ -199,10 +199,15 @@ fn state_with_target(
     service: &StoredService,
     id: &TargetId,
     permit: &Permit,
-    is_refused: bool,
+    refusals: &[String],
 ) -> Result<PersistedState, StoreError> {
     let (mut state, wanted) = (service.state.clone(), permit.configuration());
-    let (mut update, mut previewed_as) = (None, None);
+    let is_refused = !refusals.is_empty();
+    let mut started = if is_refused {
+        StartedWith::Refusals(refusals.to_vec())
+    } else {
+        StartedWith::SameOptions
+    };
     if let Some((stored, current)) = service.target.as_ref().zip(service.current.as_ref())
     {
         state.fill_missing_users(&current.options.service.user);
@@ -220,14 +225,12 @@ fn state_with_target(
         } else if state.target() != id {
             let old = options_of(stored)
                 .map_or_else(|| current.options.clone(), |(options, _)| options);
-            previewed_as = Some(id_in_preview(permit, &old, &current.given));
-            let changes = etcd_config::changes(&old, &wanted.options);
-            update = Some(UpdateGoal {
+                        let changes = etcd_config::changes(&old, &wanted.options);
+            started = StartedWith::Update(UpdateGoal {
                 from: state.target().clone(),
                 to: id.clone(),
                 options: changes
-                    .iter()
-                    .map(|change| change.option.to_owned())
+                    .iter().filter(|change| change.is_asked_for()).map(|change| change.option.to_owned())
                     .collect(),
             });
             state.change_target(
@@ -247,8 +250,7 @@ fn state_with_target(
     };
     operations::record_start(
         &mut state,
-        update,
-        previewed_as.as_ref(),
+        started,
         author,
         clock::monotonic(),
     );
@@ -261,19 +263,6 @@ fn state_with_target(
     }
     state.fill_missing_users(user);
     Ok(state)
-}
-
-/// The ID that the previous scheduler's preview has given the permitted target. A target has the options of the process
-/// too, and Marathon gives each scheduler another address and sandbox.
-fn id_in_preview(permit: &Permit, old: &Options, old_given: &GivenOptions) -> TargetId {
-    let wanted = permit.configuration();
-    let of_process = old_given.only(|row| !is_service_option(row));
-    let previewed = Configuration::new(
-        &wanted.options.in_process_of(old),
-        &wanted.given.only(is_service_option).onto(&of_process),
-        wanted.programs.clone(),
-    );
-    StoredTarget::new(&previewed, permit.target().clone()).id()
 }
 
 /// Converts the state of an earlier release, unless this start is refused. A service can always be uninstalled.

@@ -6,7 +6,7 @@ use etcd_planner::Event;
 use etcd_planner::commands::{judging, operations, plan_commands};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanCommand;
-use etcd_planner::model::state::OperationId;
+use etcd_planner::model::state::{Goal, OperationId, OperationResult};
 use tracing::info;
 
 use super::EventLoop;
@@ -15,6 +15,9 @@ use crate::state::commands::{
     Accepted, Actor, Command, CommandRefusal, LoopCommand, Mode, OperationStart, Order,
     Reply, Taken,
 };
+
+/// An operation reaches the loop within milliseconds of its start, in which only a few restores can end.
+const PREFIX_RESULTS_KEPT: usize = 8;
 
 /// An answer that waits until the command is stored.
 pub(super) struct Answer {
@@ -111,8 +114,23 @@ impl EventLoop {
             reply,
         } = start;
         self.apply(Event::Tick);
-        let id = operations::add(&mut self.model, request, &by.to_string(), goal);
+        let id = operations::add(&mut self.model, request, &by.to_string(), goal.clone());
+        if let Goal::PrefixRestore { begun_at_ms: Some(begun_at_ms) } = goal
+            && let Some(result) = self.prefix_results.get(&begun_at_ms)
+        {
+            operations::finish_prefix_restore(&mut self.model, Some(begun_at_ms), result);
+        }
         self.started_jobs.push((reply, id));
+    }
+
+    pub(super) fn end_prefix_restore(&mut self, begun_at_ms: Option<u64>, result: OperationResult) {
+        operations::finish_prefix_restore(&mut self.model, begun_at_ms, &result);
+        if let Some(begun_at_ms) = begun_at_ms {
+            self.prefix_results.insert(begun_at_ms, result);
+        }
+        if self.prefix_results.len() > PREFIX_RESULTS_KEPT {
+            self.prefix_results.pop_first();
+        }
     }
 
     /// Answers the commands that are stored.

@@ -214,7 +214,7 @@ impl Host for StandInHost {
         }
     }
 
-    fn end_prefix_restore(&self, result: PrefixRestoreResult) {
+    fn end_prefix_restore(&self, _: Option<u64>, result: PrefixRestoreResult) {
         *self.prefix_restore_result.lock() = Some(result);
     }
 

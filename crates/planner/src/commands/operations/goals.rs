@@ -1,5 +1,6 @@
 //! Whether an operation has reached its goal, cannot reach it any more, or still runs.
 
+use std::time::Duration;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use etcd_launch::{ClusterId, MemberId, SlotName};
@@ -16,6 +17,9 @@ use crate::model::overrides::PlanName;
 use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
 use crate::waiting::WaitingReason;
+
+/// Marathon stops a scheduler within seconds of an update, so after this long none has been sent.
+const ANNOUNCEMENT_EXPIRES_AFTER: Duration = Duration::from_secs(300);
 
 /// How far an operation is that still runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +83,8 @@ fn follows(plan: PlanName) -> Evaluation {
 
 pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     match &operation.goal {
-        Goal::Stored | Goal::Announcement(_) => Break(Succeeded),
+        Goal::Stored => Break(Succeeded),
+        Goal::AnnouncedUpdate(_) => of_announcement(model, operation),
         Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
         Goal::Drain(host) => match agents::judge_deletion(model, host) {
             Ok(()) => Break(Succeeded),
@@ -89,7 +94,7 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
             Err(need) => Break(Failed(need.to_string())),
         },
         Goal::Plan(PlanName::Maintenance) => of_defragmentation(model, operation),
-        Goal::Plan(name) => of_plan(model, *name),
+        Goal::Plan(plan) | Goal::Rollout(plan, _) => of_plan(model, *plan),
         Goal::Update(_) => of_update(model),
         Goal::Restore { number, stopped_by } => {
             of_restore(model, *number).map_break(|result| match (result, stopped_by) {
@@ -102,13 +107,47 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
         }
         Goal::Stop(PlanName::Restore) => of_rollback(model),
         Goal::Stop(_) => once_members_serve(model),
-        Goal::ReplaceHost(_) => of_plan(model, PlanName::Recovery),
+        Goal::GoneHost(host, pods) => of_gone_host(model, host, pods),
         Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
             _ => follows(PlanName::Deploy),
         },
-        Goal::Job | Goal::PartialRestore => Continue(WORKING),
+        Goal::Job | Goal::PrefixRestore { .. } => Continue(WORKING),
+    }
+}
+
+/// Only the scheduler that DC/OS is about to replace evaluates this, since its successor's start ends the wait.
+fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
+    let since = operation.started_at.max(model.started.unwrap_or(model.clock));
+    if model.clock.since(since) >= ANNOUNCEMENT_EXPIRES_AFTER {
+        let cause = "DC/OS has not restarted the scheduler with these options. See `update status`";
+        return Break(Failed(cause.to_owned()));
+    }
+    Continue(Progress {
+        reason: Some("waiting for DC/OS to restart the scheduler".to_owned()),
+        ..WORKING
+    })
+}
+
+/// The faults of pods on other hosts are none of this operation's business.
+fn of_gone_host(model: &Assessment<'_>, host: &Hostname, pods: &[SlotName]) -> Evaluation {
+    let still_there = agents::pods_on(&model.state, host);
+    let mut undone = left_undone::steps(model, PlanName::Recovery).into_iter();
+    if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
+        return Break(Failed(step.cause_and_remedy().0));
+    }
+    // `agents::note_returned` has taken the operator's word back.
+    if let Some(pod) = still_there.iter().find(|pod| {
+        pods.contains(pod) && progress::is_at_rest(model, **pod) && !model.state.slots()[**pod].notes().host_gone
+    }) {
+        return Break(Failed(format!("host {host} has returned, and {pod} serves there")));
+    }
+    let mut wanted = pods.iter().filter(|pod| model.target.wants(**pod));
+    if wanted.all(|pod| progress::is_at_rest(model, *pod) && !still_there.contains(pod)) {
+        Break(Succeeded)
+    } else {
+        follows(PlanName::Recovery)
     }
 }
 
@@ -208,7 +247,8 @@ fn superseded_restart(
     let mut later = model.state.operations().after(operation.id);
     let replacing = later.find(|other| match &other.goal {
         Goal::Pod(replaced, PodGoal::Replace { .. }) => *replaced == pod,
-        Goal::Drain(_) | Goal::ReplaceHost(_) | Goal::Restore { .. } => true,
+        Goal::GoneHost(_, pods) => pods.contains(&pod),
+        Goal::Drain(_) | Goal::Restore { .. } => true,
         _ => false,
     })?;
     let cause = format!("{pod} gets a new member instead");

@@ -31,11 +31,11 @@ pub enum Relation {
     /// The running one is superseded.
     Superseded,
     /// The running one fails unless it has finished before the new one gets in its way.
-    MayFail,
+    MayFail(Setback),
     /// The new one fails if the running one gets in its way.
-    MayPrevent,
-    /// Either may fail, depending on which comes first.
-    Conflicts,
+    MayPrevent(Setback),
+    /// Either may fail, depending on which comes first. The first setback is that of the running one.
+    Conflicts(Setback, Setback),
     /// The new one changes no member until the running one has changed all of its own.
     GoesFirst,
     /// The running one waits until its plan is resumed.
@@ -46,6 +46,45 @@ pub enum Relation {
     Continues,
 }
 
+/// What becomes of an operation if another one gets in its way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setback {
+    /// A restart does not happen, since the pod gets a new member.
+    NewMember,
+    /// A restore ends before it has stopped a member.
+    NothingRestored,
+    /// A restore gives every pod a new member before the work is done.
+    ClusterRestored,
+    /// The pod leaves the service.
+    PodLeaves,
+    /// A drained host gets a member, or keeps a member or a volume.
+    HostNeeded,
+    /// The members leave before their defragmentation.
+    NotDefragmented,
+    /// An operator skips steps of the plan.
+    StepsSkipped,
+    /// A prefix restore loses its cluster.
+    KeysNotRestored,
+}
+
+/// It completes the sentence "The operation ...".
+impl fmt::Display for Setback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Setback::NewMember => "ends without a restart if the pod gets a new member first",
+            Setback::NothingRestored => {
+                "fails, and restores nothing, if the members or their options change before it has stopped them"
+            }
+            Setback::ClusterRestored => "ends unfinished if the restore stops the members first",
+            Setback::PodLeaves => "fails if the pod leaves the service first",
+            Setback::HostNeeded => "fails if a member or a volume is left on the host, which then cannot be deleted",
+            Setback::NotDefragmented => "fails if the members leave before they are defragmented",
+            Setback::StepsSkipped => "fails, and leaves the skipped members as they are",
+            Setback::KeysNotRestored => "fails with some keys not restored, unless it ends before the members stop",
+        })
+    }
+}
+
 impl fmt::Display for Overlap<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Operation {
@@ -54,24 +93,21 @@ impl fmt::Display for Overlap<'_> {
             author,
             ..
         } = self.running;
-        let outcome = match self.relation {
-            Relation::Cancelled => "is cancelled by this",
-            Relation::Superseded => "is superseded by this",
-            Relation::MayFail => "is running, and may fail because of this",
-            Relation::MayPrevent => "is running, and this may fail because of it",
-            Relation::Conflicts => {
-                "is running, and either of the two may fail. Wait for it first"
-            }
-            Relation::Paused => "is running, and would wait until the plan is resumed",
-            Relation::Merged => {
-                "is running. It is rolled out together with this, and has the same result"
-            }
-            Relation::GoesFirst => "is running, and this waits for it",
-            Relation::Continues => {
-                "is running, and continues. Either may have to wait for the other"
-            }
-        };
-        write!(f, "Operation {id} ({request}, by {author}) {outcome}.")
+        write!(f, "Operation {id} ({request}, by {author}) ")?;
+        match self.relation {
+            Relation::Cancelled => f.write_str("is cancelled by this."),
+            Relation::Superseded => f.write_str("is superseded by this."),
+            Relation::MayFail(setback) => write!(f, "is running, and may fail because of this: it {setback}."),
+            Relation::MayPrevent(setback) => write!(f, "is running, and this may fail because of it: this {setback}."),
+            Relation::Conflicts(running, new) => write!(
+                f,
+                "is running, and either of the two may fail: it {running}, and this {new}. Wait for it first."
+            ),
+            Relation::Paused => f.write_str("is running, and would wait until the plan is resumed."),
+            Relation::Merged => f.write_str("is running. It is rolled out together with this, and has the same result."),
+            Relation::GoesFirst => f.write_str("is running, and this waits for it."),
+            Relation::Continues => f.write_str("is running, and continues. The two take turns, one member at a time."),
+        }
     }
 }
 
@@ -110,12 +146,12 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
         return None;
     };
     let is_its_plan = match running {
-        Goal::Plan(plan) => *plan == part.plan,
+        Goal::Plan(plan) | Goal::Rollout(plan, _) => *plan == part.plan,
         Goal::Update(_) => matches!(part.plan, PlanName::Update | PlanName::SwitchTls),
         _ => false,
     };
     match verb {
-        PlanVerb::ForceComplete if is_its_plan => Some(Relation::MayFail),
+        PlanVerb::ForceComplete if is_its_plan => Some(Relation::MayFail(Setback::StepsSkipped)),
         PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
         _ => None,
     }
@@ -149,15 +185,19 @@ impl Afterwards {
 
     /// `None` if one of the two changes no member.
     fn relation(&self, running: &Goal, new: &Goal) -> Option<Relation> {
-        if *running == Goal::PartialRestore
+        if matches!(running, Goal::PrefixRestore { .. })
             && matches!(new, Goal::Restore { .. } | Goal::Uninstall)
         {
-            return Some(Relation::MayFail);
+            return Some(Relation::MayFail(Setback::KeysNotRestored));
         }
         if !changes_members(running) || !changes_members(new) {
             return None;
         }
-        if matches!((running, new), (Goal::Update(_), Goal::Update(_))) {
+        if matches!((running, new), (Goal::Update(_) | Goal::Rollout(..), Goal::Rollout(..))) {
+            // Both are about the same rollout.
+            return None;
+        }
+        if matches!((running, new), (Goal::Update(_) | Goal::Rollout(..), Goal::Update(_))) {
             return Some(Relation::Merged);
         }
         // A drain also lasts until its old volume is gone, for which nothing waits.
@@ -166,59 +206,53 @@ impl Afterwards {
             && !matches!(running, Goal::Drain(_));
         Some(
             match (self.endangers(new, running), self.endangers(running, new)) {
-                (true, true) => Relation::Conflicts,
-                (true, false) => Relation::MayFail,
-                (false, true) => Relation::MayPrevent,
-                (false, false) if is_yielded_to => Relation::GoesFirst,
-                (false, false) => Relation::Continues,
+                (Some(running), Some(new)) => Relation::Conflicts(running, new),
+                (Some(running), None) => Relation::MayFail(running),
+                (None, Some(new)) => Relation::MayPrevent(new),
+                (None, None) if is_yielded_to => Relation::GoesFirst,
+                (None, None) => Relation::Continues,
             },
         )
     }
 
-    /// Whether the work for one goal can keep another from being reached.
-    fn endangers(&self, work: &Goal, goal: &Goal) -> bool {
+    /// How the work for one goal can keep another from being reached.
+    fn endangers(&self, work: &Goal, goal: &Goal) -> Option<Setback> {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
-        match (work, goal) {
-            (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => true,
-            (
-                Goal::Pod(replaced, PodGoal::Replace { .. }),
-                Goal::Pod(pod, PodGoal::Restart { .. }),
-            ) => replaced == pod,
-            (
-                Goal::Drain(host) | Goal::ReplaceHost(host),
-                Goal::Pod(pod, PodGoal::Restart { .. }),
-            ) => agents::pods_on(&model.state, host).contains(pod),
+        let pods_on = |host| agents::pods_on(&model.state, host);
+        let is_update = matches!(work, Goal::Update(_) | Goal::Rollout(..));
+        let (setback, applies) = match (work, goal) {
+            (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => (Setback::NewMember, true),
+            (Goal::Pod(replaced, PodGoal::Replace { .. }), Goal::Pod(pod, PodGoal::Restart { .. })) => {
+                (Setback::NewMember, replaced == pod)
+            }
+            (Goal::Drain(host) | Goal::GoneHost(host, _), Goal::Pod(pod, PodGoal::Restart { .. })) => {
+                (Setback::NewMember, pods_on(host).contains(pod))
+            }
             // A restore needs the same members and options from its check until it stops them, and then ends them all.
-            (Goal::Update(_), Goal::Restore { .. }) => true,
-            (_, Goal::Restore { .. }) => replaces_a_member(work),
-            (Goal::Restore { .. }, _) => {
-                replaces_a_member(goal)
-                    || *goal == DEFRAGMENTATION
-                    || matches!(goal, Goal::Pod(_, PodGoal::Keep(_)))
-            }
-            (Goal::Update(_), Goal::Pod(pod, _)) => leaves(pod),
+            (_, Goal::Restore { .. }) => (Setback::NothingRestored, is_update || replaces_a_member(work)),
+            (Goal::Restore { .. }, _) => (
+                Setback::ClusterRestored,
+                replaces_a_member(goal) || *goal == DEFRAGMENTATION || matches!(goal, Goal::Pod(_, PodGoal::Keep(_))),
+            ),
+            (_, Goal::Pod(pod, _)) => (Setback::PodLeaves, is_update && leaves(pod)),
             // A new member may be placed on the host, and the volume of one that leaves the service stays there.
-            (Goal::Update(_), Goal::Drain(host)) => {
-                self.moves_members()
-                    || self.adds_members()
-                    || agents::pods_on(&model.state, host).iter().any(leaves)
-            }
-            (Goal::Pod(pod, PodGoal::Pause), Goal::Drain(host)) => {
-                agents::pods_on(&model.state, host).contains(pod)
-            }
-            (_, Goal::Drain(_)) => replaces_a_member(work) && work != goal,
-            // A member that leaves is not defragmented.
-            (Goal::Update(_), Goal::Plan(PlanName::Maintenance)) => {
-                self.moves_members()
-                    || self.defragments_one
-                        && model.state.slots().names().any(|pod| leaves(&pod))
-            }
+            (_, Goal::Drain(host)) if is_update => (
+                Setback::HostNeeded,
+                self.moves_members() || self.adds_members() || pods_on(host).iter().any(leaves),
+            ),
+            (Goal::Pod(pod, PodGoal::Pause), Goal::Drain(host)) => (Setback::HostNeeded, pods_on(host).contains(pod)),
+            (_, Goal::Drain(_)) => (Setback::HostNeeded, replaces_a_member(work) && work != goal),
+            (_, Goal::Plan(PlanName::Maintenance)) if is_update => (
+                Setback::NotDefragmented,
+                self.moves_members() || self.defragments_one && model.pods().any(|pod| leaves(&pod)),
+            ),
             (_, Goal::Plan(PlanName::Maintenance)) => {
-                self.defragments_one && replaces_a_member(work)
+                (Setback::NotDefragmented, self.defragments_one && replaces_a_member(work))
             }
-            _ => false,
-        }
+            _ => return None,
+        };
+        applies.then_some(setback)
     }
 
     fn moves_members(&self) -> bool {
@@ -239,16 +273,16 @@ fn changes_members(goal: &Goal) -> bool {
         goal,
         Goal::Stored
             | Goal::Stop(_)
-            | Goal::Announcement(_)
+            | Goal::AnnouncedUpdate(_)
             | Goal::SaveVolumes(_)
             | Goal::Job
-            | Goal::PartialRestore
+            | Goal::PrefixRestore { .. }
     )
 }
 
 fn replaces_a_member(goal: &Goal) -> bool {
     matches!(
         goal,
-        Goal::Pod(_, PodGoal::Replace { .. }) | Goal::Drain(_) | Goal::ReplaceHost(_)
+        Goal::Pod(_, PodGoal::Replace { .. }) | Goal::Drain(_) | Goal::GoneHost(..)
     )
 }

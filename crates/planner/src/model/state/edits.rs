@@ -69,6 +69,7 @@ impl PersistedState {
                 .iter_mut()
                 .flat_map(|operation| match &mut operation.goal {
                     Goal::Update(update) => vec![&mut update.from, &mut update.to],
+                    Goal::Rollout(_, target) => vec![target],
                     _ => Vec::new(),
                 });
         for target in failed.chain(snapshot).chain(approved).chain(updates) {

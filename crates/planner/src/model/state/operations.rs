@@ -62,8 +62,11 @@ pub enum Goal {
     Plan(PlanName),
     /// The members run with the options of a target, and serve.
     Update(UpdateGoal),
-    /// Nothing. If the next start has this target, its update has the same author.
-    Announcement(TargetId),
+    /// DC/OS starts a scheduler with other values of these options, or of any if none is named. That start turns the
+    /// goal into [`Goal::Update`].
+    AnnouncedUpdate(BTreeSet<String>),
+    /// This plan has brought the members to this target. An operator has resumed or restarted it.
+    Rollout(PlanName, TargetId),
     /// The cluster has the data of a restore or reseed.
     Restore {
         /// See [`super::Restore::number`].
@@ -73,16 +76,19 @@ pub enum Goal {
     },
     /// This plan is stopped, and the members that it had stopped serve again.
     Stop(PlanName),
-    /// The pods of this host, which is gone, have new members.
-    ReplaceHost(Hostname),
+    /// These pods, which were on a host that is gone, have new members.
+    GoneHost(Hostname, Vec<SlotName>),
     /// The retained volumes of this pod are saved.
     SaveVolumes(SlotName),
     /// Mesos has removed the framework.
     Uninstall,
     /// A controller of the scheduler does the work, and reports its result.
     Job,
-    /// The same for the restore of single keys, which outlasts a restart of the scheduler.
-    PartialRestore,
+    /// The backup service restores single keys, and reports its result. That outlasts a restart of the scheduler.
+    PrefixRestore {
+        /// The time that identifies the restore. Release 2.0.0 has not stored it.
+        begun_at_ms: Option<u64>,
+    },
 }
 
 /// What has to become of a pod.
@@ -159,6 +165,13 @@ impl Operation {
         }
     }
 
+    /// Makes an announced update the one that a start has brought.
+    pub(crate) fn deliver(&mut self, update: UpdateGoal) {
+        self.request = describe_update(&update.options);
+        shorten(&mut self.request, MAX_REQUEST_BYTES);
+        self.goal = Goal::Update(update);
+    }
+
     /// The first result stays.
     pub(crate) fn finish(&mut self, mut result: OperationResult, now: Timestamp) {
         if let OperationResult::PlanFailed(cause)
@@ -173,6 +186,22 @@ impl Operation {
         }
         self.end.get_or_insert((now, result));
     }
+}
+
+/// It reads as "operation 7 (replace etcd-2, by alice)".
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "operation {} ({}, by {})", self.id, self.request, self.author)
+    }
+}
+
+/// The request of an update that changes these options. It has no values, since those may be secret.
+pub(crate) fn describe_update(options: &BTreeSet<String>) -> String {
+    if options.is_empty() {
+        return "change options".to_owned();
+    }
+    let names: Vec<&str> = options.iter().map(String::as_str).collect();
+    format!("change options: {}", names.join(", "))
 }
 
 /// In JSON, a control character takes six bytes, and a quote or a backslash two.
@@ -245,10 +274,6 @@ impl Operations {
         }
     }
 
-    pub(crate) fn remove(&mut self, id: OperationId) {
-        Arc::make_mut(&mut self.0).retain(|operation| operation.id != id);
-    }
-
     /// The ID that an operation gets if it is added now.
     pub(crate) fn next_id(&self, now: Timestamp) -> OperationId {
         let after_newest = self.0.last().map_or(0, |newest| newest.id.0 + 1);
@@ -269,7 +294,7 @@ impl Operations {
             request,
             author,
             started_at: now,
-            end: matches!(goal, Goal::Stored | Goal::Announcement(_))
+            end: (goal == Goal::Stored)
                 .then_some((now, OperationResult::Succeeded)),
             goal,
         });

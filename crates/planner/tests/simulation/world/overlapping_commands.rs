@@ -127,7 +127,7 @@ impl World {
         if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
             && has_details
             && first != Kind::Pause
-            && matches!(claim, Some(Relation::Continues | Relation::MayFail))
+            && matches!(claim, Some(Relation::Continues | Relation::MayFail(_)))
         {
             self.compare_queued_replacement(pod, how, &said)?;
         }
@@ -151,7 +151,7 @@ impl World {
             })
     }
 
-    fn any_pod(&mut self) -> SlotName {
+    pub(super) fn any_pod(&mut self) -> SlotName {
         SlotName::of(
             u16::try_from(self.pick(self.model.state.slots().values().count() as u64))
                 .unwrap(),
@@ -223,7 +223,7 @@ impl World {
         }
     }
 
-    fn change_to(&self, id: TargetId, target: Target) -> Command {
+    pub(super) fn change_to(&self, id: TargetId, target: Target) -> Command {
         let current = &self.model.target;
         let options = [
             (
@@ -247,7 +247,7 @@ impl World {
     }
 
     /// `None` if it is refused. As in the event loop, no pass comes between the validation and its event.
-    fn send_command(&mut self, command: Command, by: &str) -> Option<OperationId> {
+    pub(super) fn send_command(&mut self, command: Command, by: &str) -> Option<OperationId> {
         let text = command.to_string();
         let validated = command.judge(&self.model, by.to_owned());
         self.note(|| {
@@ -261,12 +261,12 @@ impl World {
         Some(self.model.state.operations().all().last()?.id)
     }
 
-    fn operation(&self, id: OperationId) -> &Operation {
+    pub(super) fn operation(&self, id: OperationId) -> &Operation {
         self.stored.operations().get(id).unwrap()
     }
 
     /// The operator ends pauses, since those hold up other work, and leaves the volumes that may have unsaved data.
-    fn finish_operations(&mut self) -> Result<(), String> {
+    pub(super) fn finish_operations(&mut self) -> Result<(), String> {
         self.run_until(ENDS_WITHIN, |world| {
             if world.tick.is_multiple_of(10) {
                 world.list_agents();
@@ -353,9 +353,11 @@ impl World {
             Some(Relation::Superseded) => {
                 matches!(first, OperationResult::Superseded { by, .. } if by == own)
             }
-            Some(Relation::MayFail | Relation::Conflicts) => true,
+            Some(Relation::MayFail(setback) | Relation::Conflicts(setback, _)) => {
+ first == OperationResult::Succeeded || self.has_suffered(running, setback)
+}
             Some(
-                Relation::MayPrevent
+                Relation::MayPrevent(_)
                 | Relation::GoesFirst
                 | Relation::Continues
                 | Relation::Merged
@@ -366,12 +368,14 @@ impl World {
         if !is_true {
             return Err("the running operation has another result");
         }
-        if second != OperationResult::Succeeded
-            && !matches!(claim, Some(Relation::MayPrevent | Relation::Conflicts))
-        {
-            return Err("the new operation has not succeeded");
-        }
-        let has_overtaken = self
+        let is_excused = match claim {
+ Some(Relation::MayPrevent(setback) | Relation::Conflicts(_, setback)) => self.has_suffered(own, setback),
+ _ => false,
+};
+if second != OperationResult::Succeeded && !is_excused {
+ return Err("the new operation has not succeeded, and has not had the setback that was named");
+}
+let has_overtaken = self
             .defragmentations()
             .difference(defragmented)
             .any(|at| *at < ended_at);
@@ -382,7 +386,7 @@ impl World {
     }
 }
 
-fn tell(verb: PlanVerb, plan: PlanName) -> Command {
+pub(super) fn tell(verb: PlanVerb, plan: PlanName) -> Command {
     Command::TellPlan {
         verb,
         part: PlanPart::plan(plan),

@@ -228,6 +228,15 @@ impl World {
         Ok(())
     }
 
+    /// Whether the catalog has all writes on the pod's retained volumes.
+    pub(super) fn has_saved_volumes_of(&self, pod: SlotName) -> bool {
+        let backups: Vec<&Backup> = self.saves.catalog.values().collect();
+        let mut retained = self.model.state.left_volumes().iter();
+        retained.all(|volume| {
+            volume.pod().slot() != pod || !volume.awaits_operator() || self.unsaved_wal(volume.id(), &backups).is_none()
+        })
+    }
+
     /// A WAL on the volume with writes that none of these backups has.
     fn unsaved_wal(&self, volume: &ReservationId, backups: &[&Backup]) -> Option<&Wal> {
         let held = self

@@ -115,7 +115,7 @@ impl World {
             self.model.target_id = self.stored.target().clone();
             self.model.target = copy.target;
         } else {
-            *self.stored.edit_target() = current.0.clone();
+            self.store_target_of_start(current.0.clone());
         }
         self.lineage.is_state_outdated = true;
         self.formed.clear();

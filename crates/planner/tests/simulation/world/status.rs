@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use etcd_planner::status::facts::ComponentFacts;
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::Decision;
@@ -51,7 +52,19 @@ impl World {
 
     /// What the API would show after this decision.
     pub(super) fn status_after(&self, decision: &Decision) -> Status {
-        status(&self.model, &SchedulerFacts::after(decision))
+        let mut components = ComponentFacts {
+ backups: self.store_facts(),
+ ..ComponentFacts::default()
+};
+components.process.has_temporary_sandbox = self.faults.is_store_in_sandbox;
+if !self.faults.is_store_in_sandbox {
+ components.options.backup.store = Some("s3://backups".to_owned());
+}
+let facts = SchedulerFacts {
+ components: Some(components),
+ ..SchedulerFacts::after(decision)
+};
+status(&self.model, &facts)
     }
 
     /// No pass of a history with only planned work reports a fault.

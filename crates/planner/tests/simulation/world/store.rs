@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_planner::status::facts::{BackupStoreFacts, BackupWarning, BackupWarningKind};
 use etcd_launch::ClusterId;
 use etcd_planner::Timestamp;
 use etcd_planner::model::backup_proof::{
@@ -160,6 +161,22 @@ impl Store {
 }
 
 impl World {
+    /// What the backup service would tell `status`.
+    pub(super) fn store_facts(&self) -> BackupStoreFacts {
+        let stored = self.store.backups.values().filter(|backup| backup.fate == Fate::Stored);
+        let newest = stored.map(|backup| backup.stored_at).max();
+        let has_failed = self.store.last.is_some_and(|listing| listing.has_failed);
+        let warning = has_failed.then(|| BackupWarning {
+            kind: BackupWarningKind::Trouble,
+            text: "The backup store cannot be listed".to_owned(),
+        });
+        BackupStoreFacts {
+            newest_age: newest.map(|stored_at| self.now.since(stored_at)),
+            warnings: Vec::from_iter(warning),
+            ..BackupStoreFacts::default()
+        }
+    }
+
     /// What happens to the store in one tick, and what the scheduler learns of it.
     pub(super) fn store_step(&mut self) {
         if self.faults.store > 0

@@ -209,7 +209,7 @@ impl World {
     /// Sets a target as DC/OS does: by starting a new scheduler with it.
     pub(super) fn start_with(&mut self, target: Target) {
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
-        *self.stored.edit_target() = id.clone();
+        self.store_target_of_start(id.clone());
         (self.model.target_id, self.model.target) = (id, target);
         self.restart_scheduler();
     }

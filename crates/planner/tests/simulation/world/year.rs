@@ -66,7 +66,7 @@ impl World {
     fn start_with_another_file(&mut self, month: u64) {
         self.model.target.needs.mem = Megabytes(1024 + month);
         self.model.target_id = TargetId(format!("file-{month}"));
-        *self.stored.edit_target() = self.model.target_id.clone();
+        self.store_target_of_start(self.model.target_id.clone());
         self.crash();
     }
 

@@ -1,8 +1,9 @@
 //! Reads the state of an earlier release, together with the entries and targets that its conversion needs.
 
-use etcd_planner::model::state::{STATE_FORMAT, TargetId};
+use etcd_planner::model::state::{Goal, STATE_FORMAT, TargetId};
+use etcd_planner::model::overrides::PlanName;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::FORMAT_OF_2_0_0;
 use super::state::{self, Entries, SaveResult, Targets};
@@ -24,6 +25,10 @@ impl Store {
         let mut entry: EarlierEntry = self.parse(what, json)?;
         if entry.record["format"] == FORMAT_OF_2_0_0 {
             entry.record["format"] = STATE_FORMAT.into();
+            let operations = entry.record.get_mut("operations").and_then(Value::as_array_mut);
+            for goal in operations.into_iter().flatten().filter_map(|operation| operation.get_mut("goal")) {
+                convert_goal(goal);
+            }
             return Ok(StoredState {
                 version: entry.version,
                 state: serde_json::from_value(entry.record).map_err(damaged)?,
@@ -54,5 +59,37 @@ impl Store {
             version: entry.version,
             state,
         })
+    }
+}
+
+/// The operations of release 2.0.0 did not all name their subjects. Those keep the meaning that they had there.
+fn convert_goal(goal: &mut Value) {
+    let converted = if goal.get("ReplaceHost").is_some() {
+        Goal::Plan(PlanName::Recovery)
+    } else if goal.get("Announcement").is_some() {
+        Goal::Stored
+    } else if goal == "PartialRestore" {
+        Goal::PrefixRestore { begun_at_ms: None }
+    } else {
+        return;
+    };
+    *goal = json!(converted);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_goal_of_release_2_0_0_is_read() {
+        for (mut stored, expected) in [
+            (json!({"ReplaceHost": "10.0.0.3"}), Goal::Plan(PlanName::Recovery)),
+            (json!({"Announcement": "5f0c"}), Goal::Stored),
+            (json!("PartialRestore"), Goal::PrefixRestore { begun_at_ms: None }),
+            (json!("Uninstall"), Goal::Uninstall),
+        ] {
+            convert_goal(&mut stored);
+            assert_eq!(serde_json::from_value::<Goal>(stored).unwrap(), expected);
+        }
     }
 }

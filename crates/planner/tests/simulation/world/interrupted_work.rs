@@ -1,0 +1,108 @@
+//! An operator gives a second command in the middle of planned work.
+
+use etcd_config::DeployStrategy;
+use etcd_planner::model::command::Command;
+use etcd_planner::model::offer::Hostname;
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::{NewPlace, OperationResult, TargetId};
+
+use super::overlapping_commands::tell;
+use super::{TaskPhase, World};
+
+const ENDS_WITHIN: u64 = 1_500;
+
+impl World {
+    /// A canary update is approved, and then cancelled. The rollback needs no approval, and the operation of the
+    /// approval does not report a success.
+    pub(crate) fn cancel_approved_update(&mut self) -> Result<(), String> {
+        self.only_obeys = true;
+        self.model.target.update_strategy = DeployStrategy::SerialCanary;
+        self.roll_out()?;
+        let (previous_id, previous) = (self.model.target_id.clone(), self.model.target.clone());
+        let mut target = previous.clone();
+        target.tuning.snapshot_count += 1;
+        let new_count = target.tuning.snapshot_count;
+        let updated = |world: &World| {
+            let tasks = world.tasks.values();
+            tasks.filter(|task| task.spec.tuning.snapshot_count == new_count).count()
+        };
+
+        let update = self.change_to(TargetId("canary".to_owned()), target);
+        self.send_command(update, "alice").ok_or("the update is refused")?;
+        self.run_until(ENDS_WITHIN, |world| updated(world) == 1)?;
+        for _ in 0..60 {
+            self.step()?;
+        }
+        let resume = tell(PlanVerb::Continue, PlanName::Update);
+        let approval = self.send_command(resume, "alice").ok_or("the approval is refused")?;
+        self.run_until(ENDS_WITHIN, |world| updated(world) == 2)?;
+
+        let mut cancel = self.change_to(previous_id, previous);
+        if let Command::ChangeTarget { previous, .. } = &mut cancel {
+            // The scheduler derives this from the stored targets.
+            previous.is_rollback = true;
+        }
+        let cancel = self.send_command(cancel, "bob").ok_or("the cancel is refused")?;
+        self.step()?;
+        if self.chance.once_in(3) {
+            self.crash();
+        }
+        self.finish_operations()?;
+        match (&self.operation(approval).end, &self.operation(cancel).end) {
+            (Some((_, OperationResult::Superseded { by, .. })), Some((_, OperationResult::Succeeded))) if *by == cancel && updated(self) == 0 => Ok(()),
+            ends => Err(format!("the approval and the cancel have ended with {ends:?}")),
+        }
+    }
+
+    /// A member is drained or replaced while it restarts. Its successor joins before it leaves.
+    pub(crate) fn move_restarting_member(&mut self) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        let restart = if self.chance.once_in(2) {
+            tell(PlanVerb::Start, PlanName::RollingRestart)
+        } else {
+            Command::RestartPod { pod: self.any_pod() }
+        };
+        self.send_command(restart, "alice").ok_or("the restart is refused")?;
+        let stopping = |world: &World| {
+            let mut tasks = world.tasks.values();
+            let task = tasks.find(|task| matches!(task.phase, TaskPhase::Stopping(_)))?;
+            Some((task.spec.pod, Hostname(world.agents[task.agent].host.clone())))
+        };
+        self.run_until(ENDS_WITHIN, |world| stopping(world).is_some())?;
+        let (pod, host) = stopping(self).ok_or("no member stops")?;
+        for _ in 0..self.chance.below(6) {
+            self.step()?;
+        }
+        let command = if self.chance.once_in(2) {
+            Command::DrainAgent { host }
+        } else {
+            Command::replace(pod, NewPlace::Any)
+        };
+        let moved = self.send_command(command, "bob").ok_or("the move is refused")?;
+        self.step()?;
+        if self.chance.once_in(3) {
+            self.restart_scheduler();
+        }
+
+        let wanted = usize::from(self.model.target.members);
+        for _ in 0..ENDS_WITHIN {
+            if self.tick.is_multiple_of(10) {
+                self.list_agents();
+            }
+            self.step()?;
+            let members = self.etcd.clusters.values().flat_map(|cluster| cluster.members.values());
+            if members.filter(|member| !member.is_learner).count() < wanted {
+                return Err(format!("{pod} has left before its successor has joined"));
+            }
+            if self.stored.operations().running().next().is_none() {
+                break;
+            }
+        }
+        match &self.operation(moved).end {
+            Some((_, OperationResult::Succeeded)) => Ok(()),
+            end => Err(format!("the move of {pod} has ended with {end:?}")),
+        }
+    }
+}
