@@ -33,8 +33,10 @@ pub use remedies::command_for;
 use self::health::Health;
 use self::input::Input;
 use crate::commands::judging::refused_advice;
+use crate::commands::operations::in_the_way;
 use crate::health::assess;
 use crate::model::Model;
+use crate::model::assessment::Assessment;
 use crate::plans::{self, PlanView};
 use crate::waiting::WaitingReason;
 
@@ -47,6 +49,8 @@ pub struct Status {
     pub conditions: Vec<Condition>,
     /// Why the service as a whole waits.
     pub service_wait: Option<ServiceWait>,
+    /// Why each pod waits, with the operation that is in its way.
+    pub waiting: BTreeMap<SlotName, WaitingReason>,
     /// The plans, `deploy` first.
     pub plans: Vec<PlanView>,
     /// The health of the members and of their quorum.
@@ -68,8 +72,9 @@ pub struct ServiceWait {
 #[must_use]
 pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
     let model = &assess(model);
-    let plans = plans::plans(model, &facts.waiting);
-    let input = Input::new(model, facts, &plans);
+    let waiting = with_operations(model, &facts.waiting);
+    let plans = plans::plans(model, &waiting);
+    let input = Input::new(model, facts, &waiting, &plans);
     let found = checks::run(&input);
     let conditions = advice::complete(&input, explanations::apply(&input, &found));
     let waiting_pods = facts.waiting.keys();
@@ -84,8 +89,25 @@ pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
             .map(|pod| (*pod, refused_advice(model, *pod)))
             .collect(),
         conditions,
+        waiting,
         plans,
     }
+}
+
+fn with_operations(
+    model: &Assessment<'_>,
+    waiting: &BTreeMap<SlotName, WaitingReason>,
+) -> BTreeMap<SlotName, WaitingReason> {
+    let mut named = waiting.clone();
+    for (pod, reason) in &mut named {
+        if let Some(operation) = in_the_way::of_wait(model, *pod, reason) {
+            *reason = WaitingReason::BehindOperation {
+                reason: Box::new(reason.clone()),
+                operation: operation.to_string(),
+            };
+        }
+    }
+    named
 }
 
 impl Status {

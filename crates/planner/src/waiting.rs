@@ -131,6 +131,12 @@ pub enum WaitingReason {
     // Other members.
     #[error("waiting for {busy}: one member at a time")]
     OneAtATime { busy: SlotName },
+    /// Only `status` gives this, so no decision depends on operations.
+    #[error("{}", self.explanation())]
+    BehindOperation {
+        reason: Box<WaitingReason>,
+        operation: String,
+    },
     #[error("{why}")]
     WaitingForOthers { why: Cause },
     #[error(

@@ -105,7 +105,7 @@ async fn may_delete(
         && let HostNeeded::Moves { pod, why } = needed
     {
         let published = state.published();
-        *why = published.facts.waiting.get(pod).map(ToString::to_string);
+        *why = published.status.waiting.get(pod).map(ToString::to_string);
     }
     Ok(answer::ok(&AgentCommandResult {
         host,

@@ -52,7 +52,11 @@ pub(super) async fn track_prefix_restore(
     response: Response,
 ) -> Response {
     let begun_at_ms = Some(begun_at_ms);
-    with_id(response, report_start(state, by, request, Goal::PrefixRestore { begun_at_ms })).await
+    with_id(
+        response,
+        report_start(state, by, request, Goal::PrefixRestore { begun_at_ms }),
+    )
+    .await
 }
 
 /// Runs `report_end` in a task of its own once the operation is stored, and passes the ID on. A start is a command and

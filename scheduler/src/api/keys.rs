@@ -323,7 +323,14 @@ async fn restore(
             .await?;
         let request = format!("restore keys of backup {}", begun.order.backup);
         let response = answer::json(StatusCode::ACCEPTED, &begun);
-        Ok(super::jobs::track_prefix_restore(&state, by, request, begun.begun_at_ms, response).await)
+        Ok(super::jobs::track_prefix_restore(
+            &state,
+            by,
+            request,
+            begun.begun_at_ms,
+            response,
+        )
+        .await)
     });
     begun.await.map_err(|_| BackupError::Crashed)?
 }

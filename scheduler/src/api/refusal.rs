@@ -249,7 +249,12 @@ impl Refusal {
             Self::Command(CommandRefusal::OtherTarget(_)) => {
                 (StatusCode::PRECONDITION_FAILED, "other_target")
             }
-            Self::Command(CommandRefusal::Agent(AgentRefusal::NotItsTurn(_))) => {
+            Self::Command(refusal)
+                if matches!(
+                    refusal.inner(),
+                    CommandRefusal::Agent(AgentRefusal::NotItsTurn(_))
+                ) =>
+            {
                 (StatusCode::CONFLICT, MAY_PASS)
             }
             Self::Command(CommandRefusal::HostNeeded(why)) if why.may_pass() => {

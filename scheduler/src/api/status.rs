@@ -201,7 +201,7 @@ fn pod_status(published: &Published, index: SlotName) -> PodStatus {
             .map(|error| alarms::in_words(error))
             .collect(),
         probe_error: probe.and_then(|it| Some(it.answer.as_ref().err()?.why.clone())),
-        waiting: published.facts.waiting.get(&index).map(waiting),
+        waiting: published.status.waiting.get(&index).map(waiting),
         refused_commands: published
             .status
             .refused_commands

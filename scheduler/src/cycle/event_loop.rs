@@ -268,7 +268,10 @@ impl EventLoop {
                 self.apply(Event::Tick);
                 operations::finish_job(&mut self.model, id, result);
             }
-            Fact::PrefixRestoreEnded { begun_at_ms, result } => {
+            Fact::PrefixRestoreEnded {
+                begun_at_ms,
+                result,
+            } => {
                 self.apply(Event::Tick);
                 self.end_prefix_restore(begun_at_ms, result);
             }

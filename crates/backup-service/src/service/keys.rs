@@ -115,5 +115,4 @@ impl BackupService {
     pub fn resume_prefix_restore(&self, stored: Result<Option<PartialRestore>, String>) {
         self.prefix_restore.resume_partial_restore(stored);
     }
-
 }

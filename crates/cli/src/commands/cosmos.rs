@@ -169,7 +169,9 @@ pub(crate) async fn update(
         announce(client, change.as_ref(), version.is_some()).await;
     }
     // Some options, such as the permission to scale in, are not part of a target.
-    let change = change.filter(|change| !change.changes.is_empty() && change.target_id != change.previous_id);
+    let change = change.filter(|change| {
+        !change.changes.is_empty() && change.target_id != change.previous_id
+    });
     let body = json!({
         "appId": service, "options": options, "replace": args.replace,
         "packageVersion": version,
@@ -189,16 +191,26 @@ pub(crate) async fn update(
 /// update goes on whatever the scheduler answers.
 async fn announce(client: &Client, change: Option<&TargetChange>, has_version: bool) {
     let client = client.for_polling();
-    let names: Vec<&str> = change.iter().flat_map(|change| &change.changes).map(|change| change.option.as_str()).collect();
+    let names: Vec<&str> = change
+        .iter()
+        .flat_map(|change| &change.changes)
+        .map(|change| change.option.as_str())
+        .collect();
     let id = match change {
-        Some(change) if has_version || change.target_id != change.previous_id => change.target_id.clone(),
+        Some(change) if has_version || change.target_id != change.previous_id => {
+            change.target_id.clone()
+        }
         // Nobody knows the target of another package version yet, so the current one stands for it.
-        None if has_version && let Ok(ids) = client.call(&GetTargetId {}).await => ids.concat(),
+        None if has_version && let Ok(ids) = client.call(&GetTargetId {}).await => {
+            ids.concat()
+        }
         _ => return,
     };
     // Another package version brings changes of its own, which need not include the named ones.
     let options = (!has_version && !names.is_empty()).then(|| names.join(","));
-    let _ = client.ask(&Request::of(&AnnounceTarget { id, options })).await;
+    let _ = client
+        .ask(&Request::of(&AnnounceTarget { id, options }))
+        .await;
 }
 
 /// One run of `update start` or `update cancel`.

@@ -13,6 +13,7 @@ use crate::changes::volumes::save::{self, SaveError};
 use crate::changes::volumes::{ReleaseError, release};
 use crate::changes::{replacement, restart};
 use crate::commands::client_impact;
+use crate::commands::operations::in_the_way::{self, RunningRestore};
 use crate::commands::plan_commands::{self, PlanRefusal};
 use crate::health::assess;
 use crate::model::Model;
@@ -73,8 +74,62 @@ impl Command {
             }
             _ => {}
         }
-        let said = judge(model, &self, &by)?;
+        let said = judge(model, &self, &by)
+            .map_err(|refusal| name_operation(model, &self, refusal))?;
         Ok((self.by(by), said))
+    }
+}
+
+/// Adds to a refusal the operation that has caused it.
+fn name_operation(
+    model: &Assessment<'_>,
+    command: &Command,
+    refusal: CommandRefusal,
+) -> CommandRefusal {
+    use CommandRefusal as R;
+    let state = &model.state;
+    let needs_formed_cluster =
+        matches!(
+            refusal,
+            R::Replace(_, ReplaceRefusal::NotFormed)
+                | R::Pause(_, PauseRefusal::NotFormed)
+                | R::Maintain(MaintenanceRefusal::NotFormed)
+                | R::Restore(RestoreRefusal::UnderWay(_))
+        ) || matches!(refusal, R::Agent(AgentRefusal::Stays { .. }))
+            && !state.cluster().is_formed();
+    if needs_formed_cluster && let Some(restore) = in_the_way::restore(state) {
+        return R::Restoring {
+            command: command.to_string(),
+            restore,
+        };
+    }
+    let changing = |pod: SlotName| in_the_way::changing(model, pod);
+    let operation = match &refusal {
+        R::Replace(
+            pod,
+            ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced,
+        )
+        | R::CannotRestart(pod, restart::RestartError::Futile { .. })
+        | R::Pause(pod, PauseRefusal::Leaving) => changing(*pod),
+        R::Agent(AgentRefusal::NotItsTurn(cause)) => in_the_way::of_cause(model, cause),
+        R::Restart(_, cost)
+        | R::Replace(_, ReplaceRefusal::WouldLoseQuorum(cost))
+        | R::Pause(_, PauseRefusal::WouldLoseQuorum(cost)) => {
+            cost.down.iter().copied().find_map(changing)
+        }
+        R::Restore(RestoreRefusal::Unreachable(why))
+            if Some(why) == restore::preview::options_obstacle(model).as_ref() =>
+        {
+            in_the_way::rollouts(state).next()
+        }
+        _ => None,
+    };
+    match operation {
+        Some(operation) => R::BehindOperation {
+            refusal: Box::new(refusal),
+            operation: operation.to_string(),
+        },
+        None => refusal,
     }
 }
 
@@ -140,7 +195,7 @@ fn judge(
                 .filter(|it| it.1 == Drained::Moves)
                 .map(|it| it.0);
             return Ok(Some(
-                meaning_of_drain(&pods)
+                meaning_of_drain(model, &pods)
                     + &client_impact::of_move(&model.state, moving)
                     + &client_impact::of_stop(model, pods.iter().map(|(pod, _)| *pod)),
             ));
@@ -263,8 +318,11 @@ fn meaning_of_gone(pods: &[SlotName]) -> String {
 }
 
 /// What becomes of the pods of an agent that is drained.
-fn meaning_of_drain(pods: &[(SlotName, Drained)]) -> String {
+fn meaning_of_drain(model: &Assessment<'_>, pods: &[(SlotName, Drained)]) -> String {
     let pods = pods.iter().map(|(pod, drained)| match drained {
+        Drained::Moves if replacement::is_restarting(model, *pod) => {
+ format!("{pod} finishes its restart, and then moves to another agent, if one has capacity.")
+}
         Drained::Moves => format!("{pod} moves to another agent, if one has capacity."),
         Drained::Stops => format!(
             "{pod} stops, since no other agent can hold it. After the maintenance, run \
@@ -322,6 +380,20 @@ pub enum CommandRefusal {
     /// Retained volumes that cannot be saved.
     #[error("Nothing is saved: {0}")]
     Save(#[from] SaveError),
+    /// The command needs members, and a restore has stopped them or is about to.
+    #[error("Cannot {command}: {restore}")]
+    #[expect(missing_docs, reason = "the sentence says it")]
+    Restoring {
+        command: String,
+        restore: RunningRestore,
+    },
+    /// Another refusal, which a running operation has caused.
+    #[error("{refusal}. In the way: {operation}")]
+    #[expect(missing_docs, reason = "the sentence says it")]
+    BehindOperation {
+        refusal: Box<CommandRefusal>,
+        operation: String,
+    },
     /// Nothing can be stored now.
     #[error("Cannot accept commands now: {0}")]
     NoStore(String),
@@ -343,6 +415,17 @@ pub enum CommandRefusal {
         .0.0
     )]
     OtherTarget(TargetId),
+}
+
+impl CommandRefusal {
+    /// The refusal without the operation that has caused it.
+    #[must_use]
+    pub fn inner(&self) -> &CommandRefusal {
+        match self {
+            CommandRefusal::BehindOperation { refusal, .. } => refusal,
+            refusal => refusal,
+        }
+    }
 }
 
 /// Whoever pauses a second member may want to stop them all.

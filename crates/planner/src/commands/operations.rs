@@ -4,6 +4,7 @@
 //! state and the members' health, so a scheduler that takes over reaches the same ones.
 
 mod goals;
+pub mod in_the_way;
 mod overlaps;
 
 use std::cmp::Ordering;
@@ -114,9 +115,11 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             part,
         } => Goal::Stop(part.plan),
         Command::AgentGone { host } => {
-            let pods = agents::pods_on(before, host).into_iter().map(SlotName::current);
+            let pods = agents::pods_on(before, host)
+                .into_iter()
+                .map(SlotName::current);
             Goal::GoneHost(host.clone(), pods.collect())
-        },
+        }
         Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
             number: before.cluster().restores() + 1,
             stopped_by: None,
@@ -147,7 +150,9 @@ fn interruption(
     let superseded = |cause: String| Some(OperationResult::Superseded { by: id, cause });
     if let Command::TellPlan { verb, part } = command {
         return match (verb, &earlier.goal) {
-            (PlanVerb::Stop, Goal::Plan(plan) | Goal::Rollout(plan, _)) if *plan == part.plan => {
+            (PlanVerb::Stop, Goal::Plan(plan) | Goal::Rollout(plan, _))
+                if *plan == part.plan =>
+            {
                 Some(stopped(*plan, author))
             }
             (PlanVerb::ForceComplete, Goal::Pod(pod, _))
@@ -180,7 +185,9 @@ fn interruption(
             );
             Some(OperationResult::Cancelled { by, cause })
         }
-        (earlier, Goal::Update(later)) => interrupted_by_update(earlier, later, author, id),
+        (earlier, Goal::Update(later)) => {
+            interrupted_by_update(earlier, later, author, id)
+        }
         (Goal::Pod(pod, earlier), Goal::Pod(other, later)) if pod == other => {
             match (earlier, later) {
                 (PodGoal::Replace { .. }, PodGoal::Keep(_)) => {
@@ -219,7 +226,8 @@ fn interrupted_by_update(
     let earlier = match earlier {
         Goal::Update(update) if update.from != update.to => update,
         Goal::Update(_) | Goal::Rollout(..) => {
-            let cause = format!("{author} has changed the options before they were rolled out");
+            let cause =
+                format!("{author} has changed the options before they were rolled out");
             return Some(OperationResult::Superseded { by: id, cause });
         }
         _ => return None,
@@ -263,7 +271,11 @@ pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>
 
 /// Records the result of the prefix restore that began at this time. Without a time, the scheduler cannot read which
 /// one it was.
-pub fn finish_prefix_restore(model: &mut Model, ended: Option<u64>, result: &OperationResult) {
+pub fn finish_prefix_restore(
+    model: &mut Model,
+    ended: Option<u64>,
+    result: &OperationResult,
+) {
     let now = model.clock;
     for operation in model.state.operations_mut().running_mut() {
         let Goal::PrefixRestore { begun_at_ms } = operation.goal else {
@@ -273,7 +285,8 @@ pub fn finish_prefix_restore(model: &mut Model, ended: Option<u64>, result: &Ope
             None | Some(Ordering::Equal) => operation.finish(result.clone(), now),
             // Only one runs at a time, so it has ended, and a restart of the scheduler has lost its result.
             Some(Ordering::Less) => {
-                let cause = "it has ended, and its result is not known. See `events`".to_owned();
+                let cause =
+                    "it has ended, and its result is not known. See `events`".to_owned();
                 operation.finish(OperationResult::Failed(cause), now);
             }
             Some(Ordering::Greater) => {}
@@ -294,13 +307,21 @@ pub enum StartedWith {
 
 /// Records what a scheduler finds at its start, and ends the jobs that have ended with its predecessor. `source` is the
 /// author of an update that no operator has announced.
-pub fn record_start(state: &mut PersistedState, started: StartedWith, source: &str, now: Timestamp) {
+pub fn record_start(
+    state: &mut PersistedState,
+    started: StartedWith,
+    source: &str,
+    now: Timestamp,
+) {
     let operations = state.operations_mut();
     for operation in operations.running_mut() {
         let cause = match (&operation.goal, &started) {
             (Goal::Job, _) => "a restart of the scheduler has interrupted it".to_owned(),
             (Goal::AnnouncedUpdate(_), StartedWith::Refusals(reasons)) => {
-                format!("the scheduler has refused the options: {}", reasons.join("; "))
+                format!(
+                    "the scheduler has refused the options: {}",
+                    reasons.join("; ")
+                )
             }
             _ => continue,
         };
@@ -313,18 +334,28 @@ pub fn record_start(state: &mut PersistedState, started: StartedWith, source: &s
         matches!(&operation.goal, Goal::AnnouncedUpdate(options)
             if options.is_empty() || !options.is_disjoint(&update.options))
     });
-    let announced = announced.last().map(|operation| (operation.id, operation.author.clone()));
+    let announced = announced
+        .last()
+        .map(|operation| (operation.id, operation.author.clone()));
     let is_announced = announced.is_some();
-    let (id, author) = announced.unwrap_or_else(|| (operations.next_id(now), source.to_owned()));
+    let (id, author) =
+        announced.unwrap_or_else(|| (operations.next_id(now), source.to_owned()));
     for operation in operations.running_mut() {
         if operation.id == id {
             operation.deliver(update.clone());
-        } else if let Some(result) = interrupted_by_update(&operation.goal, &update, &author, id) {
+        } else if let Some(result) =
+            interrupted_by_update(&operation.goal, &update, &author, id)
+        {
             operation.finish(result, now);
         }
     }
     if !is_announced {
-        operations.add(describe_update(&update.options), author, Goal::Update(update), now);
+        operations.add(
+            describe_update(&update.options),
+            author,
+            Goal::Update(update),
+            now,
+        );
     }
 }
 

@@ -42,8 +42,9 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
             || planned::is_stop_overdue(model, pod));
     let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
         || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
+    // Otherwise a replacement would remove the member between its two tasks, before its successor has joined.
     let is_out = is_unreachable
-        || !slot.runs()
+        || !slot.runs() && !planned::is_restarting(slot, status)
         || !slot.membership().has_vote()
         || status.symptom() == Some(Symptom::Corrupt);
     MemberHealth {

@@ -8,9 +8,9 @@ use etcd_launch::{Phase, SlotName};
 
 use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
-use crate::model::member_status::Operation;
+use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::observed::{MesosLink, TaskState};
-use crate::model::state::{EndKind, Launch, ReplaceCause, Slot};
+use crate::model::state::{EndKind, Launch, ReplaceCause, Slot, StopCause};
 use crate::model::time::Timestamp;
 
 /// An agent has fetched the binaries, and the executor has checked the volume, within this time.
@@ -128,6 +128,27 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     let is_expected =
         slot.membership().enrolled().is_none() || is_starting(model, pod, launch);
     is_expected.then_some(starting)
+}
+
+/// Whether the scheduler has stopped this voter in order to start it again, and that restart is not overdue.
+pub(crate) fn is_restarting(slot: &Slot, status: MemberStatus) -> bool {
+    let Some(launch) = slot.launch().filter(|_| slot.votes()) else {
+        return false;
+    };
+    let is_stopped = matches!(
+        launch.stop_asked,
+        Some(StopCause::Restart | StopCause::Roll)
+    );
+    match status {
+        MemberStatus::Serving
+        | MemberStatus::OutOfService {
+            operation: Operation::Stop,
+        } => is_stopped,
+        MemberStatus::OutOfService {
+            operation: Operation::Start,
+        } => is_stopped || launch.follows_stop,
+        _ => false,
+    }
 }
 
 /// Whether the pod's task has outlasted the grace period of its stop.

@@ -10,7 +10,8 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanPart;
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceOptions, TargetId, describe_update,
+    MaintenanceRequest, NewPlace, PreviousTargets, ReplaceOptions, TargetId,
+    describe_update,
 };
 use crate::model::target::Target;
 
@@ -290,7 +291,9 @@ impl fmt::Display for Command {
                 write!(f, "free reservation {id} on agent {host}")
             }
             Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
-            Command::ChangeTarget { options, .. } | Command::AnnounceUpdate(options) => f.write_str(&describe_update(options)),
+            Command::ChangeTarget { options, .. } | Command::AnnounceUpdate(options) => {
+                f.write_str(&describe_update(options))
+            }
             Command::AwaitTarget => {
                 f.write_str("wait for the rollout of the current options")
             }

@@ -1,5 +1,9 @@
 //! What every check reads.
 
+use std::collections::BTreeMap;
+
+use etcd_launch::SlotName;
+
 use crate::health::other_clusters;
 use crate::model::adoption::NotAdopted;
 use crate::model::assessment::Assessment;
@@ -11,6 +15,8 @@ use crate::waiting::WaitingReason;
 pub(super) struct Input<'a> {
     pub(super) model: &'a Assessment<'a>,
     pub(super) facts: &'a SchedulerFacts,
+    /// The pods' waiting reasons, as operators read them.
+    pub(super) waiting: &'a BTreeMap<SlotName, WaitingReason>,
     pub(super) plans: &'a [PlanView],
     pub(super) control: Control,
     /// Trouble on the scheduler's own host that makes its requests to members fail.
@@ -35,6 +41,7 @@ impl<'a> Input<'a> {
     pub(super) fn new(
         model: &'a Assessment<'a>,
         facts: &'a SchedulerFacts,
+        waiting: &'a BTreeMap<SlotName, WaitingReason>,
         plans: &'a [PlanView],
     ) -> Self {
         let control = Control::of(model, facts);
@@ -45,6 +52,7 @@ impl<'a> Input<'a> {
         Input {
             model,
             facts,
+            waiting,
             plans,
             control,
             trouble,

@@ -37,6 +37,10 @@ impl WaitingReason {
                 };
                 (format!("{introduction}{cause}"), remedies)
             }
+            WaitingReason::BehindOperation { reason, operation } => {
+                let (cause, remedies) = reason.cause_and_remedies();
+                (format!("{cause}. In the way: {operation}"), remedies)
+            }
             WaitingReason::AgentsNotListed => (
                 "the Mesos master does not list its agents, which may have an earlier service of this name".to_owned(),
                 vec![

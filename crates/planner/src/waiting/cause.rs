@@ -60,6 +60,10 @@ pub enum Cause {
     // Another procedure is in progress.
     #[error("waiting until {0} has been restarted or replaced")]
     Restarting(SlotName),
+    #[error(
+        "waiting until the restart of {0} has ended, so that its replacement begins with a member that serves"
+    )]
+    RestartEndsFirst(SlotName),
     #[error("waiting until {0} has joined or left the cluster")]
     JoiningOrLeaving(SlotName),
     #[error("waiting until {0} has left the cluster")]
@@ -256,6 +260,25 @@ pub enum Cause {
         size: Megabytes,
         refusal: Option<String>,
     },
+}
+
+impl Cause {
+    /// The pod that is waited for.
+    pub(crate) fn awaited_pod(&self) -> Option<SlotName> {
+        match *self {
+            Cause::NotHealthy(pod)
+            | Cause::Unproved(pod)
+            | Cause::NotVoter(pod)
+            | Cause::Restarting(pod)
+            | Cause::RestartEndsFirst(pod)
+            | Cause::JoiningOrLeaving(pod)
+            | Cause::Leaving(pod)
+            | Cause::UpdatedOrRestarted { busy: pod }
+            | Cause::BeingDefragmented { busy: pod }
+            | Cause::NewOptionsUnproved { busy: pod } => Some(pod),
+            _ => None,
+        }
+    }
 }
 
 impl From<Cause> for String {

@@ -13,6 +13,7 @@ impl WaitingReason {
     /// Its row in the table of conditions.
     pub fn condition_code(&self) -> Code {
         match self {
+            Self::BehindOperation { reason, .. } => reason.condition_code(),
             Self::NoStore { .. } => Code::NoStore,
             Self::Reconciling | Self::AwaitingTaskList => Code::Reconciling,
             Self::NotAdopted { .. } => Code::NotAdopted,

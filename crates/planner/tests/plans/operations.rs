@@ -7,6 +7,7 @@ use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{
     Goal, NewPlace, OperationId, OperationResult, TargetId, UpdateGoal,
 };
+use etcd_planner::status::{SchedulerFacts, status};
 
 use super::ticking::{ONE, Service, answering, only, refused};
 use super::*;
@@ -200,7 +201,12 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
     );
     let stored = serde_json::to_string(&service.model.state).unwrap();
     service.model.state = serde_json::from_str(&stored).unwrap();
-    operations::record_start(&mut service.model.state, StartedWith::SameOptions, "DC/OS", service.now);
+    operations::record_start(
+        &mut service.model.state,
+        StartedWith::SameOptions,
+        "DC/OS",
+        service.now,
+    );
     assert_eq!(result(&service, replacement), None);
     // The first result stays.
     operations::finish_job(&mut service.model, backup, Ok(()));
@@ -212,7 +218,11 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
 }
 
 fn announce(service: &mut Service, option: &str, by: &str) -> OperationId {
-    send(service, Command::AnnounceUpdate([option.to_owned()].into()), by)
+    send(
+        service,
+        Command::AnnounceUpdate([option.to_owned()].into()),
+        by,
+    )
 }
 
 /// A scheduler starts on DC/OS with another value of this option.
@@ -238,7 +248,10 @@ fn an_update_through_dcos_is_one_operation_with_its_author_and_options() {
     let [operation] = service.model.state.operations().all() else {
         panic!("{:?}", service.model.state.operations());
     };
-    assert_eq!(operation.to_string(), format!("operation {id} (change options: etcd.quota, by alice)"));
+    assert_eq!(
+        operation.to_string(),
+        format!("operation {id} (change options: etcd.quota, by alice)")
+    );
     assert!(operation.update().is_some());
     assert_ended(&service, id, "Succeeded");
 }
@@ -248,7 +261,17 @@ fn an_announcement_lends_its_author_to_no_other_update_and_expires() {
     let mut service = Service::healthy(3);
     let id = announce(&mut service, "etcd.quota", "alice");
     start_with(&mut service, "node.cpus");
-    assert_eq!(service.model.state.operations().all().last().unwrap().author, "DC/OS");
+    assert_eq!(
+        service
+            .model
+            .state
+            .operations()
+            .all()
+            .last()
+            .unwrap()
+            .author,
+        "DC/OS"
+    );
     service.pass(302, |_, _| {});
     assert_ended(&service, id, "DC/OS has not restarted the scheduler");
 
@@ -290,13 +313,23 @@ fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
     let host = service.slot(ONE).placement().unwrap().hostname.clone();
     let id = send(&mut service, Command::AgentGone { host }, "alice");
     let goal = &service.model.state.operations().get(id).unwrap().goal;
-    assert!(matches!(goal, Goal::GoneHost(_, pods) if *pods == [ONE]), "{goal:?}");
+    assert!(
+        matches!(goal, Goal::GoneHost(_, pods) if *pods == [ONE]),
+        "{goal:?}"
+    );
 
     // The same goal, once the pod's new member serves on another host.
     let mut service = Service::healthy(5);
     service.pass(40, only(stuck, refused));
-    let gone = |pod| Goal::GoneHost(etcd_planner::model::offer::Hostname("10.0.9.9".into()), vec![pod]);
-    let [moved, waiting] = [ONE, stuck].map(|pod| operations::add(&mut service.model, String::new(), "alice", gone(pod)));
+    let gone = |pod| {
+        Goal::GoneHost(
+            etcd_planner::model::offer::Hostname("10.0.9.9".into()),
+            vec![pod],
+        )
+    };
+    let [moved, waiting] = [ONE, stuck].map(|pod| {
+        operations::add(&mut service.model, String::new(), "alice", gone(pod))
+    });
     service.pass(3, only(stuck, refused));
     assert_ended(&service, moved, "Succeeded");
     assert_eq!(result(&service, waiting), None);
@@ -306,10 +339,16 @@ fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
 fn a_prefix_restore_never_gets_the_result_of_a_later_one() {
     let mut service = Service::healthy(3);
     let [first, second, third] = [1, 2, 3].map(|time| {
-        let goal = Goal::PrefixRestore { begun_at_ms: Some(time) };
+        let goal = Goal::PrefixRestore {
+            begun_at_ms: Some(time),
+        };
         operations::add(&mut service.model, String::new(), "alice", goal)
     });
-    operations::finish_prefix_restore(&mut service.model, Some(2), &OperationResult::Succeeded);
+    operations::finish_prefix_restore(
+        &mut service.model,
+        Some(2),
+        &OperationResult::Succeeded,
+    );
     assert_ended(&service, first, "its result is not known");
     assert_ended(&service, second, "Succeeded");
     assert_eq!(result(&service, third), None);
@@ -439,4 +478,35 @@ fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
             overlaps.iter().map(|overlap| overlap.relation).collect();
         assert_eq!(relations, expected, "{command}");
     }
+}
+
+#[test]
+fn a_refusal_and_a_wait_name_the_operation_that_is_in_the_way() {
+    let mut service = Service::healthy(3);
+    let first = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
+    let named = format!("In the way: operation {first} (replace etcd-1, by alice)");
+    let again =
+        Command::replace(ONE, NewPlace::Any).judge(&service.model, "bob".to_owned());
+    let refusal = again.unwrap_err().to_string();
+    assert!(refusal.ends_with(&named), "{refusal}");
+
+    let two = SlotName::of(2);
+    service.pass(1, |_, _| {});
+    send(&mut service, Command::replace(two, NewPlace::Any), "bob");
+    let facts = SchedulerFacts {
+        waiting: [(two, WaitingReason::OneAtATime { busy: ONE })].into(),
+        ..SchedulerFacts::default()
+    };
+    let shown = status(&service.model, &facts);
+    assert!(
+        shown.waiting[&two].to_string().ends_with(&named),
+        "{:?}",
+        shown.waiting
+    );
+    assert!(
+        shown
+            .conditions
+            .iter()
+            .any(|condition| condition.cause.ends_with(&named))
+    );
 }

@@ -831,18 +831,32 @@ fn only_the_canary_runs_unapproved_options() {
 
 #[test]
 fn a_cancel_supersedes_the_approval_of_its_update() {
-    check_seeds("a_cancel_supersedes_the_approval_of_its_update", seeds(20), |seed| {
-        let world = World::new(seed, service(by_seed(seed, &[3, 5]), 0), Faults::NONE);
-        explained(seed, world, |world| world.cancel_approved_update().map(|()| Ending::Well))
-    });
+    check_seeds(
+        "a_cancel_supersedes_the_approval_of_its_update",
+        seeds(20),
+        |seed| {
+            let world =
+                World::new(seed, service(by_seed(seed, &[3, 5]), 0), Faults::NONE);
+            explained(seed, world, |world| {
+                world.cancel_approved_update().map(|()| Ending::Well)
+            })
+        },
+    );
 }
 
 #[test]
 fn a_restart_ends_before_its_member_moves() {
-    check_seeds("a_restart_ends_before_its_member_moves", seeds(50), |seed| {
-        let world = World::new(seed, service(by_seed(seed, &[3, 5]), 1), Faults::NONE);
-        explained(seed, world, |world| world.move_restarting_member().map(|()| Ending::Well))
-    });
+    check_seeds(
+        "a_restart_ends_before_its_member_moves",
+        seeds(50),
+        |seed| {
+            let world =
+                World::new(seed, service(by_seed(seed, &[3, 5]), 1), Faults::NONE);
+            explained(seed, world, |world| {
+                world.move_restarting_member().map(|()| Ending::Well)
+            })
+        },
+    );
 }
 
 #[test]

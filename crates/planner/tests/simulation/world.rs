@@ -634,7 +634,7 @@ impl World {
             shut_out,
             restores: restores::Restores::default(),
             saves: saves::Saves::default(),
-evidence: operations::Evidence::default(),
+            evidence: operations::Evidence::default(),
             store: store::Store::default(),
             hidden: hidden_faults::HiddenFaults::default(),
             reader: status::Reader::default(),

@@ -7,6 +7,7 @@ use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::WaitingReason;
+use etcd_planner::commands::operations::in_the_way;
 use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::model::state::Membership;
 use tokio::sync::mpsc;
@@ -114,6 +115,11 @@ pub(crate) async fn source_candidates(published: &PublishedReceiver) -> Arc<Publ
 
 /// What operators are told if no member can be asked for a snapshot.
 pub(crate) fn why_no_source(published: &Published) -> String {
+    if !published.state.cluster().is_formed()
+        && let Some(restore) = in_the_way::restore(&published.state)
+    {
+        return restore.to_string();
+    }
     let mut unknown = Vec::new();
     for (pod, serving) in &published.status.health.serving {
         match serving {

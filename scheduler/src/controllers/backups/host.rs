@@ -120,7 +120,10 @@ impl Host for SchedulerHost {
             }
             PrefixRestoreResult::Failed(cause) => OperationResult::Failed(cause),
         };
-        self.facts.send_detached(Fact::PrefixRestoreEnded { begun_at_ms, result });
+        self.facts.send_detached(Fact::PrefixRestoreEnded {
+            begun_at_ms,
+            result,
+        });
     }
 
     fn announce(&self, event: BackupEvent) {

@@ -22,8 +22,7 @@ use super::{inspection, rollback, unreadable};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::options_gate::{
-    self, Binaries, Facts, Findings, Permit, Proposal, Refusals,
-    SCALE_IN_PERMISSION, Way,
+    self, Binaries, Facts, Findings, Permit, Proposal, Refusals, SCALE_IN_PERMISSION, Way,
 };
 use crate::state::clock;
 
@@ -225,12 +224,14 @@ fn state_with_target(
         } else if state.target() != id {
             let old = options_of(stored)
                 .map_or_else(|| current.options.clone(), |(options, _)| options);
-                        let changes = etcd_config::changes(&old, &wanted.options);
+            let changes = etcd_config::changes(&old, &wanted.options);
             started = StartedWith::Update(UpdateGoal {
                 from: state.target().clone(),
                 to: id.clone(),
                 options: changes
-                    .iter().filter(|change| change.is_asked_for()).map(|change| change.option.to_owned())
+                    .iter()
+                    .filter(|change| change.is_asked_for())
+                    .map(|change| change.option.to_owned())
                     .collect(),
             });
             state.change_target(
@@ -248,12 +249,7 @@ fn state_with_target(
     } else {
         "the scheduler's options file"
     };
-    operations::record_start(
-        &mut state,
-        started,
-        author,
-        clock::monotonic(),
-    );
+    operations::record_start(&mut state, started, author, clock::monotonic());
     let user = &wanted.options.service.user;
     let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)

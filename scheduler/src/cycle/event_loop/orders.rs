@@ -115,7 +115,9 @@ impl EventLoop {
         } = start;
         self.apply(Event::Tick);
         let id = operations::add(&mut self.model, request, &by.to_string(), goal.clone());
-        if let Goal::PrefixRestore { begun_at_ms: Some(begun_at_ms) } = goal
+        if let Goal::PrefixRestore {
+            begun_at_ms: Some(begun_at_ms),
+        } = goal
             && let Some(result) = self.prefix_results.get(&begun_at_ms)
         {
             operations::finish_prefix_restore(&mut self.model, Some(begun_at_ms), result);
@@ -123,7 +125,11 @@ impl EventLoop {
         self.started_jobs.push((reply, id));
     }
 
-    pub(super) fn end_prefix_restore(&mut self, begun_at_ms: Option<u64>, result: OperationResult) {
+    pub(super) fn end_prefix_restore(
+        &mut self,
+        begun_at_ms: Option<u64>,
+        result: OperationResult,
+    ) {
         operations::finish_prefix_restore(&mut self.model, begun_at_ms, &result);
         if let Some(begun_at_ms) = begun_at_ms {
             self.prefix_results.insert(begun_at_ms, result);

@@ -128,7 +128,7 @@ impl Narrator {
                     .as_ref()
                     .map(|wait| (wait.code.name(), wait.text.clone())),
                 Some(pod) => view
-                    .facts
+                    .status
                     .waiting
                     .get(&pod)
                     .map(|reason| (reason.code(), reason.to_string())),

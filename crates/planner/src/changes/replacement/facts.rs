@@ -110,7 +110,7 @@ fn without_offers(
 fn health(model: &Assessment<'_>, pod: SlotName) -> Health {
     if model.health(pod).is_down {
         Health::Down
-    } else if model.status(pod).is_serving() {
+    } else if model.status(pod).is_serving() || super::is_restarting(model, pod) {
         Health::Serving
     } else {
         Health::Uncertain

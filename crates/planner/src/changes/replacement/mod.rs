@@ -38,6 +38,8 @@ pub(crate) use self::validation::can_move_only_by_force;
 pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_cancel};
 use crate::changes::pause;
 use crate::floor::priority::Priority;
+use crate::health::planned;
+use crate::model::assessment::Assessment;
 use crate::model::state::{
     Initiator, Membership, PersistedState, ReplaceCause, ReplaceInput, ReplaceMethod,
     ReplaceOptions, ReplaceRequest, Replacement, Slot,
@@ -163,6 +165,12 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
+/// Whether the pod's planned restart has to end before its replacement begins.
+pub(crate) fn is_restarting(model: &Assessment<'_>, pod: SlotName) -> bool {
+    let slot = model.state.slots().get(pod);
+    slot.is_some_and(|slot| planned::is_restarting(slot, model.status(pod)))
+}
+
 fn is_up(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.status(pod).is_serving() && !draft.model.health(pod).is_down
 }
@@ -170,6 +178,10 @@ fn is_up(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Why it is not this member's turn. One that is down waits for no joining member, which needs its removal.
 fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
     let (status, is_down) = (draft.status(pod), draft.model.health(pod).is_down);
+    if !is_down && is_restarting(draft.model, pod) {
+        let why = Cause::RestartEndsFirst(pod);
+        return Some(WaitingReason::MembershipUnsettled { why });
+    }
     if !is_down && !status.is_serving() {
         if draft.model.task(pod).is_none() {
             return Some(WaitingReason::Reconciling);

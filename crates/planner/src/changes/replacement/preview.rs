@@ -11,7 +11,6 @@ use super::strategy::{
     Choice, Facts, Health, OtherAgent, OwnAgent, Refusal, Strategy, Wait, choose,
 };
 use super::{SEARCH_TIMEOUT, facts};
-use crate::changes::update::rolling;
 use crate::health::{member_list, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -52,14 +51,11 @@ pub(crate) fn preview(
     } else {
         describe(choice, facts, destination)
     };
-    let is_restarting =
-        slot.restart().is_some() || slot.is_told_to_stop() || rolling::is_stopping(slot);
-    if is_restarting
-        && facts.request.health == Health::Serving
-        && facts.may_move()
-        && !how.force
-    {
-        sentences.push("But the member is being restarted, and leaves first if it has stopped by then".to_owned());
+    if super::is_restarting(model, pod) {
+        sentences.insert(
+            0,
+            "It first waits until the member's restart has ended".to_owned(),
+        );
     }
     if destination.is_none() && facts.may_move() && !allowed.is_empty() {
         sentences.push(describe_agents(&allowed));

@@ -55,7 +55,7 @@ fn unproven(model: &Model) -> Option<String> {
 }
 
 /// Why a serving cluster is not restored with the options that its members would get.
-pub(super) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
+pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     let mut pods = model.state.slots().names();
     if !model.state.cluster().is_formed()
         || !pods.any(|pod| model.status(pod).is_serving())

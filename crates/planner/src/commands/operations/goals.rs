@@ -1,7 +1,7 @@
 //! Whether an operation has reached its goal, cannot reach it any more, or still runs.
 
-use std::time::Duration;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::time::Duration;
 
 use etcd_launch::{ClusterId, MemberId, SlotName};
 
@@ -119,7 +119,9 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
 
 /// Only the scheduler that DC/OS is about to replace evaluates this, since its successor's start ends the wait.
 fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
-    let since = operation.started_at.max(model.started.unwrap_or(model.clock));
+    let since = operation
+        .started_at
+        .max(model.started.unwrap_or(model.clock));
     if model.clock.since(since) >= ANNOUNCEMENT_EXPIRES_AFTER {
         let cause = "DC/OS has not restarted the scheduler with these options. See `update status`";
         return Break(Failed(cause.to_owned()));
@@ -131,7 +133,11 @@ fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation 
 }
 
 /// The faults of pods on other hosts are none of this operation's business.
-fn of_gone_host(model: &Assessment<'_>, host: &Hostname, pods: &[SlotName]) -> Evaluation {
+fn of_gone_host(
+    model: &Assessment<'_>,
+    host: &Hostname,
+    pods: &[SlotName],
+) -> Evaluation {
     let still_there = agents::pods_on(&model.state, host);
     let mut undone = left_undone::steps(model, PlanName::Recovery).into_iter();
     if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
@@ -139,9 +145,13 @@ fn of_gone_host(model: &Assessment<'_>, host: &Hostname, pods: &[SlotName]) -> E
     }
     // `agents::note_returned` has taken the operator's word back.
     if let Some(pod) = still_there.iter().find(|pod| {
-        pods.contains(pod) && progress::is_at_rest(model, **pod) && !model.state.slots()[**pod].notes().host_gone
+        pods.contains(pod)
+            && progress::is_at_rest(model, **pod)
+            && !model.state.slots()[**pod].notes().host_gone
     }) {
-        return Break(Failed(format!("host {host} has returned, and {pod} serves there")));
+        return Break(Failed(format!(
+            "host {host} has returned, and {pod} serves there"
+        )));
     }
     let mut wanted = pods.iter().filter(|pod| model.target.wants(**pod));
     if wanted.all(|pod| progress::is_at_rest(model, *pod) && !still_there.contains(pod)) {

@@ -151,7 +151,9 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
         _ => false,
     };
     match verb {
-        PlanVerb::ForceComplete if is_its_plan => Some(Relation::MayFail(Setback::StepsSkipped)),
+        PlanVerb::ForceComplete if is_its_plan => {
+            Some(Relation::MayFail(Setback::StepsSkipped))
+        }
         PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
         _ => None,
     }
@@ -193,11 +195,17 @@ impl Afterwards {
         if !changes_members(running) || !changes_members(new) {
             return None;
         }
-        if matches!((running, new), (Goal::Update(_) | Goal::Rollout(..), Goal::Rollout(..))) {
+        if matches!(
+            (running, new),
+            (Goal::Update(_) | Goal::Rollout(..), Goal::Rollout(..))
+        ) {
             // Both are about the same rollout.
             return None;
         }
-        if matches!((running, new), (Goal::Update(_) | Goal::Rollout(..), Goal::Update(_))) {
+        if matches!(
+            (running, new),
+            (Goal::Update(_) | Goal::Rollout(..), Goal::Update(_))
+        ) {
             return Some(Relation::Merged);
         }
         // A drain also lasts until its old volume is gone, for which nothing waits.
@@ -222,34 +230,51 @@ impl Afterwards {
         let pods_on = |host| agents::pods_on(&model.state, host);
         let is_update = matches!(work, Goal::Update(_) | Goal::Rollout(..));
         let (setback, applies) = match (work, goal) {
-            (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => (Setback::NewMember, true),
-            (Goal::Pod(replaced, PodGoal::Replace { .. }), Goal::Pod(pod, PodGoal::Restart { .. })) => {
-                (Setback::NewMember, replaced == pod)
+            (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => {
+                (Setback::NewMember, true)
             }
-            (Goal::Drain(host) | Goal::GoneHost(host, _), Goal::Pod(pod, PodGoal::Restart { .. })) => {
-                (Setback::NewMember, pods_on(host).contains(pod))
-            }
+            (
+                Goal::Pod(replaced, PodGoal::Replace { .. }),
+                Goal::Pod(pod, PodGoal::Restart { .. }),
+            ) => (Setback::NewMember, replaced == pod),
+            (
+                Goal::Drain(host) | Goal::GoneHost(host, _),
+                Goal::Pod(pod, PodGoal::Restart { .. }),
+            ) => (Setback::NewMember, pods_on(host).contains(pod)),
             // A restore needs the same members and options from its check until it stops them, and then ends them all.
-            (_, Goal::Restore { .. }) => (Setback::NothingRestored, is_update || replaces_a_member(work)),
+            (_, Goal::Restore { .. }) => (
+                Setback::NothingRestored,
+                is_update || replaces_a_member(work),
+            ),
             (Goal::Restore { .. }, _) => (
                 Setback::ClusterRestored,
-                replaces_a_member(goal) || *goal == DEFRAGMENTATION || matches!(goal, Goal::Pod(_, PodGoal::Keep(_))),
+                replaces_a_member(goal)
+                    || *goal == DEFRAGMENTATION
+                    || matches!(goal, Goal::Pod(_, PodGoal::Keep(_))),
             ),
             (_, Goal::Pod(pod, _)) => (Setback::PodLeaves, is_update && leaves(pod)),
             // A new member may be placed on the host, and the volume of one that leaves the service stays there.
             (_, Goal::Drain(host)) if is_update => (
                 Setback::HostNeeded,
-                self.moves_members() || self.adds_members() || pods_on(host).iter().any(leaves),
+                self.moves_members()
+                    || self.adds_members()
+                    || pods_on(host).iter().any(leaves),
             ),
-            (Goal::Pod(pod, PodGoal::Pause), Goal::Drain(host)) => (Setback::HostNeeded, pods_on(host).contains(pod)),
-            (_, Goal::Drain(_)) => (Setback::HostNeeded, replaces_a_member(work) && work != goal),
+            (Goal::Pod(pod, PodGoal::Pause), Goal::Drain(host)) => {
+                (Setback::HostNeeded, pods_on(host).contains(pod))
+            }
+            (_, Goal::Drain(_)) => {
+                (Setback::HostNeeded, replaces_a_member(work) && work != goal)
+            }
             (_, Goal::Plan(PlanName::Maintenance)) if is_update => (
                 Setback::NotDefragmented,
-                self.moves_members() || self.defragments_one && model.pods().any(|pod| leaves(&pod)),
+                self.moves_members()
+                    || self.defragments_one && model.pods().any(|pod| leaves(&pod)),
             ),
-            (_, Goal::Plan(PlanName::Maintenance)) => {
-                (Setback::NotDefragmented, self.defragments_one && replaces_a_member(work))
-            }
+            (_, Goal::Plan(PlanName::Maintenance)) => (
+                Setback::NotDefragmented,
+                self.defragments_one && replaces_a_member(work),
+            ),
             _ => return None,
         };
         applies.then_some(setback)

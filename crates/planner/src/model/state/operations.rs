@@ -191,7 +191,11 @@ impl Operation {
 /// It reads as "operation 7 (replace etcd-2, by alice)".
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "operation {} ({}, by {})", self.id, self.request, self.author)
+        write!(
+            f,
+            "operation {} ({}, by {})",
+            self.id, self.request, self.author
+        )
     }
 }
 
@@ -294,8 +298,7 @@ impl Operations {
             request,
             author,
             started_at: now,
-            end: (goal == Goal::Stored)
-                .then_some((now, OperationResult::Succeeded)),
+            end: (goal == Goal::Stored).then_some((now, OperationResult::Succeeded)),
             goal,
         });
         self.drop_oldest();

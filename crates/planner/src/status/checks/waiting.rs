@@ -84,7 +84,7 @@ pub(super) fn of_volume(volume: &RetainedVolume) -> Condition {
 
 pub(super) fn of_pods(input: &Input<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
-    for (pod, reason) in &input.facts.waiting {
+    for (pod, reason) in input.waiting {
         let is_about_outdated_state = input.control == Control::OutdatedState
             && matches!(reason, WaitingReason::LaterClusterRuns { .. });
         if input.control.is_state_trusted() || is_about_outdated_state {

@@ -19,23 +19,29 @@ impl World {
         self.only_obeys = true;
         self.model.target.update_strategy = DeployStrategy::SerialCanary;
         self.roll_out()?;
-        let (previous_id, previous) = (self.model.target_id.clone(), self.model.target.clone());
+        let (previous_id, previous) =
+            (self.model.target_id.clone(), self.model.target.clone());
         let mut target = previous.clone();
         target.tuning.snapshot_count += 1;
         let new_count = target.tuning.snapshot_count;
         let updated = |world: &World| {
             let tasks = world.tasks.values();
-            tasks.filter(|task| task.spec.tuning.snapshot_count == new_count).count()
+            tasks
+                .filter(|task| task.spec.tuning.snapshot_count == new_count)
+                .count()
         };
 
         let update = self.change_to(TargetId("canary".to_owned()), target);
-        self.send_command(update, "alice").ok_or("the update is refused")?;
+        self.send_command(update, "alice")
+            .ok_or("the update is refused")?;
         self.run_until(ENDS_WITHIN, |world| updated(world) == 1)?;
         for _ in 0..60 {
             self.step()?;
         }
         let resume = tell(PlanVerb::Continue, PlanName::Update);
-        let approval = self.send_command(resume, "alice").ok_or("the approval is refused")?;
+        let approval = self
+            .send_command(resume, "alice")
+            .ok_or("the approval is refused")?;
         self.run_until(ENDS_WITHIN, |world| updated(world) == 2)?;
 
         let mut cancel = self.change_to(previous_id, previous);
@@ -43,15 +49,22 @@ impl World {
             // The scheduler derives this from the stored targets.
             previous.is_rollback = true;
         }
-        let cancel = self.send_command(cancel, "bob").ok_or("the cancel is refused")?;
+        let cancel = self
+            .send_command(cancel, "bob")
+            .ok_or("the cancel is refused")?;
         self.step()?;
         if self.chance.once_in(3) {
             self.crash();
         }
         self.finish_operations()?;
         match (&self.operation(approval).end, &self.operation(cancel).end) {
-            (Some((_, OperationResult::Superseded { by, .. })), Some((_, OperationResult::Succeeded))) if *by == cancel && updated(self) == 0 => Ok(()),
-            ends => Err(format!("the approval and the cancel have ended with {ends:?}")),
+            (
+                Some((_, OperationResult::Superseded { by, .. })),
+                Some((_, OperationResult::Succeeded)),
+            ) if *by == cancel && updated(self) == 0 => Ok(()),
+            ends => Err(format!(
+                "the approval and the cancel have ended with {ends:?}"
+            )),
         }
     }
 
@@ -62,13 +75,19 @@ impl World {
         let restart = if self.chance.once_in(2) {
             tell(PlanVerb::Start, PlanName::RollingRestart)
         } else {
-            Command::RestartPod { pod: self.any_pod() }
+            Command::RestartPod {
+                pod: self.any_pod(),
+            }
         };
-        self.send_command(restart, "alice").ok_or("the restart is refused")?;
+        self.send_command(restart, "alice")
+            .ok_or("the restart is refused")?;
         let stopping = |world: &World| {
             let mut tasks = world.tasks.values();
             let task = tasks.find(|task| matches!(task.phase, TaskPhase::Stopping(_)))?;
-            Some((task.spec.pod, Hostname(world.agents[task.agent].host.clone())))
+            Some((
+                task.spec.pod,
+                Hostname(world.agents[task.agent].host.clone()),
+            ))
         };
         self.run_until(ENDS_WITHIN, |world| stopping(world).is_some())?;
         let (pod, host) = stopping(self).ok_or("no member stops")?;
@@ -80,7 +99,9 @@ impl World {
         } else {
             Command::replace(pod, NewPlace::Any)
         };
-        let moved = self.send_command(command, "bob").ok_or("the move is refused")?;
+        let moved = self
+            .send_command(command, "bob")
+            .ok_or("the move is refused")?;
         self.step()?;
         if self.chance.once_in(3) {
             self.restart_scheduler();
@@ -92,7 +113,11 @@ impl World {
                 self.list_agents();
             }
             self.step()?;
-            let members = self.etcd.clusters.values().flat_map(|cluster| cluster.members.values());
+            let members = self
+                .etcd
+                .clusters
+                .values()
+                .flat_map(|cluster| cluster.members.values());
             if members.filter(|member| !member.is_learner).count() < wanted {
                 return Err(format!("{pod} has left before its successor has joined"));
             }

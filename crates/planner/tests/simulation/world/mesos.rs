@@ -543,8 +543,8 @@ impl World {
         }
         member.busy_until = until;
         member.file_bytes = cluster.space.history_bytes;
- self.evidence.defragmentations += 1;
-       Ok(())
+        self.evidence.defragmentations += 1;
+        Ok(())
     }
 
     pub(super) fn with_quorum(

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{ClusterId, MemberId, SlotName};
+use etcd_planner::Event;
 use etcd_planner::commands::operations::{Setback, StartedWith, progress, record_start};
 use etcd_planner::model::offer::{Hostname, TaskId};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{
-    Goal, Operation, OperationId, OperationResult, PersistedState, PodGoal, TargetId, UpdateGoal,
+    Goal, Membership, Operation, OperationId, OperationResult, PersistedState, PodGoal,
+    TargetId, UpdateGoal,
 };
-use etcd_planner::Event;
 
 use super::overlapping_commands::tell;
 use super::{Task, TaskPhase, World};
@@ -53,7 +54,9 @@ impl World {
             let is_true = match (stored.and_then(|stored| stored.end.as_ref()), result) {
                 (Some((_, earlier)), _) => result == Some(earlier),
                 (None, None) => true,
-                (None, Some(OperationResult::Succeeded)) => self.is_reached(operation, next),
+                (None, Some(OperationResult::Succeeded)) => {
+                    self.is_reached(operation, next)
+                }
                 (None, Some(_)) => {
                     let setbacks = self.setbacks(operation, next);
                     self.evidence.setbacks.insert(operation.id, setbacks);
@@ -71,8 +74,17 @@ impl World {
     pub(super) fn store_target_of_start(&mut self, to: TargetId) {
         let from = std::mem::replace(self.stored.edit_target(), to.clone());
         if from != to {
-            let update = UpdateGoal { from, to, options: BTreeSet::from(["some.option".to_owned()]) };
-            record_start(&mut self.stored, StartedWith::Update(update), "the options file", self.now);
+            let update = UpdateGoal {
+                from,
+                to,
+                options: BTreeSet::from(["some.option".to_owned()]),
+            };
+            record_start(
+                &mut self.stored,
+                StartedWith::Update(update),
+                "the options file",
+                self.now,
+            );
         }
     }
 
@@ -95,18 +107,23 @@ impl World {
     }
 
     fn has_member(&self, state: &PersistedState, member: MemberId) -> bool {
-        self.cluster_of(state).is_some_and(|cluster| cluster.members.contains_key(&member))
+        self.cluster_of(state)
+            .is_some_and(|cluster| cluster.members.contains_key(&member))
     }
 
     /// The task of each slot. Earlier ones may still run on a host that nobody reaches.
-    fn current_tasks<'w>(&'w self, state: &'w PersistedState) -> impl Iterator<Item = (&'w TaskId, &'w Task)> {
+    fn current_tasks<'w>(
+        &'w self,
+        state: &'w PersistedState,
+    ) -> impl Iterator<Item = (&'w TaskId, &'w Task)> {
         let launches = state.slots().values().filter_map(|slot| slot.running());
         launches.filter_map(|launch| self.tasks.get_key_value(&launch.task_id))
     }
 
     fn is_empty(&self, host: &Hostname) -> bool {
         let mut agents = self.agents.iter();
-        agents.all(|agent| agent.host != host.0 || agent.gone || agent.reserved.is_empty())
+        agents
+            .all(|agent| agent.host != host.0 || agent.gone || agent.reserved.is_empty())
     }
 
     /// A fault may strike between a goal and its result, so this asks only what no fault takes back.
@@ -118,14 +135,23 @@ impl World {
             Goal::Pod(pod, goal) => self.is_pod_goal_reached(*pod, goal, state),
             Goal::Drain(host) => self.is_empty(host),
             Goal::GoneHost(host, _) => {
-                let mut members = start.members.iter().filter(|(pod, _)| self.model.target.wants(**pod));
-                members.all(|(_, (member, on))| on != host || !self.has_member(state, *member))
+                let mut members = start
+                    .members
+                    .iter()
+                    .filter(|(pod, _)| self.model.target.wants(**pod));
+                members.all(|(_, (member, on))| {
+                    on != host || !self.has_member(state, *member)
+                })
             }
             Goal::Plan(plan) => self.is_plan_done(*plan, operation, state),
-            Goal::Rollout(_, target) => state.target() == target && self.runs_target(state),
+            Goal::Rollout(_, target) => {
+                state.target() == target && self.runs_target(state)
+            }
             Goal::Update(update) => {
-                let is_taken_back = update.from != update.to && *state.target() == update.from;
-                let is_awaited_target = update.from != update.to || *state.target() == update.to;
+                let is_taken_back =
+                    update.from != update.to && *state.target() == update.from;
+                let is_awaited_target =
+                    update.from != update.to || *state.target() == update.to;
                 !is_taken_back && is_awaited_target && self.runs_target(state)
             }
             Goal::Restore { .. } => {
@@ -139,22 +165,39 @@ impl World {
         }
     }
 
-    fn is_pod_goal_reached(&self, pod: SlotName, goal: &PodGoal, state: &PersistedState) -> bool {
+    fn is_pod_goal_reached(
+        &self,
+        pod: SlotName,
+        goal: &PodGoal,
+        state: &PersistedState,
+    ) -> bool {
         let slot = &state.slots()[pod];
         let member = slot.membership().member_id();
         let has_run = member
             .and_then(|member| self.cluster_of(state)?.members.get(&member))
             .is_some_and(|member| member.had_log);
-        let mut tasks = self.current_tasks(state).map(|(_, task)| task).filter(|task| task.spec.pod.current() == pod);
+        let mut tasks = self
+            .current_tasks(state)
+            .map(|(_, task)| task)
+            .filter(|task| task.spec.pod.current() == pod);
         match goal {
-            PodGoal::Replace { old_member: Some(old), .. } => {
-                self.cluster_of(state).is_some() && !self.has_member(state, *old)
-            }
-            PodGoal::Restart { old_task: Some(old), .. } => {
+            PodGoal::Replace {
+                old_member: Some(old),
+                ..
+            } => self.cluster_of(state).is_some() && !self.has_member(state, *old),
+            PodGoal::Restart {
+                old_task: Some(old),
+                ..
+            } => {
                 let reservation = slot.placement().map(|place| &place.reservation_id);
-                self.tasks.get(old).is_none_or(|task| Some(&task.placement.reservation_id) != reservation)
+                self.tasks.get(old).is_none_or(|task| {
+                    Some(&task.placement.reservation_id) != reservation
+                })
             }
-            PodGoal::Replace { old_member: None, .. } | PodGoal::Restart { old_task: None, .. } => has_run,
+            PodGoal::Replace {
+                old_member: None, ..
+            }
+            | PodGoal::Restart { old_task: None, .. } => has_run,
             PodGoal::Keep(kept) => member == *kept && has_run,
             // The successor of a paused member may run beside it.
             PodGoal::Pause => state.slots().has(pod.leaving()) || !tasks.any(runs_etcd),
@@ -162,31 +205,46 @@ impl World {
         }
     }
 
-    fn is_plan_done(&self, plan: PlanName, operation: &Operation, state: &PersistedState) -> bool {
+    fn is_plan_done(
+        &self,
+        plan: PlanName,
+        operation: &Operation,
+        state: &PersistedState,
+    ) -> bool {
         let start = &self.evidence.at_start[&operation.id];
         // An operator may also resume the plan, or repeat one of its steps.
         let is_whole_plan = operation.request == tell(PlanVerb::Start, plan).to_string();
         match plan {
-            PlanName::Maintenance => self.evidence.defragmentations > start.defragmentations || !operation.request.contains("defragment"),
+            PlanName::Maintenance => {
+                self.evidence.defragmentations > start.defragmentations
+            }
             PlanName::RollingRestart | PlanName::RotateCa if is_whole_plan => {
                 let mut tasks = self.current_tasks(state);
                 tasks.all(|(id, task)| !runs_etcd(task) || !start.tasks.contains(id))
             }
             PlanName::Update | PlanName::SwitchTls => self.runs_target(state),
-            PlanName::Decommission => state.slots().names().all(|pod| self.model.target.wants(pod.current())),
-            PlanName::Deploy | PlanName::Recovery | PlanName::Restore | PlanName::RollingRestart | PlanName::RotateCa => {
-                self.cluster_of(state).is_some() || self.torn_down
-            }
+            PlanName::Decommission => state
+                .slots()
+                .names()
+                .all(|pod| self.model.target.wants(pod.current())),
+            PlanName::Deploy
+            | PlanName::Recovery
+            | PlanName::Restore
+            | PlanName::RollingRestart
+            | PlanName::RotateCa => self.cluster_of(state).is_some() || self.torn_down,
         }
     }
 
     /// Whether each etcd that runs has the options of the current target.
     fn runs_target(&self, state: &PersistedState) -> bool {
         let wanted = &self.model.target.tuning;
-        let mut running = self.current_tasks(state).filter(|(_, task)| runs_etcd(task));
+        let mut running = self
+            .current_tasks(state)
+            .filter(|(_, task)| runs_etcd(task));
         running.all(|(_, task)| {
             let own = &task.spec.tuning;
-            (own.heartbeat_interval_ms, own.snapshot_count) == (wanted.heartbeat_interval_ms, wanted.snapshot_count)
+            (own.heartbeat_interval_ms, own.snapshot_count)
+                == (wanted.heartbeat_interval_ms, wanted.snapshot_count)
         })
     }
 
@@ -196,22 +254,40 @@ impl World {
         let has_new_cluster = state.cluster().id() != start.cluster;
         let is_gone = |pod: &SlotName, member: MemberId| {
             let slot = state.slots().get(*pod);
-            slot.is_none_or(|slot| slot.membership().member_id() != Some(member) || slot.membership().is_lost())
+            slot.is_none_or(|slot| {
+                slot.membership().member_id() != Some(member)
+                    || matches!(slot.membership(), Membership::Lost { .. })
+            })
         };
         let mut setbacks = Vec::new();
         if has_new_cluster {
             setbacks.push(Setback::ClusterRestored);
         }
-        if start.members.iter().any(|(pod, (member, _))| is_gone(pod, *member)) {
+        if start
+            .members
+            .iter()
+            .any(|(pod, (member, _))| is_gone(pod, *member))
+        {
             setbacks.push(Setback::NotDefragmented);
         }
         match &operation.goal {
-            Goal::Pod(pod, _) if !self.model.target.wants(*pod) => setbacks.push(Setback::PodLeaves),
-            Goal::Pod(pod, _) if start.members.get(pod).is_some_and(|(member, _)| is_gone(pod, *member)) => {
+            Goal::Pod(pod, _) if !self.model.target.wants(*pod) => {
+                setbacks.push(Setback::PodLeaves)
+            }
+            Goal::Pod(pod, _)
+                if start
+                    .members
+                    .get(pod)
+                    .is_some_and(|(member, _)| is_gone(pod, *member)) =>
+            {
                 setbacks.push(Setback::NewMember);
             }
-            Goal::Drain(host) if !self.is_empty(host) => setbacks.push(Setback::HostNeeded),
-            Goal::Restore { .. } if !has_new_cluster => setbacks.push(Setback::NothingRestored),
+            Goal::Drain(host) if !self.is_empty(host) => {
+                setbacks.push(Setback::HostNeeded)
+            }
+            Goal::Restore { .. } if !has_new_cluster => {
+                setbacks.push(Setback::NothingRestored)
+            }
             _ => {}
         }
         setbacks
@@ -219,7 +295,10 @@ impl World {
 
     /// Whether this had happened to the operation when it ended without success.
     pub(super) fn has_suffered(&self, id: OperationId, setback: Setback) -> bool {
-        self.evidence.setbacks.get(&id).is_some_and(|setbacks| setbacks.contains(&setback))
+        self.evidence
+            .setbacks
+            .get(&id)
+            .is_some_and(|setbacks| setbacks.contains(&setback))
     }
 
     /// At rest, nobody's `--wait` is left waiting. The real scheduler reads the list of agents every ten seconds.

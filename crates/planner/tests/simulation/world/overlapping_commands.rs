@@ -247,7 +247,11 @@ impl World {
     }
 
     /// `None` if it is refused. As in the event loop, no pass comes between the validation and its event.
-    pub(super) fn send_command(&mut self, command: Command, by: &str) -> Option<OperationId> {
+    pub(super) fn send_command(
+        &mut self,
+        command: Command,
+        by: &str,
+    ) -> Option<OperationId> {
         let text = command.to_string();
         let validated = command.judge(&self.model, by.to_owned());
         self.note(|| {
@@ -354,8 +358,8 @@ impl World {
                 matches!(first, OperationResult::Superseded { by, .. } if by == own)
             }
             Some(Relation::MayFail(setback) | Relation::Conflicts(setback, _)) => {
- first == OperationResult::Succeeded || self.has_suffered(running, setback)
-}
+                first == OperationResult::Succeeded || self.has_suffered(running, setback)
+            }
             Some(
                 Relation::MayPrevent(_)
                 | Relation::GoesFirst
@@ -369,13 +373,17 @@ impl World {
             return Err("the running operation has another result");
         }
         let is_excused = match claim {
- Some(Relation::MayPrevent(setback) | Relation::Conflicts(_, setback)) => self.has_suffered(own, setback),
- _ => false,
-};
-if second != OperationResult::Succeeded && !is_excused {
- return Err("the new operation has not succeeded, and has not had the setback that was named");
-}
-let has_overtaken = self
+            Some(Relation::MayPrevent(setback) | Relation::Conflicts(_, setback)) => {
+                self.has_suffered(own, setback)
+            }
+            _ => false,
+        };
+        if second != OperationResult::Succeeded && !is_excused {
+            return Err(
+                "the new operation has not succeeded, and has not had the setback that was named",
+            );
+        }
+        let has_overtaken = self
             .defragmentations()
             .difference(defragmented)
             .any(|at| *at < ended_at);

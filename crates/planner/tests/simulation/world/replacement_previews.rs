@@ -16,9 +16,6 @@ const ENDS_WITHIN_TICKS: u64 = 260;
 /// Longer than any pause between the steps of a replacement in a world that looks well.
 const QUIET_TICKS: u64 = 8;
 
-const RESTARTING: &str =
-    "But the member is being restarted, and leaves first if it has stopped by then";
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SpareAgent {
     Missing,
@@ -157,10 +154,6 @@ impl Outcome {
     fn compare(&self, preview: &str, case: ReplacementCase) -> Result<(), String> {
         for sentence in preview.trim_end_matches('.').split(". ") {
             match self.confirms(sentence, case) {
-                Some(false)
-                    if preview.contains(RESTARTING)
-                        && self.has_left_first()
-                        && sentence.contains("the old one leaves after that") => {}
                 Some(true) => {}
                 Some(false) => {
                     return Err(format!("{sentence:?} was previewed: {self:?}"));
@@ -240,7 +233,7 @@ impl Outcome {
             }
             _ if sentence.starts_with("If it stays down, ") => self.is_old_removed,
             // Advice, and what depends on disks or later faults.
-            RESTARTING
+            "It first waits until the member's restart has ended"
             | "The old member does not serve at the moment, and the replacement waits to see whether it returns"
             | "Update fixed lists afterwards from `endpoints api`"
             | "Clients with that fixed list lose the cluster"

@@ -233,7 +233,9 @@ impl World {
         let backups: Vec<&Backup> = self.saves.catalog.values().collect();
         let mut retained = self.model.state.left_volumes().iter();
         retained.all(|volume| {
-            volume.pod().slot() != pod || !volume.awaits_operator() || self.unsaved_wal(volume.id(), &backups).is_none()
+            volume.pod().slot() != pod
+                || !volume.awaits_operator()
+                || self.unsaved_wal(volume.id(), &backups).is_none()
         })
     }
 

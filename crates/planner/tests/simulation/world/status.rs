@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use etcd_planner::status::facts::ComponentFacts;
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::Decision;
@@ -10,6 +9,7 @@ use etcd_planner::WaitingReason;
 use etcd_planner::health::tolerance;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::status::facts::ComponentFacts;
 use etcd_planner::status::{SchedulerFacts, Status, status};
 
 use super::World;
@@ -53,18 +53,18 @@ impl World {
     /// What the API would show after this decision.
     pub(super) fn status_after(&self, decision: &Decision) -> Status {
         let mut components = ComponentFacts {
- backups: self.store_facts(),
- ..ComponentFacts::default()
-};
-components.process.has_temporary_sandbox = self.faults.is_store_in_sandbox;
-if !self.faults.is_store_in_sandbox {
- components.options.backup.store = Some("s3://backups".to_owned());
-}
-let facts = SchedulerFacts {
- components: Some(components),
- ..SchedulerFacts::after(decision)
-};
-status(&self.model, &facts)
+            backups: self.store_facts(),
+            ..ComponentFacts::default()
+        };
+        components.process.has_temporary_sandbox = self.faults.is_store_in_sandbox;
+        if !self.faults.is_store_in_sandbox {
+            components.options.backup.store = Some("s3://backups".to_owned());
+        }
+        let facts = SchedulerFacts {
+            components: Some(components),
+            ..SchedulerFacts::after(decision)
+        };
+        status(&self.model, &facts)
     }
 
     /// No pass of a history with only planned work reports a fault.

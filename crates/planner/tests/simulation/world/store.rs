@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_planner::status::facts::{BackupStoreFacts, BackupWarning, BackupWarningKind};
 use etcd_launch::ClusterId;
 use etcd_planner::Timestamp;
 use etcd_planner::model::backup_proof::{
@@ -14,6 +13,7 @@ use etcd_planner::model::backup_proof::{
 };
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{Offer, ReservationId};
+use etcd_planner::status::facts::{BackupStoreFacts, BackupWarning, BackupWarningKind};
 
 use super::World;
 use super::lineage::wals;
@@ -163,7 +163,11 @@ impl Store {
 impl World {
     /// What the backup service would tell `status`.
     pub(super) fn store_facts(&self) -> BackupStoreFacts {
-        let stored = self.store.backups.values().filter(|backup| backup.fate == Fate::Stored);
+        let stored = self
+            .store
+            .backups
+            .values()
+            .filter(|backup| backup.fate == Fate::Stored);
         let newest = stored.map(|backup| backup.stored_at).max();
         let has_failed = self.store.last.is_some_and(|listing| listing.has_failed);
         let warning = has_failed.then(|| BackupWarning {

@@ -1,7 +1,7 @@
 //! Reads the state of an earlier release, together with the entries and targets that its conversion needs.
 
-use etcd_planner::model::state::{Goal, STATE_FORMAT, TargetId};
 use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::state::{Goal, STATE_FORMAT, TargetId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -25,8 +25,15 @@ impl Store {
         let mut entry: EarlierEntry = self.parse(what, json)?;
         if entry.record["format"] == FORMAT_OF_2_0_0 {
             entry.record["format"] = STATE_FORMAT.into();
-            let operations = entry.record.get_mut("operations").and_then(Value::as_array_mut);
-            for goal in operations.into_iter().flatten().filter_map(|operation| operation.get_mut("goal")) {
+            let operations = entry
+                .record
+                .get_mut("operations")
+                .and_then(Value::as_array_mut);
+            for goal in operations
+                .into_iter()
+                .flatten()
+                .filter_map(|operation| operation.get_mut("goal"))
+            {
                 convert_goal(goal);
             }
             return Ok(StoredState {
@@ -83,9 +90,15 @@ mod tests {
     #[test]
     fn each_goal_of_release_2_0_0_is_read() {
         for (mut stored, expected) in [
-            (json!({"ReplaceHost": "10.0.0.3"}), Goal::Plan(PlanName::Recovery)),
+            (
+                json!({"ReplaceHost": "10.0.0.3"}),
+                Goal::Plan(PlanName::Recovery),
+            ),
             (json!({"Announcement": "5f0c"}), Goal::Stored),
-            (json!("PartialRestore"), Goal::PrefixRestore { begun_at_ms: None }),
+            (
+                json!("PartialRestore"),
+                Goal::PrefixRestore { begun_at_ms: None },
+            ),
             (json!("Uninstall"), Goal::Uninstall),
         ] {
             convert_goal(&mut stored);

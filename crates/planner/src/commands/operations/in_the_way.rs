@@ -1,0 +1,169 @@
+//! Finds the operation that a refusal or a wait is due to, so that an operator knows whom to ask.
+
+use std::fmt;
+
+use etcd_launch::SlotName;
+
+use crate::changes::{agents, replacement};
+use crate::health::defragmenting;
+use crate::model::assessment::Assessment;
+use crate::model::overrides::PlanName;
+use crate::model::state::{
+    Goal, Operation, OperationId, PersistedState, PodGoal, ReplaceCause,
+};
+use crate::waiting::{Cause, WaitingReason};
+
+/// A restore or reseed that has not ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningRestore {
+    /// The backup or the member's data that is restored.
+    pub what: String,
+    /// Its operation and that operation's author. A restore that an option has started has none.
+    pub operation: Option<(OperationId, String)>,
+}
+
+impl fmt::Display for RunningRestore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a restore of {} is running", self.what)?;
+        if let Some((id, author)) = &self.operation {
+            write!(f, " (operation {id}, by {author})")?;
+        }
+        f.write_str(". Follow it with `plan watch restore`")
+    }
+}
+
+/// The restore that is running, if there is one.
+#[must_use]
+pub fn restore(state: &PersistedState) -> Option<RunningRestore> {
+    let restore = state.restore().filter(|_| state.is_restoring())?;
+    Some(RunningRestore {
+        what: restore.what.clone(),
+        operation: restoring(state)
+            .map(|operation| (operation.id, operation.author.clone())),
+    })
+}
+
+fn restoring(state: &PersistedState) -> Option<&Operation> {
+    state
+        .operations()
+        .running()
+        .find(|operation| matches!(operation.goal, Goal::Restore { .. }))
+}
+
+fn defragmentation(state: &PersistedState) -> Option<&Operation> {
+    state
+        .operations()
+        .running()
+        .find(|operation| operation.goal == Goal::Plan(PlanName::Maintenance))
+}
+
+/// The running operations that change the members one after another, the oldest first.
+pub(crate) fn rollouts(state: &PersistedState) -> impl Iterator<Item = &Operation> {
+    state.operations().running().filter(|operation| {
+        matches!(
+            operation.goal,
+            Goal::Update(_)
+                | Goal::Rollout(..)
+                | Goal::Plan(PlanName::RollingRestart | PlanName::RotateCa)
+        )
+    })
+}
+
+/// The running operations whose subject is this pod or its host, the oldest first.
+fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operation> {
+    let pod = pod.current();
+    state
+        .operations()
+        .running()
+        .filter(move |operation| match &operation.goal {
+            Goal::Pod(subject, _) => *subject == pod,
+            Goal::GoneHost(_, pods) => pods.contains(&pod),
+            Goal::Drain(host) => agents::pods_on(state, host)
+                .iter()
+                .any(|there| there.current() == pod),
+            _ => false,
+        })
+}
+
+/// The operation that is changing this pod's member. The scheduler's own repairs have none.
+pub(crate) fn changing<'m>(
+    model: &'m Assessment<'_>,
+    pod: SlotName,
+) -> Option<&'m Operation> {
+    let state = &model.state;
+    if replacement::is_restarting(model, pod) {
+        let restart = of_pod(state, pod).find(|operation| {
+            matches!(
+                operation.goal,
+                Goal::Pod(_, PodGoal::Restart { .. } | PodGoal::Resume)
+            )
+        });
+        return restart.or_else(|| rollouts(state).next());
+    }
+    if defragmenting::busy(model, state, model.clock) == Some(pod) {
+        return defragmentation(state);
+    }
+    if let Some(operation) = of_pod(state, pod).next() {
+        return Some(operation);
+    }
+    let mut slots = state
+        .slots()
+        .values()
+        .filter(|slot| slot.pod() == pod.pod());
+    let is_in_rollout = slots.any(|slot| {
+        slot.updating().is_some()
+            || slot.replacement().cause() == Some(ReplaceCause::Update)
+            || !slot.is_deployed()
+            || !model.target.wants(pod.current())
+    });
+    rollouts(state).next().filter(|_| is_in_rollout)
+}
+
+pub(crate) fn of_cause<'m>(
+    model: &'m Assessment<'_>,
+    cause: &Cause,
+) -> Option<&'m Operation> {
+    if *cause == Cause::LastReplacement {
+        let mut volumes = model.state.left_volumes().iter();
+        let old = volumes.find(|volume| volume.awaits_replacement())?;
+        return changing(model, old.pod().slot());
+    }
+    changing(model, cause.awaited_pod()?)
+}
+
+/// The operation that this pod waits for, unless the pod's own step is part of it.
+pub(crate) fn of_wait<'m>(
+    model: &'m Assessment<'_>,
+    pod: SlotName,
+    reason: &WaitingReason,
+) -> Option<&'m Operation> {
+    let state = &model.state;
+    state.operations().running().next()?;
+    let awaited = match reason {
+        WaitingReason::RestoreIsStaging => return restoring(state),
+        WaitingReason::MembershipUnsettled {
+            why: Cause::RestartEndsFirst(_),
+        } => return changing(model, pod),
+        WaitingReason::OneAtATime { busy } => changing(model, *busy)?,
+        WaitingReason::WaitingForOthers { why }
+        | WaitingReason::MembershipUnsettled { why } => of_cause(model, why)?,
+        WaitingReason::StopWouldCostQuorum { .. } => {
+            let absent = state
+                .slots()
+                .names()
+                .filter(|other| *other != pod && !model.status(*other).is_serving());
+            absent.filter_map(|other| changing(model, other)).next()?
+        }
+        _ => return None,
+    };
+    // A pod that no operation names waits in a rollout, in a defragmentation, or for a repair.
+    let own = of_pod(state, pod)
+        .next()
+        .or_else(|| match defragmentation(state) {
+            Some(defragmentation) if defragmentation.id != awaited.id => {
+                Some(defragmentation)
+            }
+            defragmentation => rollouts(state).last().or(defragmentation),
+        });
+    (own.map(|own| own.id) != Some(awaited.id)).then_some(awaited)
+}
