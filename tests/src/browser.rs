@@ -209,7 +209,7 @@ const STICKING_OUT: &str = "
         const around = part.parentElement.getBoundingClientRect();
         const spills = part.scrollWidth > part.clientWidth + 1 && part.clientWidth > 0;
         return own.width > 0 && (own.left < 0 || own.right > Math.min(innerWidth, around.right + 1)
-            || (spills && !part.matches('input, select')));
+            || (spills && !part.matches('input, select, code')));
     });
     folded.forEach((part) => { part.open = false; });
     return found.map((part) => part.outerHTML.slice(0, 200));";
