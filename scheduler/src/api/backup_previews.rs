@@ -8,7 +8,8 @@ use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};
 use crate::state::commands::Actor;
 
-pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Answer {
+/// What a new backup would mean now.
+pub(crate) fn notes_of_new_backup(state: &ApiState) -> Vec<String> {
     let mut notes = vec!["A backup of all data would be written into the store. Retention may then delete older ones.".to_owned()];
     let last = state.backups.facts().attempt;
     if let Some(running) = last.filter(|backup| backup.state == BackupState::Running) {
@@ -24,10 +25,14 @@ pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Ans
                 .to_owned(),
         );
     }
+    notes
+}
+
+pub(super) fn create(state: &ApiState, by: &Actor, label: Option<String>) -> Answer {
     let backup = Backup {
         by: by.to_string(),
         label,
-        notes,
+        notes: notes_of_new_backup(state),
         ..Backup::default()
     };
     Ok(answer::result(&backup, true))

@@ -86,6 +86,11 @@ async fn create(
     if request.dry_run {
         return backup_previews::create(&state, &by, label);
     }
+    start_backup(&state, by, label).await
+}
+
+/// Starts a backup, and stores its operation.
+pub(crate) async fn start_backup(state: &ApiState, by: Actor, label: Option<String>) -> Answer {
     let running = state.create_backup(&by, label).await?;
     state.backups.persist().await;
     let response = answer::json(StatusCode::ACCEPTED, &running.backup);
@@ -97,7 +102,7 @@ async fn create(
             .map(drop)
             .map_err(|error| error.to_string())
     };
-    Ok(jobs::track(&state, by, request, work, response).await)
+    Ok(jobs::track(state, by, request, work, response).await)
 }
 
 /// Warns that a member's volume keeps the data of this backup only as long as the backup is pinned.
@@ -245,6 +250,11 @@ async fn check(
     Extension(by): Extension<Actor>,
     body: Body,
 ) -> Answer {
+    Ok(answer::ok(&check_restore(&state, by, request, body).await?))
+}
+
+/// Makes the checks of a real restore, on a stored backup or else on the upload in `body`.
+pub(crate) async fn check_restore(state: &ApiState, by: Actor, request: CheckRestore, body: Body) -> Result<RestoreCheck, Refused> {
     let backups = &state.backups;
     let asked_at = crate::state::clock::now();
     let mut source = None;
@@ -283,7 +293,7 @@ async fn check(
     })
     .map_err(Refused::bad_request)?;
     let (mut remarks, running) =
-        asking::preview_in_parts(&state, by, command.clone()).await?;
+        asking::preview_in_parts(state, by, command.clone()).await?;
     if let Command::Restore {
         deletes_old,
         without_saving,
@@ -310,11 +320,7 @@ async fn check(
             });
         }
     }
-    Ok(answer::ok(&RestoreCheck {
-        remarks,
-        running,
-        ..checked
-    }))
+    Ok(RestoreCheck { remarks, running, ..checked })
 }
 
 async fn import(

@@ -30,12 +30,7 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn list(_: Authorized<ListOperations>, State(state): State<ApiState>) -> Answer {
-    let published = state.published();
-    let operations = published.state.operations().all().iter();
-    let described: Vec<Operation> = operations
-        .map(|operation| describe(&published, operation))
-        .collect();
-    Ok(answer::ok(&described))
+    Ok(answer::ok(&all(&state, &state.published(), Scope::Read)))
 }
 
 async fn show(
@@ -44,14 +39,24 @@ async fn show(
     Extension(scope): Extension<Scope>,
 ) -> Answer {
     let id = OperationId(id.parse().map_err(|_| Refusal::UnknownOperation(id))?);
-    let mut operation = find(&state, id)?;
+    Ok(answer::ok(&with_keys(&state, scope, find(&state, id)?)))
+}
+
+/// The operations that are kept, the oldest first, as a client with this scope may read them.
+pub(crate) fn all(state: &ApiState, published: &Published, scope: Scope) -> Vec<Operation> {
+    let operations = published.state.operations().all().iter();
+    operations.map(|operation| with_keys(state, scope, describe(published, operation))).collect()
+}
+
+fn with_keys(state: &ApiState, scope: Scope, mut operation: Operation) -> Operation {
     if scope >= Scope::Write
         && operation.state == OperationState::Failed
-        && let Some(cause) = refusal_with_keys(&state, id)
+        && let Ok(id) = operation.id.parse()
+        && let Some(cause) = refusal_with_keys(state, OperationId(id))
     {
         operation.cause = Some(cause);
     }
-    Ok(answer::ok(&operation))
+    operation
 }
 
 /// Why a restore was refused, if that names keys. The stored cause names none, since every token can read it.

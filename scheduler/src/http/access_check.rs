@@ -76,7 +76,8 @@ pub(crate) async fn check(
             }
         }
         Err(refusal) if is_page => {
-            web_ui::refused(&refusal.to_string(), refuse(refusal, &path))
+            let location = web_ui::Location::of(request.method(), request.uri());
+web_ui::refused_at(&location, &refusal.to_string(), refuse(refusal, &path))
         }
         Err(refusal) => refuse(refusal, &path),
     }

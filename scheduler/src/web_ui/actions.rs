@@ -4,19 +4,19 @@
 use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::backup_id::{self, UNLEASED, UserChoice, WITH_LEASED};
-use etcd_api::backups::RESTORE_IMPACT;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{PreviewAction, SubmitAction};
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::buttons::Action;
-use super::document::Frame;
-use super::quantities::with_code;
+use super::document::{Frame, Location};
+use super::restore_preview;
+use crate::api::doctor::CLI;
+use super::quantities::{copyable, with_code};
 use crate::api::access::judge_scope;
-use crate::api::refusal::Refusal;
-use crate::api::{ApiState, Authorized, asking, commands, diagnostic};
+use crate::api::refusal::{Refusal, Refused};
+use crate::api::{ApiState, Authorized, asking, backup_previews, backups, commands};
 use crate::state::commands::{Actor, Command};
 
 /// What is asked for, as forms name it.
@@ -40,6 +40,32 @@ pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Marku
                 input type="hidden" name="on" value=(on);
                 button.plain { (label) }
             }
+        }
+    }
+}
+
+/// What would come of an action.
+pub(super) struct Preview {
+    /// The remarks for the operator, or the refusal.
+    pub(super) result: Result<Vec<String>, String>,
+    pub(super) details: Markup,
+}
+
+impl Preview {
+    pub(super) fn of(result: Result<Vec<String>, String>) -> Self {
+        Preview { result, details: Markup::default() }
+    }
+}
+
+/// The whole command for each flag that `text` names, since the web UI has no such flags.
+fn command_lines(action: &Action, text: &str) -> Markup {
+    let Some(cli) = &action.cli else {
+        return html! {};
+    };
+    let is_named = |flag: &&&str| flag.split(' ').next().is_some_and(|name| text.contains(name));
+    html! {
+        @for flag in cli.flags.iter().filter(is_named) {
+            p { "With the CLI: " (copyable(&format!("{CLI} {} {flag}", cli.command))) }
         }
     }
 }
@@ -72,31 +98,27 @@ pub(super) async fn ask(
         }
     };
     let preview = match &action.command {
-        Some(command) => asking::preview(&state, by, command.clone()).await,
-        None => Ok(None),
+        Some(Command::Restore { .. }) => restore_preview::preview(&state, by, &asked.on, scope).await,
+        Some(command) => {
+            let remarks = asking::preview(&state, by, command.clone()).await;
+            Preview::of(remarks.map(Vec::from_iter).map_err(|refusal| refusal.to_string()))
+        }
+        None => Preview::of(Ok(backup_previews::notes_of_new_backup(&state))),
     };
-    let mut outage = None;
-    if matches!(action.command, Some(Command::Restore { .. })) {
-        let (id, _) = backup_id::split_user_choice(&asked.on);
-        let (id, _) = backup_id::split_with_leased(id);
-        let backup = state.backups.show(id.trim_end_matches(UNLEASED)).await;
-        outage = Some(
-            diagnostic::staging(&state.published())
-                .outage(backup.ok().map(|it| it.database_bytes)),
-        );
-    }
     let content = html! {
         h1 { (action.title) }
         p { (action.description.lines().next().unwrap_or_default()) }
-        @match &preview {
+        @match &preview.result {
             Err(refusal) => {
-                p.trouble role="alert" { "Not possible now. " (refusal) }
+                p.trouble role="alert" { "Not possible now. " (with_code(refusal)) }
+                (command_lines(&action, refusal))
+                (preview.details)
                 p { a href="./" { "Back to the overview" } }
             }
-            Ok(said) => {
-                @if let Some(said) = said { p.panel { (with_code(said)) } }
-                @if let Some(outage) = &outage { p.panel { (outage) } (restore_impact(&asked.on, scope)) }
-                @if outage.is_some() && state.published().state.is_authentication_enabled() { (user_choice(&asked.on, scope)) }
+            Ok(remarks) => {
+                @for remark in remarks { p.panel { (with_code(remark)) } }
+                (command_lines(&action, &remarks.concat()))
+                (preview.details)
                 (confirmation(&asked, &action))
             }
         }
@@ -109,49 +131,6 @@ pub(super) async fn ask(
         seen_ms: None,
     };
     frame.around(&headers, &content)
-}
-
-fn restore_impact(request: &str, scope: Scope) -> Markup {
-    let (id, choice) = backup_id::split_user_choice(request);
-    let choose = |suffix, label| {
-        let request = backup_id::with_user_choice(&format!("{id}{suffix}"), choice);
-        button(scope, "restore", &request, label)
-    };
-    html! {
-        p.panel { (RESTORE_IMPACT) }
-        @if id.ends_with(UNLEASED) {
-            p.panel { "Leased keys are left out, so locks are free." }
-        } @else if id.ends_with(WITH_LEASED) {
-            p.panel { "Leased keys return to their former owners, even locks that others hold now." }
-        } @else {
-            p.panel { "Leased keys return to their former owners. If one was released and its lease is still alive, the restore is refused until you choose." }
-            (choose(UNLEASED, "Leave out leased keys"))
-            (choose(WITH_LEASED, "Keep all leased keys"))
-        }
-    }
-}
-
-fn user_choice(request: &str, scope: Scope) -> Markup {
-    let (id, choice) = backup_id::split_user_choice(request);
-    let choose = |choice, label| {
-        button(
-            scope,
-            "restore",
-            &backup_id::with_user_choice(id, Some(choice)),
-            label,
-        )
-    };
-    html! {
-        @match choice {
-            Some(UserChoice::Current) => p.panel { "The cluster keeps its current users, passwords and roles." },
-            Some(UserChoice::Backup) => p.panel { "The cluster gets the backup's users, passwords and roles." },
-            None => {
-                p.panel { "If the backup would give access that the cluster does not give now, the restore is refused until you choose whose users count." }
-                (choose(UserChoice::Current, "Keep the current users"))
-                (choose(UserChoice::Backup, "Take the backup's users"))
-            }
-        }
-    }
 }
 
 fn confirmation(asked: &Asked, action: &Action) -> Markup {
@@ -184,32 +163,13 @@ pub(super) async fn carry_out(
             return super::refused(&format!("Confirm this first: {risk}"), answer);
         }
         Ok(action) => match action.command {
-            Some(command) => commands::submit(&state, by, command).await.map(drop),
-            None => state
-                .create_backup(&by, None)
-                .await
-                .map(drop)
-                .map_err(Refusal::from),
+            Some(command) => commands::submit(&state, by, command).await.map(drop).map_err(Refused::from),
+            None => backups::start_backup(&state, by, None).await.map(drop),
         },
-        Err(refusal) => Err(refusal),
+        Err(refusal) => Err(refusal.into()),
     };
     match done {
         Ok(()) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
-        Err(refusal) => super::refused(&refusal.to_string(), refusal.into_response()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_choices_of_a_restore_combine_in_either_order() {
-        for leases in ["7_unleased", "7_leased"] {
-            let both = format!(r#"value="{leases}_users-current""#);
-            let users_first = restore_impact("7_users-current", Scope::Write);
-            let leases_first = user_choice(leases, Scope::Write);
-            assert!(users_first.0.contains(&both) && leases_first.0.contains(&both));
-        }
+        Err(refused) => Location::default().explain(refused).await,
     }
 }

@@ -11,10 +11,9 @@ use etcd_backup::catalog::utc;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::document::Frame;
+use super::document::{Frame, Location};
 use super::quantities::{bytes, moment, since};
 use crate::api::backups::archive;
-use crate::api::refusal::Answer;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
 
@@ -23,9 +22,12 @@ pub(super) async fn download(
     State(state): State<ApiState>,
     version: Version,
     headers: HeaderMap,
-) -> Answer {
+) -> Response {
     let request = DownloadBackup { id, format: None };
-    archive(&state, request, version, &headers).await
+    match archive(&state, request, version, &headers).await {
+        Ok(response) => response,
+        Err(refused) => Location::of_download().explain(refused).await,
+    }
 }
 
 /// Asks the store each time, so the document does not follow by itself.
@@ -120,7 +122,7 @@ fn row(backup: &Backup, scope: Scope, now: u64) -> Markup {
             }
             @if backup.state == BackupState::Complete && scope >= Scope::Write {
                 a.button.plain href={ "download/" (backup.id) } { "Download" }
-                (button(scope, "restore", &backup.id, "Restore"))
+                @if backup.unrestorable.is_none() { (button(scope, "restore", &backup.id, "Restore")) }
             }
         }
     }

@@ -1,5 +1,6 @@
 //! What each button of the web UI does, and how it is explained.
 
+use etcd_api::backup_id::{self, UNLEASED, UserChoice};
 use etcd_api::requests::agents::DrainAgent;
 use etcd_api::requests::backups::CreateBackup;
 use etcd_api::requests::plan_starts::{Defragment, PlanStart, Restore};
@@ -20,6 +21,8 @@ use crate::state::commands::Command;
 const DELETES_OLD_MEMBER: &str =
     "The data of the old member is deleted once the new member votes.";
 
+const RESTORE_FLAGS: &[&str] = &["--fenced POD,POD", "--delete-old-data", "--without-saving-present-data"];
+
 /// The action of a button.
 pub(super) struct Action {
     pub(super) title: String,
@@ -31,6 +34,14 @@ pub(super) struct Action {
     pub(super) risk: Option<&'static str>,
     /// `None` for a backup, in which the event loop has no part.
     pub(super) command: Option<Command>,
+    /// The CLI's command, if it has flags that a preview or a refusal may advise.
+    pub(super) cli: Option<CliCommand>,
+}
+
+/// A command of the CLI, with those of its flags that no button has.
+pub(super) struct CliCommand {
+    pub(super) command: String,
+    pub(super) flags: &'static [&'static str],
 }
 
 impl Action {
@@ -42,11 +53,11 @@ impl Action {
             "restart" => Self::like::<RestartPod>(
                 format!("Restart {on}"),
                 Command::RestartPod { pod: pod()? },
-            ),
+            ).with_flags(format!("pod restart {on}"), &["--force"]),
             "replace" => Self::like::<ReplacePod>(
                 format!("Replace {on}"),
                 Command::replace(pod()?, NewPlace::Any),
-            )
+            ).with_flags(format!("pod replace {on}"), &["--to HOST", "--force", "--in-place"])
             .with_risk(DELETES_OLD_MEMBER),
             "reset" => Self::like::<ResetPod>(
                 format!("Reset {on}"),
@@ -72,6 +83,7 @@ impl Action {
                 Self::like::<DrainAgent>(format!("Drain agent {on}"), command)
                     .with_risk(DELETES_OLD_MEMBER)
             }
+            "start" if on == PlanName::RollingRestart.as_str() => Self::of_plan("Start", PlanVerb::Start, on, "Restart all members.")?,
             "start" => Self::of_plan(
                 "Start",
                 PlanVerb::Start,
@@ -120,6 +132,7 @@ impl Action {
                     ..Restore::default()
                 };
                 Self::like_start::<Restore>(format!("Restore backup {on}"), plan_starts::restore(&request).ok()?)
+                    .with_flags(restore_command(on), RESTORE_FLAGS)
                     .with_risk("All current data is replaced by that of the backup. Later writes are lost.")
             }
             "back-up" => Self::like::<CreateBackup>("Back up".to_owned(), None),
@@ -134,6 +147,7 @@ impl Action {
             scope: R::ROUTE.scope,
             risk: None,
             command: command.into(),
+            cli: None,
         }
     }
 
@@ -161,10 +175,31 @@ impl Action {
         })
     }
 
+    fn with_flags(self, command: String, flags: &'static [&'static str]) -> Self {
+        Action { cli: Some(CliCommand { command, flags }), ..self }
+    }
+
     fn with_risk(self, risk: &'static str) -> Self {
         Action {
             risk: Some(risk),
             ..self
         }
     }
+}
+
+/// `request` is a backup's ID with the suffixes of the operator's choices, for which the CLI has flags.
+fn restore_command(request: &str) -> String {
+    let (id, users) = backup_id::split_user_choice(request);
+    let (id, with_leased) = backup_id::split_with_leased(id);
+    let mut command = match id.strip_suffix(UNLEASED) {
+        Some(id) => format!("restore {id} --drop-leased-keys"),
+        None if with_leased => format!("restore {id} --with-leased"),
+        None => format!("restore {id}"),
+    };
+    command.push_str(match users {
+        Some(UserChoice::Current) => " --users current",
+        Some(UserChoice::Backup) => " --users backup",
+        None => "",
+    });
+    command
 }

@@ -1,16 +1,17 @@
 //! What a browser gets: documents with the same frame, and the files that they need.
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::uri::PathAndQuery;
+use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::GetPageFile;
 use maud::{DOCTYPE, Markup, html};
 use sha2::{Digest, Sha256};
 
-use super::quantities::moment;
+use super::quantities::{moment, with_code};
 use super::session;
 use crate::api::Authorized;
-use crate::api::refusal::Refusal;
+use crate::api::refusal::{Refusal, Refused};
 
 /// Only files of this page are loaded, and nothing in a document can run. Names and log lines
 /// are text in any case.
@@ -47,7 +48,7 @@ impl Frame<'_> {
     pub(super) fn around(self, asked: &HeaderMap, content: &Markup) -> Response {
         // The time of the last look is in the frame, so it makes no new content.
         let tag = tag(&content.0);
-        let text = document(self.title, self.seen_ms.is_some(), &self.body(content));
+        let text = document(self.title, "", self.seen_ms.is_some(), &self.body(content));
         sent(asked, "text/html; charset=utf-8", NEVER_KEPT, &tag, text.0)
     }
 
@@ -64,6 +65,7 @@ impl Frame<'_> {
                     (tab("options", "Options"))
                 }
                 @if self.scope > Scope::Public {
+                    span #scope.faint { (scope_text(self.scope)) }
                     form method="post" action="sign-out" { button.plain { "Sign out" } }
                 }
             }
@@ -79,7 +81,8 @@ impl Frame<'_> {
     }
 }
 
-fn document(title: &str, is_live: bool, body: &Markup) -> Markup {
+/// `root` leads from the document to the directory of the pages.
+fn document(title: &str, root: &str, is_live: bool, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -88,9 +91,9 @@ fn document(title: &str, is_live: bool, body: &Markup) -> Markup {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                link rel="icon" type="image/svg+xml" href="files/icon.svg";
-                link rel="stylesheet" href="files/style.css";
-                script src="files/script.js" defer {}
+                link rel="icon" type="image/svg+xml" href={ (root) "files/icon.svg" };
+                link rel="stylesheet" href={ (root) "files/style.css" };
+                script src={ (root) "files/script.js" } defer {}
                 @if is_live {
                     noscript { meta http-equiv="refresh" content="10"; }
                 }
@@ -100,21 +103,65 @@ fn document(title: &str, is_live: bool, body: &Markup) -> Markup {
     }
 }
 
+fn scope_text(scope: Scope) -> &'static str {
+    match scope {
+        Scope::Public | Scope::Read => "You may read",
+        Scope::Operate => "You may operate",
+        Scope::Write => "You may write",
+    }
+}
+
+/// Where a browser is among the pages. All links are relative, since a proxy may add a path.
+#[derive(Default)]
+pub(crate) struct Location {
+    /// The way from here to the directory of the pages.
+    pub(super) root: &'static str,
+    /// The page to which a sign-in returns, with its query. The overview's is empty.
+    pub(super) page: String,
+}
+
+impl Location {
+    /// The location of a request. A browser cannot repeat a submitted form, so its sign-in returns to the overview.
+    pub(crate) fn of(method: &Method, uri: &Uri) -> Self {
+        let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
+        match path.strip_prefix(super::PATH) {
+            Some(page) if page.starts_with("download/") => Location::of_download(),
+            Some(page) if method == Method::GET => Location { root: "", page: page.to_owned() },
+            _ => Location::default(),
+        }
+    }
+
+    pub(super) fn of_download() -> Self {
+        Location { root: "../", page: "backups".to_owned() }
+    }
+
+    /// The API's refusal as a document.
+    pub(super) async fn explain(&self, refused: Refused) -> Response {
+        let (status, words) = refused.in_text().await;
+        refused_at(self, &words, status.into_response())
+    }
+}
+
+/// A refusal as a document beside the other pages.
+pub(crate) fn refused(words: &str, answer: Response) -> Response {
+    refused_at(&Location::default(), words, answer)
+}
+
 /// A refusal as a document. Whoever is not known can sign in there.
-pub(crate) fn refused(words: &str, mut answer: Response) -> Response {
+pub(crate) fn refused_at(location: &Location, words: &str, mut answer: Response) -> Response {
     let status = answer.status();
     let content = html! {
         main #content.narrow {
             @if status == StatusCode::UNAUTHORIZED {
-                (session::form(words))
+                (session::form(location, words))
             } @else {
                 h1 { "This was not done" }
-                p { (words) }
-                p { a href="./" { "Back to the overview" } }
+                p { (with_code(words)) }
+                p { a href={ "./" (location.root) } { "Back to the overview" } }
             }
         }
     };
-    let text = document("etcd", false, &content).0;
+    let text = document("etcd", location.root, false, &content).0;
     let tag = tag(&text);
     let page = sent(
         &HeaderMap::new(),

@@ -8,11 +8,12 @@
 //! |---|---|
 //! | how safe is the cluster, and what is under way? | `overview.rs` |
 //! | what should an operator do first? | `next_step.rs` |
+//! | what has become of each command? | `operations.rs` |
 //! | which member is where? | `members.rs` |
 //! | what is known of one pod? | `pod.rs`, `log.rs` |
 //! | how far are plans, and what happened? | `plans.rs`, `events.rs` |
 //! | how was the service in the last hours? | `plots.rs` |
-//! | what can operators do, and what would come of it? | `actions.rs`, `options.rs`, `option_form.rs`, `backups.rs` |
+//! | what can operators do, and what would come of it? | `actions.rs`, `restore_preview.rs`, `options.rs`, `option_form.rs`, `backups.rs` |
 //! | who looks, and does this page send the request? | `session.rs` |
 //! | how are times, sizes and commands written? | `quantities.rs` |
 //! | what does a browser get? | `document.rs`, `files/` |
@@ -27,6 +28,7 @@ mod findings;
 mod log;
 mod members;
 mod next_step;
+mod operations;
 mod option_form;
 pub(crate) mod options;
 mod overview;
@@ -35,6 +37,7 @@ mod plots;
 mod pod;
 mod quantities;
 mod remedies;
+mod restore_preview;
 mod session;
 mod timeline;
 mod usage;
@@ -47,7 +50,7 @@ use etcd_api::requests::web_ui::OpenWebUi;
 
 use crate::api::routes::Routes;
 
-pub(crate) use document::refused;
+pub(crate) use document::{Location, refused, refused_at};
 pub(crate) use session::{is_foreign, is_own, token};
 
 /// What the paths of the page begin with, except for the one that leads there.

@@ -14,7 +14,7 @@ use etcd_planner::model::state::TargetId;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::document::Frame;
+use super::document::{Frame, Location};
 use super::option_form::{self, Entered, SHOWN_TARGET, changeable, written};
 use crate::api::configurations::cancel::previous_options;
 use crate::api::configurations::options::stored_options;
@@ -29,6 +29,8 @@ const TARGET: &str = "target";
 /// In place of changes. Its value says whether the operator has seen what the step back means.
 const PREVIOUS: &str = "previous";
 const SHOW: &str = "show";
+/// The button "Back" of a preview sends this with all that was typed.
+const EDIT: &str = "edit";
 
 /// A field as an options file holds it. What is no number is refused there.
 fn read(kind: Kind, text: &str) -> serde_json::Value {
@@ -83,7 +85,7 @@ async fn form(
     let shown = shown_target(state, entered.fields);
     let present = match stored_options(state, &shown).await {
         Ok(present) => present.in_process_of(&state.started.options),
-        Err(refused) => return explained(refused).await,
+        Err(refused) => return Location::default().explain(refused).await,
     };
     let is_kept_elsewhere = state.started.marathon.app.is_some();
     let may_change = scope >= Scope::Write && !is_kept_elsewhere;
@@ -141,6 +143,10 @@ pub(super) async fn change(
         let found = fields.iter().find(|(name, _)| name == wanted);
         found.map(|(_, text)| text.as_str())
     };
+    if field(EDIT).is_some() {
+        let entered = Entered { fields: &fields, mistakes: Vec::new() };
+        return form(&state, scope, &asked, &entered).await;
+    }
     let mut headers = HeaderMap::new();
     if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
         headers.insert(header::IF_MATCH, target);
@@ -149,7 +155,7 @@ pub(super) async fn change(
     let changes = match (field(CHANGES), shown) {
         (Some(changes), _) => changes.to_owned(),
         (None, Ok(shown)) => changed(&shown, &fields).to_string(),
-        (None, Err(refused)) => return explained(refused).await,
+        (None, Err(refused)) => return Location::default().explain(refused).await,
     };
     let (wanted, dry_run, again) = match field(PREVIOUS) {
         Some(step) => (Requested::Cancel, step == SHOW, (PREVIOUS, "change")),
@@ -164,7 +170,7 @@ pub(super) async fn change(
         headers: &headers,
     };
     match Box::pin(update(&state, &by, &sent)).await {
-        Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again)),
+        Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again, &fields)),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
             let entered = Entered {
@@ -174,7 +180,7 @@ pub(super) async fn change(
             let form = form(&state, scope, &asked, &entered).await;
             (StatusCode::BAD_REQUEST, form).into_response()
         }
-        Err(refused) => explained(refused).await,
+        Err(refused) => Location::default().explain(refused).await,
     }
 }
 
@@ -233,7 +239,7 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
 }
 
 /// `again` is the field by which the second form repeats the request.
-fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
+fn preview(preview: &ChangePreview, again: (&str, &str), typed: &[(String, String)]) -> Markup {
     let change = &preview.change;
     html! {
         h1 { "Change options" }
@@ -257,15 +263,14 @@ fn preview(preview: &ChangePreview, again: (&str, &str)) -> Markup {
                 input type="hidden" name=(again.0) value=(again.1);
                 input type="hidden" name=(TARGET) value=(change.previous_id);
                 button { "Change these options" }
-                a.button.plain href="options" { "Back" }
+                button.plain form="typed" { "Back" }
+            }
+            form #typed method="post" action="options" {
+                input type="hidden" name=(EDIT) value="";
+                @for (name, text) in typed { input type="hidden" name=(name) value=(text); }
             }
         }
     }
-}
-
-async fn explained(refused: Refused) -> Response {
-    let (status, words) = refused.in_text().await;
-    super::refused(&words, status.into_response())
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use etcd_api::{Event, ServiceStatus};
 use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
 use maud::{Markup, html};
 
+use super::operations::Operations;
 use super::actions::button;
 use super::document::Frame;
 use super::quantities::{moment, since, with_code};
@@ -56,6 +57,7 @@ pub(super) async fn show(
     let report = DoctorReport::of(conditions, doctor::CLI);
     let mut remedies = Remedies::default();
     let events = events::newest(&state.events);
+    let operations = Operations::of(&state, &published, scope);
     let (span, plots) =
         plots::all(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
@@ -63,7 +65,7 @@ pub(super) async fn show(
         (hangs(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
-            (under_way(&summary, in_headline.as_ref(), &status, &events, &mut remedies))
+            (under_way(&summary, in_headline.as_ref(), &status, &events, &operations, &mut remedies))
         }
         section aria-labelledby="members" {
             h2 #members { "Members" }
@@ -127,6 +129,7 @@ fn safety(
         status.newest_backup_at_ms,
         backups.facts().is_newest_verified(),
     ) {
+        (None, Some(false)) if status.was_restored() => "no usable backup since the restore".to_owned(),
         (None, Some(false)) => "no backup that can be restored".to_owned(),
         (None, _) if status.was_restored() => "no backup since the restore".to_owned(),
         (None, _) => "no backup yet".to_owned(),
@@ -171,18 +174,20 @@ fn under_way(
     in_headline: Option<&Condition>,
     status: &ServiceStatus,
     events: &[Arc<Event>],
+    operations: &Operations,
     remedies: &mut Remedies,
 ) -> Markup {
     let conditions = distinct_conditions(status);
     let warnings = status.notices();
     html! {
         @if let Some(activity) = &summary.activity { p.activity { (activity) } }
-        @if conditions.is_empty() && summary.activity.is_none() {
+        @if conditions.is_empty() && summary.activity.is_none() && !operations.has_running() {
             p { "Nothing is in progress, and nothing waits." }
         }
         ul.waiting {
             @for condition in &conditions { (list_item(condition, Some(condition) == in_headline, status, events, remedies)) }
         }
+        (operations.render(status.at_ms))
         @if !warnings.is_empty() {
             details open {
                 summary { "Warnings" }

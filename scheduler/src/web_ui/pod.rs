@@ -1,5 +1,9 @@
 //! One pod: what it waits for, what happened to it, and what it has.
 
+use std::sync::Arc;
+
+use etcd_conditions::Pod;
+use etcd_api::Event;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -29,11 +33,20 @@ pub(super) async fn show(
     let lines = logs::newest(&state, &name).await;
     let published = state.published();
     let status = status::whole(&state);
-    let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
-        return no_such_pod(&name);
-    };
     let events = events::newest(&state.events);
     let of_pod = events::Wanted::of_pod(&name);
+    let frame = Frame {
+        tab: "./",
+        service: &status.service,
+        title: &format!("{}: {name}", status.service),
+        scope,
+        seen_ms: Some(status.at_ms),
+    };
+    let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
+        let content = no_such_pod(&name, &events);
+        // The status must not turn a 304 without a body into a 404.
+        return (StatusCode::NOT_FOUND, frame.around(&HeaderMap::new(), &content)).into_response();
+    };
     let content = html! {
         h1 { (pod.name) }
         p { (members::role(pod)) " " (members::health(pod)) }
@@ -51,13 +64,6 @@ pub(super) async fn show(
             h2 #log { "Last lines of etcd" }
             (log::last_lines(&lines))
         }
-    };
-    let frame = Frame {
-        tab: "./",
-        service: &status.service,
-        title: &format!("{}: {}", status.service, pod.name),
-        scope,
-        seen_ms: Some(status.at_ms),
     };
     frame.around(&asked, &content)
 }
@@ -90,14 +96,13 @@ fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
 }
 
 /// A pod that has left, or never was there.
-fn no_such_pod(name: &str) -> Response {
-    let answer = StatusCode::NOT_FOUND.into_response();
-    super::refused(
-        &format!(
-            "Pod {name} not found. The events tell what became of a pod that has left"
-        ),
-        answer,
-    )
+fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Markup {
+    let has_events = events.iter().any(|event| event.pod.as_deref() == Some(name));
+    let has_left = has_events || Pod::try_from(name.to_owned()).is_ok_and(|pod| pod.0.is_leaving());
+    html! {
+        @if has_left { h1 { (name) ": the member has left" } } @else { h1 { "Pod " (name) " not found" } }
+        p { "The events on the " a href="./" { "overview" } " tell what became of a pod that has left." }
+    }
 }
 
 fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {

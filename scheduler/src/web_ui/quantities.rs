@@ -29,7 +29,7 @@ pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
 
 /// A command or an address with a button that copies it.
 pub(super) fn copyable(text: &str) -> Markup {
-    html! { span.copy { code { (text) } button.plain type="button" { "Copy" } } }
+    html! { span.copy { code tabindex="0" { (text) } button.plain type="button" { "Copy" } } }
 }
 
 /// A sentence whose commands stand between backticks.

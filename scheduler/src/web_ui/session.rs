@@ -14,6 +14,7 @@ use etcd_api::requests::web_ui::{SignIn, SignOut};
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::document::Location;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, Authorized};
 
@@ -66,34 +67,37 @@ pub(crate) fn is_own(headers: &HeaderMap) -> bool {
 #[derive(Deserialize)]
 pub(super) struct Credentials {
     token: String,
+    /// The page to return to.
+    #[serde(default)]
+    page: String,
 }
 
 pub(super) async fn sign_in(
     _: Authorized<SignIn>,
     State(state): State<ApiState>,
     headers: HeaderMap,
-    Form(Credentials { token }): Form<Credentials>,
+    Form(Credentials { token, page }): Form<Credentials>,
 ) -> Response {
     let token = token.trim();
     let judged = state.access.judge(Scope::Read, "", Some(token)).await;
     match judged {
         Ok(_) => {
             let value = BASE64_URL_SAFE_NO_PAD.encode(token);
-            back_with(&headers, &value, VALID_FOR)
+            back_with(&headers, &page, &value, VALID_FOR)
         }
         Err(refusal) => {
             let answer = StatusCode::UNAUTHORIZED.into_response();
-            super::refused(&refusal.to_string(), answer)
+            super::refused_at(&Location { root: "", page }, &refusal.to_string(), answer)
         }
     }
 }
 
 pub(super) async fn sign_out(_: Authorized<SignOut>, headers: HeaderMap) -> Response {
-    back_with(&headers, "", 0)
+    back_with(&headers, "", "", 0)
 }
 
-/// Leads to the overview, and sets the cookie.
-fn back_with(headers: &HeaderMap, value: &str, seconds: u32) -> Response {
+/// Leads to a page, and sets the cookie.
+fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Response {
     let origin = headers.get(header::ORIGIN);
     let is_secure = origin.is_some_and(|it| it.as_bytes().starts_with(b"https:"));
     let cookie = format!(
@@ -101,21 +105,24 @@ fn back_with(headers: &HeaderMap, value: &str, seconds: u32) -> Response {
         cookie(headers),
         if is_secure { "; Secure" } else { "" }
     );
+    // After `./`, no text names another site.
+    let page = if page.bytes().all(|byte| byte.is_ascii_graphic()) { page } else { "" };
     let headers = [
-        (header::LOCATION, "./".to_owned()),
+        (header::LOCATION, format!("./{page}")),
         (header::SET_COOKIE, cookie),
     ];
     (StatusCode::SEE_OTHER, headers).into_response()
 }
 
 /// Where the token is given.
-pub(super) fn form(words: &str) -> Markup {
+pub(super) fn form(location: &Location, words: &str) -> Markup {
     html! {
         h1 { "Sign in to etcd" }
         @if words != Refusal::NoToken.to_string() {
             p.trouble role="alert" { (words) }
         }
-        form #sign-in method="post" action="sign-in" {
+        form #sign-in method="post" action={ (location.root) "sign-in" } {
+            input type="hidden" name="page" value=(location.page);
             label for="token" { "Token" }
             input #token name="token" type="password" autocomplete="current-password"
                 required autofocus aria-describedby="which";

@@ -1,5 +1,7 @@
 //! What would come of a command. Nothing is changed or stored.
 
+use std::collections::BTreeMap;
+
 use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
@@ -14,6 +16,8 @@ impl EventLoop {
     /// Judges a command. If it is accepted, the answer also has what its pod would wait for first.
     pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
         let pod = command.pod();
+        let is_cancel = matches!(command, Command::CancelReplace { .. });
+        let starts_plan = matches!(command, Command::TellPlan { verb: PlanVerb::Start, .. } | Command::Maintain { .. });
         let impact = match &command {
             // What clients must have done before the plan continues.
             Command::TellPlan {
@@ -22,6 +26,10 @@ impl EventLoop {
             } if part.plan == PlanName::RotateCa => Some(
                 "Only the command itself checks that the next CA can be used.".to_owned(),
             ),
+            Command::TellPlan { part, verb: PlanVerb::Start } if part.plan == PlanName::RollingRestart => {
+                Some(format!("The members restart in place, one at a time. {RENEWS_LEASES}"))
+            }
+            Command::CancelReplace { .. } => Some("The old member stays. A new one that has begun to join is removed.".to_owned()),
             Command::TellPlan { part, .. } => {
                 let published = self.wiring.published.borrow();
                 let waiting = published
@@ -46,20 +54,41 @@ impl EventLoop {
             _ => None,
         };
         let (event, said) = self.judge(command, by)?;
-        let first = pod.and_then(|pod| first_reason(&self.model, event, pod));
+        let first = match pod {
+            // What the pod waits for then is about the member that leaves.
+            Some(_) if is_cancel => None,
+            Some(pod) => first_reason(&self.model, event, pod).map(|reason| reason.to_string()),
+            None if starts_plan => self.first_new_reason(event),
+            None => None,
+        };
         let first = first.map(|reason| format!("What comes first: {reason}."));
         let sentences: Vec<String> =
             said.into_iter().chain(impact).chain(first).collect();
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
+
+    /// What a plan that this event starts would wait for. Most pods only wait for their turn.
+    fn first_new_reason(&self, event: Event) -> Option<String> {
+        let published = self.wiring.published.borrow().clone();
+        let mut reasons = reasons_after(&self.model, event).into_iter();
+        let (pod, reason) = reasons.find(|(pod, reason)| {
+            !matches!(reason, WaitingReason::OneAtATime { .. } | WaitingReason::EarlierStep { .. })
+                && published.facts.waiting.get(pod) != Some(reason)
+        })?;
+        Some(format!("{pod}: {reason}"))
+    }
 }
 
 /// What a pod waits for in the turn after an event.
 fn first_reason(model: &Model, event: Event, pod: SlotName) -> Option<WaitingReason> {
+    reasons_after(model, event).remove(&pod)
+}
+
+fn reasons_after(model: &Model, event: Event) -> BTreeMap<SlotName, WaitingReason> {
     let turn = turn_at(clock::monotonic().max(model.clock));
     let mut model = model.clone();
     model.apply(event, turn.now);
-    plan(&model, &turn).waiting.remove(&pod)
+    plan(&model, &turn).waiting
 }
 
 #[cfg(test)]

@@ -73,10 +73,12 @@ async function follow(main) {
     const signal = AbortSignal.timeout(lostAfter);
     const answer = await fetch(location.href, { headers, signal, cache: 'no-store' });
     if (answer.status === 401) location.reload();
-    if (!answer.ok && answer.status !== 304) return;
-    if (answer.ok) {
+    if (answer.status !== 304) {
       const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-      update(main, page.querySelector('main'));
+      // The page of a pod that has left comes with 404. A proxy's error page is no answer of the scheduler.
+      const fresh = page.querySelector('main[data-live]');
+      if (!fresh) return;
+      update(main, fresh);
       title = page.title;
       tag = answer.headers.get('ETag');
     }
@@ -103,22 +105,27 @@ async function follow(main) {
 }
 
 // `make up` prints a link with the token behind `#`, which browsers send to nobody.
-function forgetToken() {
-  const path = location.pathname.replace(/sign-in$/, '');
-  history.replaceState(null, '', path + location.search);
+const shortestToken = 16;
+
+function signInByLink() {
+  const token = location.hash.slice(1);
+  if (token.length < shortestToken || document.getElementById(token)) return false;
+  const page = location.pathname.split('/').pop().replace(/^(sign-in|do)$/, '') + location.search;
+  history.replaceState(null, '', location.pathname + location.search);
+  const known = document.getElementById('sign-in');
+  const form = Object.assign(document.createElement('form'), { method: 'post', action: known?.action ?? 'sign-in' });
+  for (const [name, value] of Object.entries({ token, page: known?.elements.page.value ?? page })) {
+    form.append(Object.assign(document.createElement('input'), { type: 'hidden', name, value }));
+  }
+  document.body.append(form);
+  form.submit();
+  return true;
 }
 
-async function signIn(form) {
-  const token = location.hash.slice(1);
-  forgetToken();
-  if (token) {
-    form.elements.token.value = token;
-    form.submit();
-    return;
-  }
-  // A link from another site comes without the cookie, and this request has it.
-  const answer = await fetch('./');
-  if (answer.ok) location.replace('./');
+// A link from another site comes without the cookie, and this request has it.
+async function useSession(form) {
+  const answer = await fetch(new URL('./', form.action));
+  if (answer.ok) location.replace(new URL(`./${form.elements.page.value}`, form.action));
 }
 
 // The clipboard API needs HTTPS, which many schedulers do not have.
@@ -130,8 +137,10 @@ document.addEventListener('click', ({ target }) => {
 
 const main = document.querySelector('main[data-live]');
 const form = document.getElementById('sign-in');
-if (form) signIn(form);
-if (main) {
-  if (!document.getElementById(location.hash.slice(1))) forgetToken();
-  follow(main);
+addEventListener('hashchange', signInByLink);
+if (!signInByLink()) {
+  // After a wrong token, an earlier session must not hide the refusal.
+  if (location.pathname.endsWith('/sign-in')) history.replaceState(null, '', './');
+  else if (form) useSession(form);
+  if (main) follow(main);
 }
