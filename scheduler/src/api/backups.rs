@@ -90,7 +90,11 @@ async fn create(
 }
 
 /// Starts a backup, and stores its operation.
-pub(crate) async fn start_backup(state: &ApiState, by: Actor, label: Option<String>) -> Answer {
+pub(crate) async fn start_backup(
+    state: &ApiState,
+    by: Actor,
+    label: Option<String>,
+) -> Answer {
     let running = state.create_backup(&by, label).await?;
     state.backups.persist().await;
     let response = answer::json(StatusCode::ACCEPTED, &running.backup);
@@ -254,7 +258,12 @@ async fn check(
 }
 
 /// Makes the checks of a real restore, on a stored backup or else on the upload in `body`.
-pub(crate) async fn check_restore(state: &ApiState, by: Actor, request: CheckRestore, body: Body) -> Result<RestoreCheck, Refused> {
+pub(crate) async fn check_restore(
+    state: &ApiState,
+    by: Actor,
+    request: CheckRestore,
+    body: Body,
+) -> Result<RestoreCheck, Refused> {
     let backups = &state.backups;
     let asked_at = crate::state::clock::now();
     let mut source = None;
@@ -320,7 +329,11 @@ pub(crate) async fn check_restore(state: &ApiState, by: Actor, request: CheckRes
             });
         }
     }
-    Ok(RestoreCheck { remarks, running, ..checked })
+    Ok(RestoreCheck {
+        remarks,
+        running,
+        ..checked
+    })
 }
 
 async fn import(

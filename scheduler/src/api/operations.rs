@@ -43,9 +43,15 @@ async fn show(
 }
 
 /// The operations that are kept, the oldest first, as a client with this scope may read them.
-pub(crate) fn all(state: &ApiState, published: &Published, scope: Scope) -> Vec<Operation> {
+pub(crate) fn all(
+    state: &ApiState,
+    published: &Published,
+    scope: Scope,
+) -> Vec<Operation> {
     let operations = published.state.operations().all().iter();
-    operations.map(|operation| with_keys(state, scope, describe(published, operation))).collect()
+    operations
+        .map(|operation| with_keys(state, scope, describe(published, operation)))
+        .collect()
 }
 
 fn with_keys(state: &ApiState, scope: Scope, mut operation: Operation) -> Operation {

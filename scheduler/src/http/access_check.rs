@@ -77,7 +77,7 @@ pub(crate) async fn check(
         }
         Err(refusal) if is_page => {
             let location = web_ui::Location::of(request.method(), request.uri());
-web_ui::refused_at(&location, &refusal.to_string(), refuse(refusal, &path))
+            web_ui::refused_at(&location, &refusal.to_string(), refuse(refusal, &path))
         }
         Err(refusal) => refuse(refusal, &path),
     }

@@ -11,10 +11,10 @@ use serde::Deserialize;
 
 use super::buttons::Action;
 use super::document::{Frame, Location};
-use super::restore_preview;
-use crate::api::doctor::CLI;
 use super::quantities::{copyable, with_code};
+use super::restore_preview;
 use crate::api::access::judge_scope;
+use crate::api::doctor::CLI;
 use crate::api::refusal::{Refusal, Refused};
 use crate::api::{ApiState, Authorized, asking, backup_previews, backups, commands};
 use crate::state::commands::{Actor, Command};
@@ -53,7 +53,10 @@ pub(super) struct Preview {
 
 impl Preview {
     pub(super) fn of(result: Result<Vec<String>, String>) -> Self {
-        Preview { result, details: Markup::default() }
+        Preview {
+            result,
+            details: Markup::default(),
+        }
     }
 }
 
@@ -62,7 +65,11 @@ fn command_lines(action: &Action, text: &str) -> Markup {
     let Some(cli) = &action.cli else {
         return html! {};
     };
-    let is_named = |flag: &&&str| flag.split(' ').next().is_some_and(|name| text.contains(name));
+    let is_named = |flag: &&&str| {
+        flag.split(' ')
+            .next()
+            .is_some_and(|name| text.contains(name))
+    };
     html! {
         @for flag in cli.flags.iter().filter(is_named) {
             p { "With the CLI: " (copyable(&format!("{CLI} {} {flag}", cli.command))) }
@@ -98,10 +105,16 @@ pub(super) async fn ask(
         }
     };
     let preview = match &action.command {
-        Some(Command::Restore { .. }) => restore_preview::preview(&state, by, &asked.on, scope).await,
+        Some(Command::Restore { .. }) => {
+            restore_preview::preview(&state, by, &asked.on, scope).await
+        }
         Some(command) => {
             let remarks = asking::preview(&state, by, command.clone()).await;
-            Preview::of(remarks.map(Vec::from_iter).map_err(|refusal| refusal.to_string()))
+            Preview::of(
+                remarks
+                    .map(Vec::from_iter)
+                    .map_err(|refusal| refusal.to_string()),
+            )
         }
         None => Preview::of(Ok(backup_previews::notes_of_new_backup(&state))),
     };
@@ -163,7 +176,10 @@ pub(super) async fn carry_out(
             return super::refused(&format!("Confirm this first: {risk}"), answer);
         }
         Ok(action) => match action.command {
-            Some(command) => commands::submit(&state, by, command).await.map(drop).map_err(Refused::from),
+            Some(command) => commands::submit(&state, by, command)
+                .await
+                .map(drop)
+                .map_err(Refused::from),
             None => backups::start_backup(&state, by, None).await.map(drop),
         },
         Err(refusal) => Err(refusal.into()),

@@ -21,7 +21,11 @@ use crate::state::commands::Command;
 const DELETES_OLD_MEMBER: &str =
     "The data of the old member is deleted once the new member votes.";
 
-const RESTORE_FLAGS: &[&str] = &["--fenced POD,POD", "--delete-old-data", "--without-saving-present-data"];
+const RESTORE_FLAGS: &[&str] = &[
+    "--fenced POD,POD",
+    "--delete-old-data",
+    "--without-saving-present-data",
+];
 
 /// The action of a button.
 pub(super) struct Action {
@@ -53,11 +57,16 @@ impl Action {
             "restart" => Self::like::<RestartPod>(
                 format!("Restart {on}"),
                 Command::RestartPod { pod: pod()? },
-            ).with_flags(format!("pod restart {on}"), &["--force"]),
+            )
+            .with_flags(format!("pod restart {on}"), &["--force"]),
             "replace" => Self::like::<ReplacePod>(
                 format!("Replace {on}"),
                 Command::replace(pod()?, NewPlace::Any),
-            ).with_flags(format!("pod replace {on}"), &["--to HOST", "--force", "--in-place"])
+            )
+            .with_flags(
+                format!("pod replace {on}"),
+                &["--to HOST", "--force", "--in-place"],
+            )
             .with_risk(DELETES_OLD_MEMBER),
             "reset" => Self::like::<ResetPod>(
                 format!("Reset {on}"),
@@ -83,7 +92,9 @@ impl Action {
                 Self::like::<DrainAgent>(format!("Drain agent {on}"), command)
                     .with_risk(DELETES_OLD_MEMBER)
             }
-            "start" if on == PlanName::RollingRestart.as_str() => Self::of_plan("Start", PlanVerb::Start, on, "Restart all members.")?,
+            "start" if on == PlanName::RollingRestart.as_str() => {
+                Self::of_plan("Start", PlanVerb::Start, on, "Restart all members.")?
+            }
             "start" => Self::of_plan(
                 "Start",
                 PlanVerb::Start,
@@ -176,7 +187,10 @@ impl Action {
     }
 
     fn with_flags(self, command: String, flags: &'static [&'static str]) -> Self {
-        Action { cli: Some(CliCommand { command, flags }), ..self }
+        Action {
+            cli: Some(CliCommand { command, flags }),
+            ..self
+        }
     }
 
     fn with_risk(self, risk: &'static str) -> Self {

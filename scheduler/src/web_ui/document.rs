@@ -126,13 +126,19 @@ impl Location {
         let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
         match path.strip_prefix(super::PATH) {
             Some(page) if page.starts_with("download/") => Location::of_download(),
-            Some(page) if method == Method::GET => Location { root: "", page: page.to_owned() },
+            Some(page) if method == Method::GET => Location {
+                root: "",
+                page: page.to_owned(),
+            },
             _ => Location::default(),
         }
     }
 
     pub(super) fn of_download() -> Self {
-        Location { root: "../", page: "backups".to_owned() }
+        Location {
+            root: "../",
+            page: "backups".to_owned(),
+        }
     }
 
     /// The API's refusal as a document.
@@ -148,7 +154,11 @@ pub(crate) fn refused(words: &str, answer: Response) -> Response {
 }
 
 /// A refusal as a document. Whoever is not known can sign in there.
-pub(crate) fn refused_at(location: &Location, words: &str, mut answer: Response) -> Response {
+pub(crate) fn refused_at(
+    location: &Location,
+    words: &str,
+    mut answer: Response,
+) -> Response {
     let status = answer.status();
     let content = html! {
         main #content.narrow {

@@ -27,7 +27,8 @@ pub(super) struct Operations {
 impl Operations {
     pub(super) fn of(state: &ApiState, published: &Published, scope: Scope) -> Self {
         let all = operations::all(state, published, scope).into_iter().rev();
-        let (running, mut ended): (Vec<_>, Vec<_>) = all.partition(|operation| operation.state == OperationState::Running);
+        let (running, mut ended): (Vec<_>, Vec<_>) =
+            all.partition(|operation| operation.state == OperationState::Running);
         ended.retain(|operation| {
             let ended_at = operation.ended_at_ms.unwrap_or_default();
             published.at.0.saturating_sub(ended_at) < RESULT_SHOWN_FOR_MS
@@ -35,9 +36,16 @@ impl Operations {
         ended.sort_by_key(|operation| std::cmp::Reverse(operation.ended_at_ms));
         ended.truncate(NEWEST_RESULTS);
         let backup = state.backups.facts().attempt.filter(|backup| {
-            backup.state == BackupState::Running && !running.iter().any(|operation| operation.request.ends_with(&backup.id))
+            backup.state == BackupState::Running
+                && !running
+                    .iter()
+                    .any(|operation| operation.request.ends_with(&backup.id))
         });
-        Operations { running, ended, scheduled_backup: backup.map(|backup| backup.id) }
+        Operations {
+            running,
+            ended,
+            scheduled_backup: backup.map(|backup| backup.id),
+        }
     }
 
     pub(super) fn has_running(&self) -> bool {
@@ -65,7 +73,10 @@ fn row(operation: &Operation, now_ms: u64) -> Markup {
         OperationState::Failed => "serious",
         OperationState::Cancelled | OperationState::Superseded => "idle",
     };
-    let waiting = operation.progress.as_ref().and_then(|progress| progress.waiting.as_ref());
+    let waiting = operation
+        .progress
+        .as_ref()
+        .and_then(|progress| progress.waiting.as_ref());
     html! {
         li id={ "operation-" (operation.id) } {
             span class={ "mark " (tone) } { (operation.state.as_str()) } " " (operation.request)

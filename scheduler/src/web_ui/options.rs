@@ -144,7 +144,10 @@ pub(super) async fn change(
         found.map(|(_, text)| text.as_str())
     };
     if field(EDIT).is_some() {
-        let entered = Entered { fields: &fields, mistakes: Vec::new() };
+        let entered = Entered {
+            fields: &fields,
+            mistakes: Vec::new(),
+        };
         return form(&state, scope, &asked, &entered).await;
     }
     let mut headers = HeaderMap::new();
@@ -170,7 +173,9 @@ pub(super) async fn change(
         headers: &headers,
     };
     match Box::pin(update(&state, &by, &sent)).await {
-        Ok(change) if dry_run => framed(&state, scope, &asked, &preview(&change, again, &fields)),
+        Ok(change) if dry_run => {
+            framed(&state, scope, &asked, &preview(&change, again, &fields))
+        }
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
             let entered = Entered {
@@ -239,7 +244,11 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
 }
 
 /// `again` is the field by which the second form repeats the request.
-fn preview(preview: &ChangePreview, again: (&str, &str), typed: &[(String, String)]) -> Markup {
+fn preview(
+    preview: &ChangePreview,
+    again: (&str, &str),
+    typed: &[(String, String)],
+) -> Markup {
     let change = &preview.change;
     html! {
         h1 { "Change options" }

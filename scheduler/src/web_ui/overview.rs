@@ -15,9 +15,9 @@ use etcd_api::{Event, ServiceStatus};
 use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
 use maud::{Markup, html};
 
-use super::operations::Operations;
 use super::actions::button;
 use super::document::Frame;
+use super::operations::Operations;
 use super::quantities::{moment, since, with_code};
 use super::remedies::Remedies;
 use super::{clients, events, findings, members, next_step, plans, plots};
@@ -129,7 +129,9 @@ fn safety(
         status.newest_backup_at_ms,
         backups.facts().is_newest_verified(),
     ) {
-        (None, Some(false)) if status.was_restored() => "no usable backup since the restore".to_owned(),
+        (None, Some(false)) if status.was_restored() => {
+            "no usable backup since the restore".to_owned()
+        }
         (None, Some(false)) => "no backup that can be restored".to_owned(),
         (None, _) if status.was_restored() => "no backup since the restore".to_owned(),
         (None, _) => "no backup yet".to_owned(),

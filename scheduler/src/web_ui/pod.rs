@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use etcd_conditions::Pod;
-use etcd_api::Event;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use etcd_api::Event;
 use etcd_api::ServiceStatus;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::PodPage;
 use etcd_api::status::PodStatus;
+use etcd_conditions::Pod;
 use maud::{Markup, html};
 
 use super::actions::button;
@@ -45,7 +45,11 @@ pub(super) async fn show(
     let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
         let content = no_such_pod(&name, &events);
         // The status must not turn a 304 without a body into a 404.
-        return (StatusCode::NOT_FOUND, frame.around(&HeaderMap::new(), &content)).into_response();
+        return (
+            StatusCode::NOT_FOUND,
+            frame.around(&HeaderMap::new(), &content),
+        )
+            .into_response();
     };
     let content = html! {
         h1 { (pod.name) }
@@ -97,8 +101,11 @@ fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
 
 /// A pod that has left, or never was there.
 fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Markup {
-    let has_events = events.iter().any(|event| event.pod.as_deref() == Some(name));
-    let has_left = has_events || Pod::try_from(name.to_owned()).is_ok_and(|pod| pod.0.is_leaving());
+    let has_events = events
+        .iter()
+        .any(|event| event.pod.as_deref() == Some(name));
+    let has_left =
+        has_events || Pod::try_from(name.to_owned()).is_ok_and(|pod| pod.0.is_leaving());
     html! {
         @if has_left { h1 { (name) ": the member has left" } } @else { h1 { "Pod " (name) " not found" } }
         p { "The events on the " a href="./" { "overview" } " tell what became of a pod that has left." }

@@ -15,14 +15,26 @@ use crate::state::clock;
 use crate::state::commands::Actor;
 
 /// `request` is a backup's ID, with the suffixes of the operator's choices.
-pub(super) async fn preview(state: &ApiState, by: Actor, request: &str, scope: Scope) -> Preview {
+pub(super) async fn preview(
+    state: &ApiState,
+    by: Actor,
+    request: &str,
+    scope: Scope,
+) -> Preview {
     let check = check_of(request);
-    let backup = match state.backups.show(check.backup.as_deref().unwrap_or_default()).await {
+    let backup = match state
+        .backups
+        .show(check.backup.as_deref().unwrap_or_default())
+        .await
+    {
         Ok(backup) => backup,
         Err(error) => return Preview::of(Err(Refusal::from(error).to_string())),
     };
     if let Some(cause) = &backup.unrestorable {
-        return Preview::of(Err(format!("Backup {} cannot be restored: {cause}", backup.id)));
+        return Preview::of(Err(format!(
+            "Backup {} cannot be restored: {cause}",
+            backup.id
+        )));
     }
     let result = match backups::check_restore(state, by, check, Body::empty()).await {
         Ok(checked) => Ok(checked.remarks.into_iter().chain(checked.running).collect()),

@@ -106,7 +106,11 @@ fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Resp
         if is_secure { "; Secure" } else { "" }
     );
     // After `./`, no text names another site.
-    let page = if page.bytes().all(|byte| byte.is_ascii_graphic()) { page } else { "" };
+    let page = if page.bytes().all(|byte| byte.is_ascii_graphic()) {
+        page
+    } else {
+        ""
+    };
     let headers = [
         (header::LOCATION, format!("./{page}")),
         (header::SET_COOKIE, cookie),

@@ -227,22 +227,46 @@ async fn fail_a_restore(browser: &Browser, service: &Service) {
     browser.click("Backups").await.unwrap();
     browser.click("Restore").await.unwrap();
     browser.wait_for("The backup is from").await.unwrap();
-    let id = browser.run("return document.querySelector('.confirm [name=on]').value").await.unwrap();
+    let id = browser
+        .run("return document.querySelector('.confirm [name=on]').value")
+        .await
+        .unwrap();
     let id = id.as_str().unwrap();
-    let (status, body) = service.delete(&format!("/v1/backups/{id}?force=true")).await.unwrap();
+    let (status, body) = service
+        .delete(&format!("/v1/backups/{id}?force=true"))
+        .await
+        .unwrap();
     assert_eq!(status, 200, "{body}");
     browser.tick().await.unwrap();
-    browser.click(&format!("Restore backup {id}")).await.unwrap();
-    browser.wait_for(&format!("failed restore backup {id}: ")).await.unwrap();
+    browser
+        .click(&format!("Restore backup {id}"))
+        .await
+        .unwrap();
+    browser
+        .wait_for(&format!("failed restore backup {id}: "))
+        .await
+        .unwrap();
     let cause = browser.run("return document.querySelector('#operations .serious').parentElement.innerText").await.unwrap();
-    assert!(cause.as_str().unwrap().contains("does not exist"), "{cause}");
+    assert!(
+        cause.as_str().unwrap().contains("does not exist"),
+        "{cause}"
+    );
 }
 
 /// A link with a token signs in, also in a tab that has a session.
 async fn paste_a_link_with_a_token(browser: &Browser) {
-    browser.run("location.hash = 'no-token-of-this-scheduler'").await.unwrap();
-    browser.wait_for("The scheduler does not know this token.").await.unwrap();
-    browser.run(&format!("location.hash = '{TOKEN}'")).await.unwrap();
+    browser
+        .run("location.hash = 'no-token-of-this-scheduler'")
+        .await
+        .unwrap();
+    browser
+        .wait_for("The scheduler does not know this token.")
+        .await
+        .unwrap();
+    browser
+        .run(&format!("location.hash = '{TOKEN}'"))
+        .await
+        .unwrap();
     browser.wait_for("You may write").await.unwrap();
     assert_eq!(browser.run("return location.hash").await.unwrap(), "");
 }

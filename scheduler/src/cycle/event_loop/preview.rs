@@ -17,7 +17,13 @@ impl EventLoop {
     pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
         let pod = command.pod();
         let is_cancel = matches!(command, Command::CancelReplace { .. });
-        let starts_plan = matches!(command, Command::TellPlan { verb: PlanVerb::Start, .. } | Command::Maintain { .. });
+        let starts_plan = matches!(
+            command,
+            Command::TellPlan {
+                verb: PlanVerb::Start,
+                ..
+            } | Command::Maintain { .. }
+        );
         let impact = match &command {
             // What clients must have done before the plan continues.
             Command::TellPlan {
@@ -26,10 +32,16 @@ impl EventLoop {
             } if part.plan == PlanName::RotateCa => Some(
                 "Only the command itself checks that the next CA can be used.".to_owned(),
             ),
-            Command::TellPlan { part, verb: PlanVerb::Start } if part.plan == PlanName::RollingRestart => {
-                Some(format!("The members restart in place, one at a time. {RENEWS_LEASES}"))
-            }
-            Command::CancelReplace { .. } => Some("The old member stays. A new one that has begun to join is removed.".to_owned()),
+            Command::TellPlan {
+                part,
+                verb: PlanVerb::Start,
+            } if part.plan == PlanName::RollingRestart => Some(format!(
+                "The members restart in place, one at a time. {RENEWS_LEASES}"
+            )),
+            Command::CancelReplace { .. } => Some(
+                "The old member stays. A new one that has begun to join is removed."
+                    .to_owned(),
+            ),
             Command::TellPlan { part, .. } => {
                 let published = self.wiring.published.borrow();
                 let waiting = published
@@ -57,7 +69,9 @@ impl EventLoop {
         let first = match pod {
             // What the pod waits for then is about the member that leaves.
             Some(_) if is_cancel => None,
-            Some(pod) => first_reason(&self.model, event, pod).map(|reason| reason.to_string()),
+            Some(pod) => {
+                first_reason(&self.model, event, pod).map(|reason| reason.to_string())
+            }
             None if starts_plan => self.first_new_reason(event),
             None => None,
         };
@@ -72,8 +86,10 @@ impl EventLoop {
         let published = self.wiring.published.borrow().clone();
         let mut reasons = reasons_after(&self.model, event).into_iter();
         let (pod, reason) = reasons.find(|(pod, reason)| {
-            !matches!(reason, WaitingReason::OneAtATime { .. } | WaitingReason::EarlierStep { .. })
-                && published.facts.waiting.get(pod) != Some(reason)
+            !matches!(
+                reason,
+                WaitingReason::OneAtATime { .. } | WaitingReason::EarlierStep { .. }
+            ) && published.facts.waiting.get(pod) != Some(reason)
         })?;
         Some(format!("{pod}: {reason}"))
     }

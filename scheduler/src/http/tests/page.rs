@@ -1,8 +1,8 @@
 //! The page for operators: what it shows, whom it lets in, and which requests it takes.
 
-use etcd_planner::model::state::Goal;
-use etcd_planner::commands::operations;
 use etcd_api::What;
+use etcd_planner::commands::operations;
+use etcd_planner::model::state::Goal;
 use etcd_planner::model::state::TargetId;
 use etcd_planner::waiting::Cause;
 
@@ -480,7 +480,8 @@ async fn the_overview_shows_each_operation_and_then_its_result() {
     let mut model = samples::healthy_model();
     let id = operations::add(&mut model, "take backup 7".to_owned(), "alice", Goal::Job);
     let overview = async |model: &etcd_planner::Model| {
-        let service = Service::showing(samples::published_with(model, BTreeMap::new(), None));
+        let service =
+            Service::showing(samples::published_with(model, BTreeMap::new(), None));
         reader(&service).get("/page/").await.body
     };
     let page = overview(&model).await;
@@ -489,7 +490,10 @@ async fn the_overview_shows_each_operation_and_then_its_result() {
 
     operations::finish_job(&mut model, id, Err(HTML.to_owned()));
     let page = overview(&model).await;
-    assert!(page.contains("failed</span> take backup 7: &lt;script&gt;"), "{page}");
+    assert!(
+        page.contains("failed</span> take backup 7: &lt;script&gt;"),
+        "{page}"
+    );
 }
 
 #[tokio::test]
@@ -497,47 +501,97 @@ async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
     let service = healthy();
     let nobody = stranger(&service);
     let form = nobody.get("/page/pod?name=etcd-1").await.body;
-    assert!(form.contains(r#"name="page" value="pod?name=etcd-1""#), "{form}");
+    assert!(
+        form.contains(r#"name="page" value="pod?name=etcd-1""#),
+        "{form}"
+    );
     let form = nobody.get("/page/download/7").await.body;
-    for part in [r#"action="../sign-in""#, r#"href="../files/style.css""#, r#"name="page" value="backups""#] {
+    for part in [
+        r#"action="../sign-in""#,
+        r#"href="../files/style.css""#,
+        r#"name="page" value="backups""#,
+    ] {
         assert!(form.contains(part), "{part}: {form}");
     }
-    for (page, location) in [("backups", "./backups"), ("//x.example", ".///x.example"), ("a%0Ab", "./")] {
+    for (page, location) in [
+        ("backups", "./backups"),
+        ("//x.example", ".///x.example"),
+        ("a%0Ab", "./"),
+    ] {
         let form = format!("token=read-read-read-read&page={page}");
         let answer = nobody.post("/page/sign-in", &form).await;
         assert_eq!(answer.header(header::LOCATION), location);
     }
-    assert!(reader(&service).get("/page/").await.body.contains("You may read"));
+    assert!(
+        reader(&service)
+            .get("/page/")
+            .await
+            .body
+            .contains("You may read")
+    );
 }
 
 #[tokio::test]
 async fn a_backup_that_is_gone_is_refused_on_a_page() {
     let mut service = healthy();
     let _commands = taken(&mut service);
-    let writer = Browser { service: &service, token: Some("write-write-write") };
+    let writer = Browser {
+        service: &service,
+        token: Some("write-write-write"),
+    };
     let download = writer.get("/page/download/20270101-000000").await;
     assert_eq!(download.status, 404);
-    assert!(download.body.contains("<h1>This was not done</h1>"), "{}", download.body);
-    let preview = writer.get("/page/ask?do=restore&on=20270101-000000").await.body;
-    assert!(preview.contains("Not possible now.") && !preview.contains("action=\"do\""), "{preview}");
+    assert!(
+        download.body.contains("<h1>This was not done</h1>"),
+        "{}",
+        download.body
+    );
+    let preview = writer
+        .get("/page/ask?do=restore&on=20270101-000000")
+        .await
+        .body;
+    assert!(
+        preview.contains("Not possible now.") && !preview.contains("action=\"do\""),
+        "{preview}"
+    );
 }
 
 #[tokio::test]
 async fn the_page_of_a_member_that_has_left_says_so_and_stays_live() {
-    let answer = reader(&healthy()).get("/page/pod?name=etcd-1-leaving").await;
+    let answer = reader(&healthy())
+        .get("/page/pod?name=etcd-1-leaving")
+        .await;
     assert_eq!(answer.status, 404);
-    assert!(answer.body.contains("data-live><h1>etcd-1-leaving: the member has left"), "{}", answer.body);
+    assert!(
+        answer
+            .body
+            .contains("data-live><h1>etcd-1-leaving: the member has left"),
+        "{}",
+        answer.body
+    );
 }
 
 #[tokio::test]
 async fn back_from_a_preview_keeps_what_was_typed() {
     let service = healthy();
-    let writer = Browser { service: &service, token: Some("write-write-write") };
+    let writer = Browser {
+        service: &service,
+        token: Some("write-write-write"),
+    };
     note_a_change(&service);
-    let preview = writer.post("/page/options", "backup.keep_last=97").await.body;
+    let preview = writer
+        .post("/page/options", "backup.keep_last=97")
+        .await
+        .body;
     assert!(preview.contains(r#"name="edit" value=""><input type="hidden" name="backup.keep_last" value="97""#), "{preview}");
-    let form = writer.post("/page/options", "edit=&backup.keep_last=97").await.body;
-    assert!(form.contains("Show what would change") && form.contains(r#"value="97""#), "{form}");
+    let form = writer
+        .post("/page/options", "edit=&backup.keep_last=97")
+        .await
+        .body;
+    assert!(
+        form.contains("Show what would change") && form.contains(r#"value="97""#),
+        "{form}"
+    );
 }
 
 #[tokio::test]
@@ -547,9 +601,22 @@ async fn a_flag_that_a_preview_names_comes_with_its_whole_command() {
     tokio::spawn(async move {
         let remarks = Some("Agents that --to can name: h".to_owned());
         let accepted = crate::state::commands::Accepted::without_operation(remarks);
-        commands.recv().await.unwrap().reply.send(Ok(accepted)).unwrap();
+        commands
+            .recv()
+            .await
+            .unwrap()
+            .reply
+            .send(Ok(accepted))
+            .unwrap();
     });
-    let writer = Browser { service: &service, token: Some("write-write-write") };
+    let writer = Browser {
+        service: &service,
+        token: Some("write-write-write"),
+    };
     let page = writer.get("/page/ask?do=replace&on=etcd-1").await.body;
-    assert!(page.contains("dcos-etcd pod replace etcd-1 --to HOST") && !page.contains("--force"), "{page}");
+    assert!(
+        page.contains("dcos-etcd pod replace etcd-1 --to HOST")
+            && !page.contains("--force"),
+        "{page}"
+    );
 }

@@ -94,8 +94,8 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
             Err(need) => Break(Failed(need.to_string())),
         },
         Goal::Plan(PlanName::Maintenance) => of_defragmentation(model, operation),
+        Goal::Update(_) | Goal::Rollout(PlanName::Update, _) => of_update(model),
         Goal::Plan(plan) | Goal::Rollout(plan, _) => of_plan(model, *plan),
-        Goal::Update(_) => of_update(model),
         Goal::Restore { number, stopped_by } => {
             of_restore(model, *number).map_break(|result| match (result, stopped_by) {
                 (PlanFailed(cause), Some(by)) => OperationResult::Cancelled {
@@ -383,6 +383,12 @@ fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     if has_work(model, plan)? {
         return at_work(model, plan);
     }
+    // A member that is about to leave is spared its restart, and stays if its departure is taken back.
+    if plan == PlanName::RollingRestart
+        && let Some(departure) = plan_of_departure(model)
+    {
+        return follows(departure);
+    }
     fail_if_left_undone(model, plan)?;
     Break(Succeeded)
 }
@@ -454,14 +460,22 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
             return at_work(model, plan);
         }
     }
-    if model.state.slots().names().any(SlotName::is_leaving) {
-        return follows(PlanName::Update);
-    }
-    if !decommission::surplus(&model.state, &model.target).is_empty() {
-        return follows(PlanName::Decommission);
+    if let Some(departure) = plan_of_departure(model) {
+        return follows(departure);
     }
     fail_if_left_undone(model, PlanName::Update)?;
     once_members_serve(model)
+}
+
+/// The plan that has yet to remove a member.
+fn plan_of_departure(model: &Assessment<'_>) -> Option<PlanName> {
+    if model.state.slots().names().any(SlotName::is_leaving) {
+        Some(PlanName::Update)
+    } else if decommission::surplus(&model.state, &model.target).is_empty() {
+        None
+    } else {
+        Some(PlanName::Decommission)
+    }
 }
 
 /// A member that is paused or has a fault, such as a host that is off, may never serve, and is not waited for.

@@ -241,7 +241,11 @@ impl World {
                 .get(&pod)
                 .is_some_and(|since| self.tick >= since + REPORTED_WITHIN)
         };
-        for condition in &conditions {
+        // The advice to spread the members over zones is about no fault.
+        for condition in conditions
+            .iter()
+            .filter(|condition| condition.code != Code::OneZone)
+        {
             let mut actions =
                 condition.remedies.iter().flat_map(|remedy| &remedy.actions);
             let advises_replacement = actions.any(|action| matches!(action, Action::ReplacePod { pod, .. } if is_visible(pod.0)));

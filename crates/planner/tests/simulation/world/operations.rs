@@ -231,7 +231,13 @@ impl World {
             | PlanName::Recovery
             | PlanName::Restore
             | PlanName::RollingRestart
-            | PlanName::RotateCa => self.cluster_of(state).is_some() || self.torn_down,
+            | PlanName::RotateCa =>
+            // A cluster that has not formed has no member to recover.
+            {
+                self.cluster_of(state).is_some()
+                    || self.torn_down
+                    || plan == PlanName::Recovery && !state.cluster().is_formed()
+            }
         }
     }
 

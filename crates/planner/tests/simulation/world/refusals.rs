@@ -8,8 +8,14 @@ use etcd_planner::status::command_for;
 use super::World;
 
 /// They change nothing, or are incomplete.
-const NOT_FOR_THE_PLANNER: [&str; 5] =
-    ["`status", "`plan status", "`agent list", "`etcdctl", "`--"];
+const NOT_FOR_THE_PLANNER: [&str; 6] = [
+    "`status",
+    "`plan status",
+    "`plan watch",
+    "`agent list",
+    "`etcdctl",
+    "`--",
+];
 
 impl World {
     pub(super) fn check_refusals(&self, pod: Pod) -> Result<(), String> {
