@@ -297,6 +297,16 @@ impl Scheduler {
         Ok((response.status(), response.text().await?))
     }
 
+    /// DELETE, with the token.
+    pub async fn delete(&self, path: &str) -> Result<(StatusCode, String)> {
+        let request = self
+            .client
+            .delete(format!("{}{path}", self.url))
+            .bearer_auth(TOKEN);
+        let response = request.send().await?;
+        Ok((response.status(), response.text().await?))
+    }
+
     /// PUT of a JSON document, with the token; only if what is changed still has the
     /// version, where one is given.
     pub async fn put(

@@ -17,6 +17,8 @@ use axum::extract::{Request, State};
 use axum::http::{Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use etcd_api::requests::ApiRequest;
+use etcd_api::requests::web_ui::PreviewAction;
 use tokio::net::TcpListener;
 
 use crate::api::refusal::Refusal;
@@ -120,7 +122,10 @@ async fn bound_and_count(
 ) -> Response {
     let method = request.method().clone();
     // A client may take its time to send all data. If it stops, the connection ends.
-    let limit = match body_limit::is_upload(&request) {
+    // The preview of a restore in the web UI reads the whole backup, as `CheckRestore` does.
+    let limit = match body_limit::is_upload(&request)
+        || request.uri().path() == PreviewAction::ROUTE.path
+    {
         true => UPLOADED_WITHIN,
         false => ANSWER_WITHIN,
     };

@@ -232,10 +232,7 @@ async fn fail_a_restore(browser: &Browser, service: &Service) {
         .await
         .unwrap();
     let id = id.as_str().unwrap();
-    let (status, body) = service
-        .delete(&format!("/v1/backups/{id}?force=true"))
-        .await
-        .unwrap();
+    let (status, body) = service.delete(&format!("/v1/backups/{id}")).await.unwrap();
     assert_eq!(status, 200, "{body}");
     browser.tick().await.unwrap();
     browser
@@ -248,7 +245,10 @@ async fn fail_a_restore(browser: &Browser, service: &Service) {
         .unwrap();
     let cause = browser.run("return document.querySelector('#operations .serious').parentElement.innerText").await.unwrap();
     assert!(
-        cause.as_str().unwrap().contains("does not exist"),
+        cause
+            .as_str()
+            .unwrap()
+            .contains("there is no complete backup"),
         "{cause}"
     );
 }

@@ -29,7 +29,7 @@ async fn the_next_step_follows_the_headline() {
     let body = writer(&service).get("/page/").await.body;
     let banner = between(&body, "class=\"safety bad\"", "</header>");
     let step = between(banner, "</h1>", "</p>");
-    let advice = "Next step: </strong>Run <span class=\"copy\"><code>dcos-etcd defragment --free-space</code>";
+    let advice = "Next step: </strong>Run <span class=\"copy\"><code tabindex=\"0\">dcos-etcd defragment --free-space</code>";
     assert!(step.contains(advice), "{step}");
     assert!(banner.contains("value=\"free-space\""), "{banner}");
 }
