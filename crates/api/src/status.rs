@@ -262,7 +262,7 @@ pub struct MemberHealth {
     pub state: MemberState,
     /// Since when it does not serve.
     pub since_ms: Option<u64>,
-    /// Unplanned restarts of its etcd.
+    /// Restarts of its etcd that no command has asked for: after a crash, or to stay within its memory.
     pub restarts: u32,
     /// When the last of them was.
     pub last_restart_ms: Option<u64>,
@@ -382,6 +382,9 @@ pub struct PlanSummary {
     /// of requests so far for `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<String>,
+    /// Why it has the status `ERROR`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
     /// What the plan as a whole waits for, for example an operator.
     #[serde(default)]
     pub waiting: Option<Waiting>,

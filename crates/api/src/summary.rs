@@ -62,6 +62,8 @@ pub(crate) struct Voters {
     pub(crate) serving: usize,
     /// Not probed since the scheduler's start.
     pub(crate) unchecked: usize,
+    /// Neither seen to serve, nor seen not to.
+    pub(crate) unknown: usize,
 }
 
 impl Voters {
@@ -167,6 +169,11 @@ impl ServiceStatus {
             return only(format!(
                 "The members have a quorum, but the scheduler sees only {count}"
             ));
+        } else if voters.serving + voters.unknown >= needed {
+            format!(
+                "The scheduler cannot check {} of {all} voters",
+                voters.unknown
+            )
         } else {
             count
         };
@@ -303,6 +310,12 @@ impl ServiceStatus {
             unchecked: voters
                 .clone()
                 .filter(|pod| pod.role == Role::Voter && pod.probed_at_ms.is_none())
+                .count(),
+            unknown: voters
+                .clone()
+                .filter(|pod| {
+                    pod.role == Role::Voter && !pod.healthy && pod.serves.is_none()
+                })
                 .count(),
             all: voters.count() + unmanaged.count(),
         }
@@ -549,6 +562,14 @@ pub(crate) mod tests {
             },
             "2 of 3 voters healthy; cannot tolerate another failure \
              (etcd-1: starting etcd, down for 12 s)",
+        );
+        check(
+            |status| {
+                for pod in &mut status.pods {
+                    (pod.healthy, pod.serves, pod.probed_at_ms) = (false, None, Some(0));
+                }
+            },
+            "The scheduler cannot check 3 of 3 voters",
         );
         check(lose_quorum, "No quorum: 1 of 3 voters healthy, 2 needed");
         check(

@@ -41,6 +41,8 @@ pub struct BackupFacts {
     pub credentials_error: Option<String>,
     /// Why the last comparison of the members' data has failed.
     pub comparison_error: Option<String>,
+    /// Whether backups are still arriving from the sandbox of an earlier scheduler.
+    pub is_fetching: bool,
     /// Whether `migrate` has said within the last seconds that it runs.
     pub is_migration_running: bool,
     /// Whether a migration has begun, and has neither succeeded nor been dismissed.

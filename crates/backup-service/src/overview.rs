@@ -40,7 +40,9 @@ impl Overview {
         self.full.settle_interrupted(&catalog);
         let attempt = self.full.attempt().or(attempt_before);
         let config = self.repository.config();
-        let next_at_ms = self.schedule.timetable().next_ms(&catalog);
+        // A backup that is overdue begins as soon as it can, and never in the past.
+        let due_ms = self.schedule.timetable().next_ms(&catalog);
+        let next_at_ms = due_ms.map(|due_ms| due_ms.max(self.repository.env.now_ms()));
         let later = config
             .schedule
             .iter()

@@ -213,6 +213,7 @@ impl BackupService {
             self.prefix_restore.partial_restore().ok(),
         );
         let is_migration_running = self.restore.users.is_migration_running();
+        let is_fetching = self.repository.is_fetching();
 
         let state = self.env.state();
         let mut worker_warnings = Vec::new();
@@ -235,6 +236,7 @@ impl BackupService {
             moved: state.moved.clone(),
             credentials_error: state.credentials.error.clone(),
             comparison_error: state.comparison_error.clone(),
+            is_fetching,
             is_migration_running,
             is_migration_incomplete: state.restore.is_migration_incomplete,
             config,

@@ -302,6 +302,7 @@ pub(crate) fn plan_summary(published: &Published, plan: &PlanView) -> PlanSummar
             }
             _ => None,
         },
+        errors: plan.errors.clone(),
         waiting: waits.map(waiting),
     }
 }

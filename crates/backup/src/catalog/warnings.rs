@@ -486,7 +486,11 @@ impl Catalog {
         caveats.extend(self.segments_without_base());
         caveats.extend(self.unencrypted().map(|text| format!("{text}.")));
         caveats.extend(listing.unreadable_stores.iter().map(|(url, _)| {
-            format!("The earlier store {url} cannot be read, and may have more backups.")
+            if url.starts_with(SANDBOX_SCHEME) {
+                format!("The earlier store {url} has not been fetched yet, and may have more backups.")
+            } else {
+                format!("The earlier store {url} cannot be read, and may have more backups.")
+            }
         }));
         let backups = listing
             .backups

@@ -132,6 +132,9 @@ impl TryFrom<String> for Version {
     }
 }
 
+/// How Mesos reports the scheduler's exit code for a state store that fails.
+const STATE_STORE_FAILED: &str = "status 74";
+
 impl App {
     fn deployment(self) -> Deployment {
         let current = self.version_info.last_config_change_at;
@@ -215,6 +218,13 @@ impl Deployment {
                  - It finds a new scheduler within half a minute. If the scheduler's agent has died, Marathon \
                  starts another one after five minutes"
             ),
+            Deployment::Down { reason, .. } if reason.contains(STATE_STORE_FAILED) => {
+                format!(
+                    "The scheduler of '{service}' cannot use its state in ZooKeeper. Marathon reports: {}.\n{read_log}\n\
+                 - Check ZooKeeper. Marathon keeps starting the scheduler, and members that run are not affected",
+                    reason.trim_end_matches('.')
+                )
+            }
             Deployment::Down {
                 reason,
                 is_uninstall,
@@ -379,5 +389,18 @@ mod tests {
                 .deployment();
             assert_eq!(found, expected, "{app}");
         }
+    }
+
+    #[test]
+    fn a_scheduler_without_zookeeper_is_not_blamed_on_its_options() {
+        let down = Deployment::Down {
+            reason: "Container exited with status 74".to_owned(),
+            is_uninstall: false,
+        };
+        let advice = down.explain("etcd");
+        assert!(
+            advice.contains("Check ZooKeeper") && !advice.contains("options"),
+            "{advice}"
+        );
     }
 }

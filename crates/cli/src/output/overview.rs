@@ -77,6 +77,14 @@ pub(crate) fn status(
         verbose || plan.status == "ERROR" || plan.has_work() && !is_elsewhere
     };
     text.push_str(&plans(status.plans.iter().filter(is_shown), paint));
+    // No condition has the cause of a restore that has changed nothing.
+    for plan in status.plans.iter().filter(|plan| plan.name == "restore") {
+        text.extend(
+            plan.errors
+                .iter()
+                .map(|error| format!("The last restore has failed: {error}\n")),
+        );
+    }
     text.push_str(&lists(status, said, verbose));
 
     text.push('\n');

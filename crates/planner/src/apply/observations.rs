@@ -73,6 +73,9 @@ impl Model {
                 let result = Err(ClientCheckError::Stalled(duration));
                 history::record_client_check(self, pod, self.clock, result)
             }
+            Observation::AnnouncedRestart(pod) => {
+                history::record_announced_restart(self, pod)
+            }
             Observation::Revision(revision) => reached::record_revision(self, revision),
             Observation::Authentication(state) => {
                 authentication::record_reading(self, began, state)

@@ -50,7 +50,7 @@ pub(crate) fn not_ready(
     let answer = model.readings(index)?;
     let data = answer.storage_version()?;
     let is_newer = (data.major, data.minor) > (to.major, to.minor);
-    is_newer.then(|| Cause::DataIsNewer {
+    is_newer.then_some(Cause::DataIsNewer {
         pod: index,
         data,
         to,

@@ -49,7 +49,7 @@ impl Prerequisite {
             Self::Volumes => {
                 "capacity for each new volume, on another agent or beside the old one. Without a spare agent, each old member leaves before its successor joins. The only voter needs a spare agent, and so does a member whose host the constraint excludes"
             }
-            Self::CanaryApproval => "`update resume`, after the first member",
+            Self::CanaryApproval => "`plan resume update`, after the first member",
             Self::ClientApproval => "`plan resume switch-tls`, before the last round",
         }
     }

@@ -115,7 +115,7 @@ fn forms_first(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let own = slot.launch_config()?.program.version?;
     let to = draft.model.target.program.version?;
     let is_older = (to.major, to.minor) < (own.major, own.minor);
-    (is_older && slot.launch().is_some()).then(|| Cause::FormsWithNewerEtcd { own, to })
+    (is_older && slot.launch().is_some()).then_some(Cause::FormsWithNewerEtcd { own, to })
 }
 
 /// Whether a failed member may return to its old etcd. If it was the last member with the
@@ -234,7 +234,7 @@ fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
         .map(|answer| answer.version())
         .collect();
     let versions: Vec<String> = versions.into_iter().map(str::to_owned).collect();
-    (versions.len() > 1).then(|| Cause::VersionsDiffer { versions })
+    (versions.len() > 1).then_some(Cause::VersionsDiffer { versions })
 }
 
 /// Has a snapshot taken, unless there is a recent one.

@@ -165,6 +165,26 @@ pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     }
 }
 
+/// An executor restarts its etcd on purpose. That counts as a restart, but belongs to no series of crashes.
+pub(crate) fn record_announced_restart(model: &mut Model, pod: SlotName) {
+    let now = model.clock;
+    let Some(history) = model.history_mut(pod) else {
+        return;
+    };
+    history.restart_announced_at = Some(now);
+    let restarts = &mut history.restarts;
+    if restarts
+        .last_at
+        .is_some_and(|last| now.since(last) >= CRASH_SERIES_ENDS_AFTER)
+    {
+        restarts.in_series = 0;
+    }
+    restarts.count += 1;
+    restarts.last_at = Some(now);
+    "its executor has restarted etcd to keep it within node.mem"
+        .clone_into(&mut restarts.last_reason);
+}
+
 /// The pod's task has ended, for this reason.
 pub(crate) fn record_task_end(
     model: &mut Model,
@@ -212,6 +232,7 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
     let Some(evidence) = model.history_mut(pod) else {
         return;
     };
+    evidence.restart_announced_at = None;
     let restarts = &mut evidence.restarts;
     let is_in_series = restarts
         .last_at

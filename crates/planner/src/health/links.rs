@@ -180,7 +180,9 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure
         slots
             .iter()
             .filter(|(pod, slot)| {
-                !slot.is_told_to_stop() && !planned::is_being_removed(model, *pod)
+                !slot.is_told_to_stop()
+                    && !planned::is_being_removed(model, *pod)
+                    && !planned::is_restarted_by_executor(model, *pod)
             })
             .map(|(pod, _)| pod)
     };

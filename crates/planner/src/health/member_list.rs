@@ -178,7 +178,7 @@ pub(crate) fn lagging(model: &Model) -> Option<Cause> {
     let newest = answers.clone().map(|(_, applied)| applied).max()?;
     let (pod, applied) = answers.min_by_key(|(_, applied)| *applied)?;
     let entries = newest - applied;
-    (entries > IN_SYNC_WITHIN).then(|| Cause::CatchingUp { pod, entries })
+    (entries > IN_SYNC_WITHIN).then_some(Cause::CatchingUp { pod, entries })
 }
 
 /// A member that belongs to no pod and keeps etcd from adding others. Its owner may be

@@ -125,9 +125,16 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
         return (!is_stop_overdue(model, pod)).then_some(Operation::Stop);
     }
     // Without a member, the task is that of a former one, and is about to be stopped.
-    let is_expected =
-        slot.membership().enrolled().is_none() || is_starting(model, pod, launch);
+    let is_expected = slot.membership().enrolled().is_none()
+        || is_starting(model, pod, launch)
+        || is_restarted_by_executor(model, pod);
     is_expected.then_some(starting)
+}
+
+/// Whether the pod's executor has just restarted etcd on purpose.
+pub(super) fn is_restarted_by_executor(model: &Model, pod: SlotName) -> bool {
+    let announced_at = model.history(pod).restart_announced_at;
+    announced_at.is_some_and(|at| is_recent(model, at, SETTLES_WITHIN + load_time(model)))
 }
 
 /// Whether the scheduler has stopped this voter in order to start it again, and that restart is not overdue.

@@ -66,6 +66,8 @@ pub(crate) struct MemberHistory {
     /// Of the newest check.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
+    /// When its executor last announced a restart of etcd. A crash since then clears it.
+    pub(crate) restart_announced_at: Option<Timestamp>,
     pub(crate) interruptions: Interruptions,
     /// The last term in which its current task had a leader.
     pub(crate) term: Option<u64>,

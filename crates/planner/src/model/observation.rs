@@ -48,6 +48,8 @@ impl MonotonicTime {
 pub enum Observation {
     /// A member's answer to a probe, or why there was none.
     Probe(SlotName, Result<MemberAnswer, NoAnswer>),
+    /// An executor restarts its etcd to keep it within the memory limit.
+    AnnouncedRestart(SlotName),
     /// A member has served a read, but only after this long.
     SlowRead(SlotName, Duration),
     /// Whether a new client could connect to a member and commit a request.

@@ -235,6 +235,8 @@ pub struct StandbyFacts {
 pub struct BackupStoreFacts {
     /// The age of the newest backup, if there is one.
     pub newest_age: Option<Duration>,
+    /// Whether backups are still arriving from the sandbox of an earlier scheduler.
+    pub is_fetching: bool,
     /// Whether the backup that was verified last could be restored.
     pub last_verification: Option<bool>,
     /// The warnings of the catalog, which `backup list` shows too.

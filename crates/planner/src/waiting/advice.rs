@@ -83,7 +83,7 @@ impl WaitingReason {
             ),
             WaitingReason::AwaitsApproval { part } => (
                 "waiting for approval".to_owned(),
-                vec![Remedy::command("Continue with", part.resume_action())],
+                vec![Remedy::command("Continue with", Action::plan(PlanCommand::Resume, part.plan))],
             ),
             WaitingReason::UpdateFailed { why, is_rolled_back } => {
                 let rollback = if *is_rolled_back { ". The member runs with its old options" } else { "" };

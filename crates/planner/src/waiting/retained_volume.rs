@@ -37,6 +37,8 @@ pub enum RetainedState {
     Unwritable,
     /// The volume may have data that is in no backup.
     Unsaved,
+    /// Its pod is wanted again, and has no place yet.
+    AwaitsPod,
     /// The member has left the cluster, which has all its writes.
     Redundant {
         /// Whether the pod has another member now.
@@ -85,7 +87,9 @@ impl RetainedVolume {
             RetainedState::Saving(_) => Code::SavingReplacedData,
             RetainedState::SaveFailed(_) | RetainedState::Unsaved => Code::VolumeUnread,
             RetainedState::Unwritable => Code::VolumeUnwritable,
-            RetainedState::Saved(_) | RetainedState::Redundant { .. } => Code::VolumeKept,
+            RetainedState::Saved(_)
+            | RetainedState::Redundant { .. }
+            | RetainedState::AwaitsPod => Code::VolumeKept,
         }
     }
 
@@ -107,6 +111,9 @@ impl RetainedVolume {
             ),
             RetainedState::Unsaved => format!(
                 "a former volume of {pod} on agent {host} may have data that is in no backup"
+            ),
+            RetainedState::AwaitsPod => format!(
+                "waits for a place, and reuses its former volume on agent {host} if no other agent fits"
             ),
             RetainedState::Saved(result) => {
                 let cause = format!("its former volume on agent {host} {result}");

@@ -29,6 +29,7 @@ mod lost_state;
 mod maintenance;
 mod moved_hosts;
 mod moving;
+mod named_causes;
 mod newer_members;
 mod next_step;
 #[path = "../observing/mod.rs"]

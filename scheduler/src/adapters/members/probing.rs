@@ -47,6 +47,9 @@ const WAITS_FOR_OTHERS: Duration = Duration::from_millis(20);
 /// A read that takes this long is a gap in service, although it succeeds. It is etcd's default election timeout.
 const STALL: Duration = Duration::from_secs(1);
 
+/// A scheduler in a new sandbox writes its own certificates within this time. A probe before that would blame the member.
+const CERTIFICATES_WRITTEN_WITHIN: Duration = Duration::from_secs(15);
+
 /// Probes until the loop is gone.
 pub(crate) async fn probe_members(
     client: Client,
@@ -58,12 +61,15 @@ pub(crate) async fn probe_members(
     let mut rounds: JoinSet<Round> = JoinSet::new();
     let mut next_entry = NextEntry::default();
     let mut checked: BTreeMap<SlotName, Instant> = BTreeMap::new();
+    let started = Instant::now();
     loop {
         let now = published.borrow_and_update().clone();
         let running = running_members(&now);
         let needs_entry = next_entry.is_due(&running);
         for (pod, url) in running {
-            if !asked.insert(pod) {
+            let awaits_certificates = started.elapsed() < CERTIFICATES_WRITTEN_WITHIN
+                && client.tls.lacks_files(&url);
+            if awaits_certificates || !asked.insert(pod) {
                 continue;
             }
             let is_usable = |known: &Connection| {

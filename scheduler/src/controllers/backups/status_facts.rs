@@ -26,6 +26,7 @@ pub(crate) fn of(
         |taken_at_ms| Duration::from_millis(published.at.0.saturating_sub(taken_at_ms));
     BackupStoreFacts {
         newest_age: backups.newest_backup_at_ms().map(age),
+        is_fetching: backups.is_fetching,
         last_verification: backups.catalog.last_verification(),
         warnings: moved.chain(warnings.iter().map(classify)).collect(),
         unencrypted: backups.catalog.unencrypted(),

@@ -4,6 +4,7 @@ use etcd_config::{Change, Value};
 use etcd_launch::SlotName;
 use etcd_planner::Target;
 use etcd_planner::changes::rollout::{Outage, Prerequisite, Rollout};
+use etcd_planner::health::serving::Serving;
 use etcd_planner::model::target::LaunchConfig;
 use etcd_planner::waiting::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
 
@@ -203,24 +204,38 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
     })
 }
 
-/// A sentence about the members that stay and do not serve, if there are any.
+/// Sentences about the members that stay and are not healthy, if there are any.
 fn shrink_obstacle(published: &Published, count: u64) -> String {
-    let pods = published.state.slots().names();
-    let missing: Vec<String> = pods
-        .filter(|pod| !pod.is_leaving())
-        .filter(|pod| {
-            u64::from(pod.pod().0) < count
-                && !published.status.health.healthy.contains(pod)
-        })
-        .map(|pod| pod.to_string())
-        .collect();
-    if missing.is_empty() {
-        return String::new();
+    let health = &published.status.health;
+    let (mut down, mut unknown) = (Vec::new(), Vec::new());
+    for pod in published.state.slots().names() {
+        if pod.is_leaving()
+            || u64::from(pod.pod().0) >= count
+            || health.healthy.contains(&pod)
+        {
+            continue;
+        }
+        match health.serving.get(&pod) {
+            Some(Serving::NotKnown(_) | Serving::Seen(_)) => {
+                unknown.push(pod.to_string())
+            }
+            Some(Serving::Absent(_)) | None => down.push(pod.to_string()),
+        }
     }
-    format!(
-        " All voters that stay must be healthy, so the shrink ends only after the repair or replacement of {}.",
-        missing.join(", ")
-    )
+    let mut text = String::new();
+    if !down.is_empty() {
+        text += &format!(
+            " All voters that stay must be healthy, so the shrink ends only after the repair or replacement of {}.",
+            down.join(", ")
+        );
+    }
+    if !unknown.is_empty() {
+        text += &format!(
+            " The scheduler cannot check {} now, and the shrink waits until it can. See `status`.",
+            unknown.join(", ")
+        );
+    }
+    text
 }
 
 fn of_authentication(users: Option<Vec<(String, bool)>>) -> String {

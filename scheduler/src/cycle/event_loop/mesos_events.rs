@@ -6,6 +6,7 @@ use etcd_launch::certificates::{CertificateRequest, SchedulerMessage};
 use etcd_launch::status_labels::{RESTART_REASON, SNAPSHOT_KEY};
 use etcd_planner::Event;
 use etcd_planner::model::event::OperationVerdict;
+use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::{AgentId, ExecutorId, FrameworkId, Offer, OfferId};
 use mesos_v1::scheduler::{Call, event};
 use mesos_v1::{Epoch, SessionEvent, SubscriptionError, v1};
@@ -294,6 +295,7 @@ impl EventLoop {
                 slot.zip(statuses::label(status, RESTART_REASON))
             {
                 self.wiring.journal.note_restart(pod, why, clock::now());
+                self.observe(clock::monotonic_time(), Observation::AnnouncedRestart(pod));
             }
         } else if let Some(mut translated) = statuses::status(status) {
             if status.reason() == v1::task_status::Reason::ExecutorTerminated

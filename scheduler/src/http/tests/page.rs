@@ -138,7 +138,7 @@ async fn names_and_reasons_are_text() {
     let mut model = samples::healthy_model();
     let pod = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();
     pod.edit_placement().hostname.0 = HTML.to_owned();
-    let why = Cause::Silent(HTML.to_owned()).into();
+    let why = Cause::Silent(HTML.to_owned());
     let waiting = BTreeMap::from([(SlotName::of(1), WaitingReason::NotHealthy { why })]);
     let published = samples::published_with(&model, waiting, None);
     let service = Service::showing(published);

@@ -44,6 +44,7 @@ pub(super) fn summary(name: &str, state: &str, operation: &str) -> PlanSummary {
         complete_steps: 3,
         total_steps: 3,
         complete_rounds: None,
+        errors: Vec::new(),
         operation: Some(operation.to_owned()),
         waiting: None,
     }

@@ -139,7 +139,7 @@ impl Procedure for Plan {
             })
         };
         (authentication::is_pending(model) && is_rolled_out())
-            .then(|| WaitingReason::SwitchingAuthentication)
+            .then_some(WaitingReason::SwitchingAuthentication)
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
@@ -158,7 +158,7 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
             why: why.to_owned(),
         });
     }
-    authentication::delays_update(draft).then(|| WaitingReason::WaitingForOthers {
+    authentication::delays_update(draft).then_some(WaitingReason::WaitingForOthers {
         why: Cause::AuthenticationStillEnabled,
     })
 }

@@ -247,7 +247,11 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     for index in draft.wanted_pods().chain(draft.slot_names()) {
         let slot = draft.state.slots().get(index);
         let Some(slot) = slot.filter(|slot| slot.votes()) else {
-            return Some(Cause::NotVoter(index));
+            return Some(if index.is_leaving() {
+                Cause::Leaving(index)
+            } else {
+                Cause::NotVoter(index)
+            });
         };
         if slot.restart().is_some() || slot.is_to_be_replaced() {
             return Some(Cause::Restarting(index));

@@ -49,6 +49,8 @@ fn at_rest(model: &Model, volume: &Volume) -> RetainedVolume {
         (RetainedState::Unwritable, None)
     } else if save::has_unsaved_data(model, volume) {
         (RetainedState::Unsaved, save_choice(model, volume))
+    } else if model.target.wants(pod) && model.state.reservation_of(pod).is_none() {
+        return without_commands(volume, RetainedState::AwaitsPod);
     } else if let Some(result) = save_result(model, volume) {
         (RetainedState::Saved(result), None)
     } else {

@@ -15,8 +15,10 @@ pub enum VolumeFault {
     Damaged,
     /// The file system refuses all changes. A Mesos agent exits if it cannot delete a volume.
     Unwritable,
-    /// Any other error, such as a full disk or another member's data.
+    /// Any other error, such as a full disk. Before state 6, it also stood for another member's data.
     Unusable,
+    /// The data there is that of another member.
+    Foreign,
 }
 
 impl VolumeFault {
@@ -29,9 +31,8 @@ impl VolumeFault {
             Refusal::VolumeUnusable { .. } if fault == Some(Fault::UnwritableVolume) => {
                 VolumeFault::Unwritable
             }
-            Refusal::VolumeUnusable { .. } | Refusal::ForeignData { .. } => {
-                VolumeFault::Unusable
-            }
+            Refusal::VolumeUnusable { .. } => VolumeFault::Unusable,
+            Refusal::ForeignData { .. } => VolumeFault::Foreign,
             _ => return None,
         })
     }
@@ -43,7 +44,7 @@ impl VolumeFault {
             VolumeFault::Missing => "data missing",
             VolumeFault::Damaged => "data damaged or stale",
             VolumeFault::Unwritable => "volume unwritable",
-            VolumeFault::Unusable => "volume unusable",
+            VolumeFault::Unusable | VolumeFault::Foreign => "volume unusable",
         }
     }
 }

@@ -127,7 +127,7 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
         conditions.push(Condition::of_service(code, &warning.text).with(remedy));
     }
     let has_no_cluster_yet = awaits_backup(&model.state, &model.target);
-    if has_no_cluster_yet || is_failing {
+    if has_no_cluster_yet || is_failing || facts.backups.is_fetching {
         return conditions;
     }
     conditions.extend(

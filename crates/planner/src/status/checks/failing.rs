@@ -12,6 +12,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
 use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use crate::model::observed::TaskState;
 use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
 use crate::status::remedies::hosts;
@@ -32,16 +33,45 @@ pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
         condition.with(remedies(model, pod))
     } else {
-        condition
+        // Nothing starts etcd again while its executor is silent, so waiting would not help.
+        condition.with(check_silent_executor(model, pod))
     }
+}
+
+/// Whether the executor has stopped reporting, although Mesos has its task as running and passes on other reports.
+fn is_executor_silent(model: &Model, pod: SlotName) -> bool {
+    let is_running = model
+        .task(pod)
+        .is_some_and(|task| task.state == TaskState::Running);
+    let mut others = model.pods().filter(|other| *other != pod);
+    is_running
+        && model.seen(pod).health.is_some()
+        && !links::is_reporting(model, pod)
+        && others.any(|other| links::is_reporting(model, other))
+}
+
+fn check_silent_executor(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+    let host = model.state.slots()[pod].hostname()?;
+    (model.status(pod).symptom() == Some(Symptom::NoAnswer)
+        && is_executor_silent(model, pod))
+    .then(|| {
+        Remedy::manual(format!(
+            "Check that agent {host} is up, and that its process etcd-executor runs"
+        ))
+    })
 }
 
 /// The status, and the best explanation that a source has.
 pub(super) fn describe(model: &Assessment<'_>, pod: SlotName) -> String {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
-    match explanation(model, pod, slot) {
+    let text = match explanation(model, pod, slot) {
         Some(explanation) => format!("{status}: {explanation}"),
         None => status.to_string(),
+    };
+    if check_silent_executor(model, pod).is_some() {
+        format!("{text}; its executor is silent too")
+    } else {
+        text
     }
 }
 

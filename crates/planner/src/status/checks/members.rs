@@ -223,7 +223,7 @@ fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
     let slot = &model.state.slots()[pod];
     let cause = match &slot.failures().last {
-        Some(last) if fault == VolumeFault::Unusable => {
+        Some(last) if matches!(fault, VolumeFault::Unusable | VolumeFault::Foreign) => {
             format!("{}: {last}", fault.as_str())
         }
         _ => fault.as_str().to_owned(),
@@ -240,7 +240,7 @@ fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
         VolumeFault::Damaged => {
             waiting::with_remedies(model, pod, condition(Code::DataDamaged))
         }
-        VolumeFault::Unwritable | VolumeFault::Unusable => {
+        VolumeFault::Unwritable | VolumeFault::Unusable | VolumeFault::Foreign => {
             waiting::with_remedies(model, pod, condition(Code::VolumeUnusable))
         }
     })

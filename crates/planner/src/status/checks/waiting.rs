@@ -14,6 +14,7 @@ use crate::model::Model;
 use crate::model::adoption::NotAdopted;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
+use crate::model::state::VolumeFault;
 use crate::model::state::{NewPlace, Slot};
 use crate::places::placing::fit;
 use crate::status::input::{Control, Input};
@@ -162,6 +163,16 @@ pub(super) fn with_remedies(
             vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
         }
 
+        Code::BackOff | Code::VolumeUnusable
+            if model.has_quorum()
+                && model.state.volume_fault(index) == Some(VolumeFault::Foreign) =>
+        {
+            let reset = Action::ResetPod { pod };
+            let text = format!(
+                "If the other member's data on that volume is not needed, run {reset}. It copies the cluster's data"
+            );
+            vec![Remedy::new(text, [reset]).only_if(Precondition::DataNotNeeded)]
+        }
         Code::BackOff if is_starting_with_new_options(model, index) => {
             vec![Remedy::command(
                 "If the new options are the cause, roll them back with",

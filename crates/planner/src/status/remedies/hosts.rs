@@ -35,7 +35,9 @@ pub(crate) fn repairs(
         };
         let task = match volume_fault(model, pod) {
             None | Some(VolumeFault::Damaged) => continue,
-            Some(VolumeFault::Unwritable | VolumeFault::Unusable) => "Repair the volume",
+            Some(
+                VolumeFault::Unwritable | VolumeFault::Unusable | VolumeFault::Foreign,
+            ) => "Repair the volume",
             Some(VolumeFault::Missing) if is_being_restored(model) => {
                 remedies
                     .push(Remedy::manual(format!("The restore gives {pod} new data")));
