@@ -173,7 +173,7 @@ fn single_values_are_refused_with_what_is_allowed() {
     check(
         r#"{"node": {"count": 0}}"#,
         &format!(
-            "node.count = 0 is refused {from}; {counts}. To stop all members, see operations/shut-down.md in the manual"
+            "node.count = 0 is refused {from}; {counts}. To stop all members, run `stop`"
         ),
     );
     for count in ["2", "-3", "11", "3.5", "\"two\"", "null", "[3]", "true"] {

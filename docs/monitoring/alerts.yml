@@ -1,7 +1,7 @@
 # Rules for Prometheus. docs/operations/monitoring.md has the jobs that they need.
 #
 # A takeover moves the scheduler's metrics to another instance, with a gap. Aggregating them by service over the last
-# 3 minutes keeps an alert pending or firing through it.
+# 3 minutes keeps an alert pending or firing through it. No alert fires for the members of a cluster that an operator has stopped.
 groups:
   - name: etcd
     rules:
@@ -9,6 +9,7 @@ groups:
         expr: |
           min by (service) (last_over_time(etcd_scheduler_healthy_voters[3m]))
             < max by (service) (last_over_time(etcd_scheduler_members[3m]))
+          unless on (service) max by (service) (last_over_time(etcd_scheduler_stopped[3m])) == 1
         for: 10m
         labels:
           severity: warning
@@ -23,6 +24,7 @@ groups:
             max by (service) (etcd_server_has_leader)
             or max by (service) (etcd_scheduler_has_leader and etcd_scheduler_active == 1)
           ) == 0
+          unless on (service) max by (service) (last_over_time(etcd_scheduler_stopped[3m])) == 1
         for: 1m
         labels:
           severity: critical
@@ -50,7 +52,9 @@ groups:
 
       # A service that never had a backup has the time 0.
       - alert: EtcdNoNewBackup
-        expr: time() - max by (service) (last_over_time(etcd_scheduler_newest_backup_timestamp_seconds[3m])) > 2 * 86400
+        expr: |
+          time() - max by (service) (last_over_time(etcd_scheduler_newest_backup_timestamp_seconds[3m])) > 2 * 86400
+          unless on (service) max by (service) (last_over_time(etcd_scheduler_stopped[3m])) == 1
         for: 10m
         labels:
           severity: warning
@@ -196,6 +200,7 @@ groups:
             max by (service) (last_over_time(etcd_scheduler_members[3m]))
             or group by (service) (up{job=~"etcd|etcd-scheduler"})
           )
+          unless on (service) max by (service) (last_over_time(etcd_scheduler_stopped[3m])) == 1
         for: 10m
         labels:
           severity: warning

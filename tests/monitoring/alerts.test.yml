@@ -40,6 +40,22 @@ tests:
         eval_time: 30m
         exp_samples: []
 
+  - name: a stopped cluster raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd-scheduler", service="s", instance="a"}', values: 1x30}
+      - {series: 'etcd_scheduler_active{job="etcd-scheduler", service="s", instance="a"}', values: 1x30}
+      - {series: 'etcd_scheduler_stopped{job="etcd-scheduler", service="s", instance="a"}', values: 1x30}
+      - {series: 'etcd_scheduler_members{job="etcd-scheduler", service="s", instance="a"}', values: 3x30}
+      - {series: 'etcd_scheduler_healthy_voters{job="etcd-scheduler", service="s", instance="a"}', values: 0x30}
+      - {series: 'etcd_scheduler_has_leader{job="etcd-scheduler", service="s", instance="a"}', values: 0x30}
+      - {series: 'etcd_scheduler_newest_backup_timestamp_seconds{job="etcd-scheduler", service="s", instance="a"}', values: -999999x30}
+      - {series: 'up{job="etcd", service="s", pod="etcd-0", instance="m0"}', values: 0x30}
+    promql_expr_test:
+      - expr: sum without (alertstate) (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30m
+        exp_samples: []
+
   - name: outdated targets of a replaced and a scaled-in member raise no alert
     interval: 1m
     input_series:

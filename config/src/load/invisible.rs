@@ -44,7 +44,7 @@ mod tests {
             ),
             ("{\"etcd\u{200b}\": {\"quota\": 100}}", "U+200B"),
             ("{\"etcd\": {\"quo\u{200b}ta\": 100}}", "U+200B"),
-            (r#"{"node": {"count": 0}}"#, "operations/shut-down.md"),
+            (r#"{"node": {"count": 0}}"#, "run `stop`"),
         ] {
             let error =
                 GivenOptions::parse(file.as_bytes(), &Origin::Request).unwrap_err();

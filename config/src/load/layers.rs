@@ -286,8 +286,7 @@ impl Reading {
             _ if read(Spelling::Text).is_some() => ", without quotes".to_owned(),
             Some(number) => format!("; did you mean {number}?"),
             None if name == "node.count" && text_of(json).as_deref() == Some("0") => {
-                ". To stop all members, see operations/shut-down.md in the manual"
-                    .to_owned()
+                ". To stop all members, run `stop`".to_owned()
             }
             None => {
                 let hint = json.as_str().and_then(invisible::hint);

@@ -149,6 +149,18 @@ pub struct ClusterStatus {
     pub since_ms: Option<u64>,
     /// Why its bootstrap was abandoned, if it was.
     pub why: Option<String>,
+    /// It is set from an operator's `stop` until the next `start`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<Stopped>,
+}
+
+/// An operator's stop of all members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Stopped {
+    /// When the members were told to stop.
+    pub since_ms: u64,
+    /// The operator.
+    pub by: String,
 }
 
 /// The lifecycle state of the cluster.

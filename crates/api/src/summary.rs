@@ -4,6 +4,7 @@ mod details;
 mod first_line;
 
 use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
 
 use etcd_conditions::{Category, Code, Condition, Progress, Severity, Subject, Verdict};
 
@@ -115,6 +116,9 @@ impl ServiceStatus {
         if let Some(uninstall) = of_service(&[Code::Uninstalling, Code::Uninstalled]) {
             return only(format!("{}: {uninstall}", self.service));
         }
+        if let Some(stop) = self.describe_stop() {
+            return only(stop);
+        }
         if let Some(condition) = of_service(&SAYS_ALL) {
             return only(condition.statement());
         }
@@ -184,6 +188,25 @@ impl ServiceStatus {
             activity,
             why,
         }
+    }
+
+    /// Since when and by whom the cluster is stopped. A state that is out of date may say so too, but has no such condition.
+    pub fn describe_stop(&self) -> Option<String> {
+        let stop = self.cluster.stopped.as_ref()?;
+        let word = self
+            .conditions
+            .iter()
+            .find_map(|condition| match condition.code {
+                Code::ClusterStopped => Some("Stopped"),
+                Code::ClusterStopping => Some("Stopping"),
+                _ => None,
+            })?;
+        let since = UNIX_EPOCH + Duration::from_millis(stop.since_ms);
+        Some(format!(
+            "{word} since {} by {}",
+            humantime::format_rfc3339_seconds(since),
+            stop.by
+        ))
     }
 
     /// How many members may fail, in words.

@@ -190,6 +190,8 @@ pub struct ClusterView {
     pub adopted_at_ms: Option<u64>,
     /// Whether a plan is running, which may stop a member.
     pub has_running_plan: bool,
+    /// Whether an operator has stopped it, and its members do not serve again yet. No backup is due or expires then.
+    pub is_stopped: bool,
     /// Whether it is being uninstalled.
     pub is_uninstalling: bool,
     /// The newest restore of all data.

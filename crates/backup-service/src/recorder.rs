@@ -80,9 +80,11 @@ impl Recorder {
     pub(crate) fn enabled_for(&self) -> Option<Duration> {
         let config = self.env.config();
         let current = [config.url.clone(), self.env.cluster_id()];
+        // A stopped cluster has no writes that the backup could lack.
+        let is_on = config.options.continuous && !self.env.view().is_stopped;
         let since = &mut self.state().enabled_since;
-        since.take_if(|(_, recorded)| !config.options.continuous || *recorded != current);
-        if !config.options.continuous {
+        since.take_if(|(_, recorded)| !is_on || *recorded != current);
+        if !is_on {
             return None;
         }
         let (enabled_at, _) = since.get_or_insert_with(|| (Instant::now(), current));

@@ -99,7 +99,9 @@ impl BackupSchedule {
     }
 
     pub(crate) fn timetable(&self) -> Timetable {
-        let is_active = self.env.view().is_formed && !self.repository.is_fetching();
+        let view = self.env.view();
+        let is_active =
+            view.is_formed && !view.is_stopped && !self.repository.is_fetching();
         Timetable {
             config: self.repository.config(),
             is_active,
@@ -161,9 +163,10 @@ impl BackupSchedule {
             .min(DECISION_INTERVAL)
     }
 
-    /// `None` while a backup is in progress, or a restore is about to replace the data and saves it by itself.
+    /// `None` while a backup is in progress, the cluster is stopped, or a restore is about to replace the data and saves it by itself.
     fn take_requests(&self) -> Option<TakeRequests> {
-        if self.full.is_running() || self.env.view().prepares_restore() {
+        let view = self.env.view();
+        if self.full.is_running() || view.prepares_restore() || view.is_stopped {
             return None;
         }
         let has_source = self.env.view().members.snapshot_obstacle.is_none();

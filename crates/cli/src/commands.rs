@@ -31,6 +31,7 @@ mod pods;
 mod reseed;
 mod reservations;
 mod restore;
+mod shutdown;
 mod snapshot;
 mod state;
 mod status;
@@ -127,6 +128,8 @@ pub(crate) enum Command {
     ///
     /// Keys and values of clients are not in it. Options that are secret are left out.
     Diagnostic(OutputFile),
+    Stop(shutdown::StopArgs),
+    Start(shutdown::StartArgs),
     Uninstall(uninstall::UninstallArgs),
     /// Pause pods, and show what the scheduler stores and decides.
     #[command(subcommand)]
@@ -221,6 +224,8 @@ pub(crate) async fn run(command: Command, context: &Context<'_>) -> Result<(), F
             )
             .await
         }
+        Command::Stop(args) => shutdown::stop(&args, context).await,
+        Command::Start(args) => shutdown::start(&args, context).await,
         Command::Uninstall(args) => uninstall::run(&args, context).await,
         Command::Debug(command) => debug::run(command, context).await,
         Command::Version => version::show(context.client(), output).await,

@@ -130,6 +130,8 @@ pub enum Action {
     SaveVolume { pod: Pod },
     /// `plan resume decommission --discard-unsaved`
     DiscardVolumes { pod: Pod },
+    /// `start`
+    StartCluster,
     /// One of another release.
     #[serde(other)]
     Unknown,
@@ -274,6 +276,7 @@ impl Action {
             Action::SetOptions { options } => {
                 Cli(format!("update start{}", settings(options)))
             }
+            Action::StartCluster => Cli("start".to_owned()),
             Action::RestoreState => Cli("state restore".to_owned()),
             Action::IgnoreState => Cli("state ignore".to_owned()),
             Action::MarkFilesKept => Cli("state kept".to_owned()),

@@ -190,6 +190,8 @@ codes! {
     CaExpired = "ca_expired", Some(Serious), Degraded, Health, "The CA of a member's certificate has expired, so no new client connects", Has("an expired CA");
     Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional) => Operator, "The service was uninstalled", Is("uninstalled");
     Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")) => AfterGrace(180), "The service is being uninstalled", Is("being uninstalled");
+    ClusterStopped = "cluster_stopped", Some(Info), Down, Waiting(Exceptional) => Operator, "An operator has stopped all members", Is("stopped");
+    ClusterStopping = "cluster_stopping", Some(Info), Down, Waiting(Working("stopping")) => AfterGrace(60), "An operator is stopping all members", Is("stopping");
     NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional) => Operator, "The state store does not respond", Is("waiting for the state store");
     NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The members of an earlier service have not been taken over yet", Is("waiting to take over an earlier service");
     NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending) => Operator, "The scheduler has no connection to a Mesos master", Is("disconnected from the Mesos master");
@@ -257,6 +259,7 @@ codes! {
     Subscribing = "subscribing", Some(Info), Healthy, Health, "The scheduler has just started, and connects to a Mesos master", Is("connecting to a Mesos master");
     MemberChanging = "member_changing", Some(Info), Changing, Health, "A member starts, stops, joins, leaves or has not been checked yet", Is("starting, stopping, joining or leaving");
     AbandoningBirth = "abandoning_birth", Some(Info), Healthy, Waiting(Working("stopping")) => AfterGrace(60), "All members stop, for a restore or a new bootstrap", Is("waiting for a new cluster to be bootstrapped");
+    PreparingStop = "preparing_stop", Some(Info), Changing, Waiting(Working("taking a backup")) => BySize(180), "A backup is taken before all members stop", Is("being backed up before its stop");
     BeforeAnotherEtcd = "before_another_etcd", Some(Info), Healthy, Waiting(Working("preparing the upgrade")) => BySize(180), "A precondition of an etcd upgrade, such as its backup, is not met yet", Is("preparing for another etcd version");
     CollectingOffers = "collecting_offers", Some(Info), Healthy, Waiting(Working("finding an agent")) => Fixed(120), "More offers are awaited briefly, for a better placement", Is("waiting for more offers");
     ComparingVolumes = "comparing_volumes", Some(Info), Healthy, Waiting(Working("comparing volumes")) => BySize(180), "The volumes with the newest data are being determined", Is("looking for the volumes with the newest data");

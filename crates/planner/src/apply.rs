@@ -6,7 +6,9 @@ use crate::changes::lifecycle::{adoption, comparison, rebuild, switching};
 use crate::changes::restore::saving;
 use crate::changes::update::trial;
 use crate::changes::volumes::{export, readers, save};
-use crate::changes::{defragment, replacement, restore, uninstall, verification};
+use crate::changes::{
+    defragment, replacement, restore, shutdown, uninstall, verification,
+};
 use crate::commands::client_impact;
 use crate::health::history;
 use crate::model::Model;
@@ -276,6 +278,9 @@ impl Model {
         };
         retries::record_outcome(self, &in_flight.effect, &outcome);
         defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
+        if let Effect::BackUpBeforeStop { since } = in_flight.effect {
+            shutdown::record_backup(self, since, &outcome);
+        }
         let Outcome::Failed { why } = outcome else {
             if in_flight.effect == Effect::TearDown {
                 uninstall::note_framework_removed(&mut self.state, self.clock);
@@ -330,6 +335,7 @@ impl Model {
             | Effect::Disarm { .. }
             | Effect::MoveLeader { .. }
             | Effect::TakeSnapshot { .. }
+            | Effect::BackUpBeforeStop { .. }
             | Effect::EnableDowngrade { .. }
             | Effect::CancelDowngrade
             | Effect::Defragment { .. }

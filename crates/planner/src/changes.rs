@@ -19,6 +19,7 @@ pub mod restore;
 pub(crate) mod rolling_restart;
 pub mod rollout;
 pub(crate) mod rotate_ca;
+pub mod shutdown;
 pub(crate) mod switch_tls;
 pub(crate) mod uninstall;
 pub(crate) mod update;
@@ -65,15 +66,19 @@ pub(crate) fn is_due(
 
 /// All pods that must be restarted now, each for the first plan that wants it.
 pub(crate) fn all_due(draft: &Draft<'_>) -> Vec<Due> {
-    let due = draft.state.slots().names().filter_map(|pod| {
-        let mut plans = PlanName::ALL.into_iter();
-        let plan = plans.find(|plan| is_due(draft.model, &draft.state, *plan, pod))?;
-        Some(Due {
-            pod,
-            plan,
-            procedure: of(plan),
-        })
-    });
+    let pods = draft.state.slots().names();
+    let due = pods
+        .filter(|pod| !shutdown::starts_unchanged(draft, *pod))
+        .filter_map(|pod| {
+            let mut plans = PlanName::ALL.into_iter();
+            let plan =
+                plans.find(|plan| is_due(draft.model, &draft.state, *plan, pod))?;
+            Some(Due {
+                pod,
+                plan,
+                procedure: of(plan),
+            })
+        });
     due.collect()
 }
 

@@ -33,6 +33,9 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
     } else if draft.service_waiting.is_none() {
         draft.service_waiting = service_fault(draft.model);
     }
+    if draft.state.is_stopped() {
+        return;
+    }
     if let Some((pod, _)) = launch_config::failed(draft.model, &draft.state)
         && draft.status(pod).is_serving()
         && let Some(failure) = draft.slot(pod).update_failure().cloned()

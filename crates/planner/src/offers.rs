@@ -123,6 +123,13 @@ fn were_declined_for_other_needs(draft: &Draft<'_>) -> bool {
 }
 
 fn appetite(draft: &Draft<'_>) -> Appetite {
+    if draft.state.is_stopped() {
+        return if verification::wants_offers(draft) {
+            Appetite::AnyAgent
+        } else {
+            Appetite::Nothing
+        };
+    }
     let mut appetite = Appetite::Nothing;
     for index in draft.slot_names() {
         appetite = appetite.max(appetite_of_pod(draft, index));

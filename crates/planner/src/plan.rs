@@ -7,7 +7,7 @@ use crate::changes::update::rolling;
 use crate::changes::volumes::readers;
 use crate::changes::{
     self, authentication, corruption, decommission, defragment, downgrade, pause,
-    planned_maintenance, replacement, restart, rotate_ca, uninstall, update,
+    planned_maintenance, replacement, restart, rotate_ca, shutdown, uninstall, update,
     verification,
 };
 use crate::commands::{finished, operations};
@@ -67,6 +67,10 @@ fn decide(draft: &mut Draft<'_>) {
         hold(draft, WaitingReason::NotAdopted { why });
         return;
     }
+    if model.state.is_stopped() {
+        shutdown::keep_stopped(draft);
+        return offers::settle(draft);
+    }
     stopping::kill_strays(draft);
     if is_uninstalled {
         uninstall::remove_service(draft);
@@ -75,9 +79,11 @@ fn decide(draft: &mut Draft<'_>) {
         release_resources(draft);
         recover_cluster(draft);
         continue_started_work(draft);
-        replace_members(draft);
-        restart_members(draft);
-        maintain_databases(draft);
+        if !shutdown::back_up(draft) {
+            replace_members(draft);
+            restart_members(draft);
+            maintain_databases(draft);
+        }
         use_offers(draft);
         explain::explain(draft);
     }
@@ -123,6 +129,7 @@ fn update_state(draft: &mut Draft<'_>) {
     bootstrap::review_attempt(draft);
     ended_launches::note_healthy_pods(draft);
     finished::forget_completed(draft);
+    shutdown::finish_start(draft);
 }
 
 /// Before any offer is taken for a member, which may need what is released here.

@@ -62,6 +62,12 @@ pub enum WaitingReason {
     },
     #[error("{}", self.explanation())]
     Uninstalled { left_behind: Vec<Hostname> },
+    #[error("taking a backup before all members stop")]
+    BackingUpBeforeStop,
+    #[error("the cluster is stopping: waiting for {} to stop", listed(.pods))]
+    StoppingCluster { pods: Vec<SlotName> },
+    #[error("{}", self.explanation())]
+    ClusterStopped { by: String },
     /// The agents of the Mesos cluster can never hold all members.
     #[error("cannot be placed: {why}{}", refusal::after("; ", .refusals))]
     CannotBePlaced {
@@ -345,7 +351,7 @@ fn times(failures: &u32) -> String {
     }
 }
 
-fn listed(items: &[impl ToString]) -> String {
+pub(crate) fn listed(items: &[impl ToString]) -> String {
     let names: Vec<String> = items.iter().map(ToString::to_string).collect();
     names.join(", ")
 }

@@ -83,6 +83,7 @@ async fn create(
     if let Some(label) = &label {
         validate_label(label).map_err(Refused::bad_request)?;
     }
+    state.require_members()?;
     if request.dry_run {
         return backup_previews::create(&state, &by, label);
     }

@@ -111,8 +111,10 @@ fn questions(
         .collect();
     let mut faults = faults.iter();
     let is_degraded = faults.clone().any(Condition::fails_health_check);
-    let waits_for_user = faults
-        .any(|fault| fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code))
+    let waits_for_user = published.state.is_stopped()
+        || faults.any(|fault| {
+            fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code)
+        })
         || published
             .status
             .plans

@@ -248,6 +248,7 @@ async fn usage(
     Authorized(request): Authorized<GetUsage>,
     State(state): State<ApiState>,
 ) -> Answer {
+    state.require_members()?;
     let depth = request
         .depth
         .try_into()
@@ -268,6 +269,7 @@ async fn restore(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
+    state.require_members()?;
     // An empty variable in a script must not mean all keys.
     let prefixes = &request.prefix;
     if prefixes.iter().any(String::is_empty) || prefixes.is_empty() != request.all_keys {

@@ -20,6 +20,7 @@ pub(crate) fn routes() -> Routes {
 }
 
 async fn begin(_: Authorized<BeginMigration>, State(state): State<ApiState>) -> Answer {
+    state.require_members()?;
     record(&state, true).await
 }
 

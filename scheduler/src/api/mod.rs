@@ -57,6 +57,7 @@ mod reservations;
 mod retained_volumes;
 pub(crate) mod routes;
 pub(crate) mod shared_answer;
+mod shutdown;
 pub(crate) mod snapshot;
 mod state;
 pub(crate) mod state_copies;
@@ -71,6 +72,7 @@ use access::Access;
 pub(crate) use authorized::Authorized;
 use etcd_config::Options;
 use etcd_planner::Model;
+use etcd_planner::commands::judging::{ClusterStopped, CommandRefusal};
 use etcd_planner::status::{SchedulerFacts, Status};
 use mesos_v1::OperatorClient;
 use refusal::Refusal;
@@ -206,6 +208,15 @@ impl ApiState {
         self.backups.create(&by.to_string(), label).await
     }
 
+    /// Refuses a request that needs members while an operator has stopped them.
+    pub(crate) fn require_members(&self) -> Result<(), CommandRefusal> {
+        let published = self.published.borrow();
+        match ClusterStopped::of(&published.state) {
+            Some(stopped) if published.state.is_stopped() => Err(stopped.into()),
+            _ => Ok(()),
+        }
+    }
+
     /// The latest cluster state, without the answers of members that have expired since.
     pub(crate) fn published(&self) -> Arc<Published> {
         freshness::current(&self.published)
@@ -226,6 +237,7 @@ impl ApiState {
 pub(crate) fn routes(web_ui: Routes) -> Routes {
     programs()
         .merge(commands::routes())
+        .merge(shutdown::routes())
         .merge(agents::routes())
         .merge(plans::routes())
         .merge(pods::routes())

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use etcd_api::ServiceStatus;
 use etcd_api::requests::service::GetStatus;
+use etcd_api::status::Stopped;
 use etcd_api::status::{
     ClusterState, ClusterStatus, Leader, MemberHealth, MemberState, MesosState,
     MesosStatus, PlanSummary, PodFailures, PodStatus, Role, SnapshotFile,
@@ -142,6 +143,10 @@ fn cluster_status(cluster: &Cluster) -> ClusterStatus {
         cluster_id: cluster.reported_id().map(|id| id.to_string()),
         since_ms: cluster.since().map(|since| since.0),
         why: cluster.why_stopping().map(str::to_owned),
+        stopped: cluster.stopped().map(|stop| Stopped {
+            since_ms: stop.since.0,
+            by: stop.by.clone(),
+        }),
     }
 }
 

@@ -39,6 +39,7 @@ async fn create(
     State(state): State<ApiState>,
     body: Body,
 ) -> Answer {
+    state.require_members()?;
     let body = axum::body::to_bytes(body, BODY_LIMIT_BYTES).await.ok();
     let nodes = body.and_then(|body| serde_json::from_slice::<Vec<V2Node>>(&body).ok());
     let nodes = nodes

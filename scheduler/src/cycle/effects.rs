@@ -37,6 +37,9 @@ use crate::told::metrics::Metrics;
 use etcd_backup_service::{BackupError, BackupService};
 use etcd_planner::model::state::SnapshotTaken;
 
+/// How long a stop waits for the continuous backup to catch up. The volumes have all writes in any case.
+const STOP_WAITS_FOR: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// How long etcd is asked to agree on a change of members. It gives up itself
 /// after seven seconds and then says why.
 const MEMBERSHIP_LIMIT: Duration = Duration::from_secs(10);
@@ -261,6 +264,7 @@ pub(crate) fn mesos_call(
         | Effect::Defragment { .. }
         | Effect::Compact { .. }
         | Effect::TakeSnapshot { .. }
+        | Effect::BackUpBeforeStop { .. }
         | Effect::PrepareRestore { .. }
         | Effect::EnableDowngrade { .. }
         | Effect::CancelDowngrade
@@ -480,6 +484,11 @@ pub(crate) async fn ask_backups(
                     at: crate::state::clock::monotonic(),
                 })
             })
+        }
+        Effect::BackUpBeforeStop { .. } => {
+            let taken = backups.create_before_stop().await;
+            backups.flush_changes(STOP_WAITS_FOR).await;
+            taken.map(|()| Event::Tick)
         }
         Effect::PrepareRestore {
             backup,

@@ -423,7 +423,9 @@ impl EventLoop {
         let metrics = self.wiring.metrics.clone();
         let is_of_backups = matches!(
             effect,
-            Effect::TakeSnapshot { .. } | Effect::PrepareRestore { .. }
+            Effect::TakeSnapshot { .. }
+                | Effect::BackUpBeforeStop { .. }
+                | Effect::PrepareRestore { .. }
         );
         if is_of_backups {
             let backups = Arc::clone(&self.wiring.backups);

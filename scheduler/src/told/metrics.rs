@@ -421,6 +421,11 @@ fn gauges(published: &Published) -> Registry {
         published.status.health.healthy.len(),
     );
     level(
+        "stopped",
+        "Whether an operator has stopped the cluster",
+        published.state.is_stopped().into(),
+    );
+    level(
         "has_leader",
         "Whether the cluster has a leader",
         published.status.health.leader.is_some().into(),

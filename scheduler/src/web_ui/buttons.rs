@@ -8,6 +8,7 @@ use etcd_api::requests::plans::ControlPlan;
 use etcd_api::requests::pods::{
     CancelReplacement, PausePod, ReplacePod, ResetPod, RestartPod, ResumePod,
 };
+use etcd_api::requests::service::StartCluster;
 use etcd_api::requests::{ApiRequest, Scope, parameters};
 use etcd_conditions::Pod;
 use etcd_planner::model::offer::Hostname;
@@ -146,6 +147,10 @@ impl Action {
                     .with_flags(restore_command(on), RESTORE_FLAGS)
                     .with_risk("All current data is replaced by that of the backup. Later writes are lost.")
             }
+            "start-cluster" => Self::like::<StartCluster>(
+                "Start the cluster".to_owned(),
+                Command::StartCluster,
+            ),
             "back-up" => Self::like::<CreateBackup>("Back up".to_owned(), None),
             _ => return None,
         })

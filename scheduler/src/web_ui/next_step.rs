@@ -75,6 +75,7 @@ fn way_to(action: &Action, scope: Scope) -> Option<Markup> {
         }
         Action::ResumePod { pod } => ("resume", pod.to_string()),
         Action::RestartPod { pod } => ("restart", pod.to_string()),
+        Action::StartCluster => ("start-cluster", String::new()),
         Action::FreeSpace => ("free-space", String::new()),
         Action::Plan {
             command: PlanCommand::Resume,

@@ -118,6 +118,7 @@ fn safety(
             .iter()
             .all(|notice| notice.severity < Severity::Serious);
     let (tone, word) = match Verdict::of(conditions) {
+        Verdict::Down if status.describe_stop().is_some() => ("idle", "Stopped"),
         Verdict::Healthy if is_safe => ("good", "Healthy"),
         Verdict::Healthy => ("busy", "At risk"),
         Verdict::Degraded => ("busy", "Degraded"),

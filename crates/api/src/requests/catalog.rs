@@ -56,6 +56,8 @@ fn list() -> Vec<RequestInfo> {
         RequestInfo::of::<service::GetEndpoint>(),
         RequestInfo::of::<service::ListEvents>(),
         RequestInfo::of::<service::GetDiagnostic>(),
+        RequestInfo::of::<service::StopCluster>(),
+        RequestInfo::of::<service::StartCluster>(),
         RequestInfo::of::<service::Uninstall>(),
         RequestInfo::of::<service::GetMetrics>(),
         RequestInfo::of::<service::GetPrometheusMetrics>(),

@@ -215,6 +215,68 @@ impl ApiRequest for Uninstall {
     type Response = Message;
 }
 
+/// Stop all members, and keep their data.
+///
+/// A backup is taken first. The reservations and volumes stay, and nothing is launched or replaced until `start`.
+#[derive(Clone, Debug, Default, Args, Serialize, Deserialize, JsonSchema)]
+pub struct StopCluster {
+    /// Stop even if the backup fails or a voter is down.
+    #[arg(long)]
+    #[serde(default)]
+    pub force: bool,
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl ApiRequest for StopCluster {
+    const ROUTE: Route = Route::post(
+        "/v1/cluster/stop",
+        Scope::Write,
+        &[
+            json::<Message>(
+                "200",
+                "Accepted. The operation fails, and no member stops, if the backup fails.",
+            ),
+            problem(
+                "409",
+                "Another operation changes the members, or a voter is down.",
+            ),
+        ],
+    );
+    type Response = Message;
+}
+
+/// Start the members of a stopped cluster on their own volumes.
+///
+/// Clients are served once a majority is back. Options that have changed meanwhile are rolled out after that.
+#[derive(Clone, Debug, Default, Args, Serialize, Deserialize, JsonSchema)]
+pub struct StartCluster {
+    /// Show what would be done, and change nothing.
+    #[arg(long)]
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl ApiRequest for StartCluster {
+    const ROUTE: Route = Route::post(
+        "/v1/cluster/start",
+        Scope::Operate,
+        &[
+            json::<Message>(
+                "200",
+                "Accepted. The message names the hosts that are missing.",
+            ),
+            problem(
+                "409",
+                "The scheduler's state is out of date, or the service is being uninstalled.",
+            ),
+        ],
+    );
+    type Response = Message;
+}
+
 /// Metrics, as Codahale's JSON.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GetMetrics {}

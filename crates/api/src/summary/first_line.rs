@@ -54,6 +54,10 @@ impl ServiceStatus {
             condition: None,
             plan: plan.map(|plan| plan.name.clone()),
         };
+        if self.describe_stop().is_some() {
+            line.text = health;
+            return line;
+        }
         let word = match verdict {
             Verdict::Healthy => {
                 line.text = self.headline();

@@ -58,6 +58,11 @@ impl Repository {
                 )
             });
         }
+        if self.env.view().is_stopped {
+            requests
+                .delete
+                .take_if(|request| matches!(request, DeleteRequest::Expired { .. }));
+        }
         if requests.delete.is_none() {
             return decide(&self.catalog(), &requests, &Pins::default());
         }

@@ -55,6 +55,18 @@ impl BackupService {
         Ok(stored)
     }
 
+    /// Takes a backup before an operator stops all members.
+    pub async fn create_before_stop(&self) -> Result<(), BackupError> {
+        let request = BackupRequest {
+            verify: false,
+            ..BackupRequest::regular("the stop of the cluster")
+        };
+        self.full.preempt().await;
+        self.full.submit(request)?.result().await?;
+        self.env.persist().await;
+        Ok(())
+    }
+
     /// Stores a snapshot as a backup. With `is_plain_copy`, the upload is a copy of `member/snap/db`.
     pub async fn import(
         &self,

@@ -4,7 +4,9 @@ use etcd_launch::SlotName;
 
 use crate::changes::lifecycle::{reseed, switching};
 use crate::changes::volumes::{release, save};
-use crate::changes::{agents, defragment, pause, replacement, restart, uninstall};
+use crate::changes::{
+    agents, defragment, pause, replacement, restart, shutdown, uninstall,
+};
 use crate::commands::{operations, plan_commands};
 use crate::model::Model;
 use crate::model::command::Command;
@@ -59,6 +61,10 @@ impl Model {
                 };
                 defragment::ask(&mut self.state, &request, now);
             }
+            Command::StopCluster { force } => {
+                shutdown::request_stop(&mut self.state, by, force, now)
+            }
+            Command::StartCluster => shutdown::request_start(&mut self.state, now),
             Command::Uninstall {
                 skip_lost_agents, ..
             } => uninstall::ask(&mut self.state, by, skip_lost_agents, now),

@@ -41,6 +41,7 @@ fn call_of(effect: &Effect) -> Option<Call> {
         // Their procedures give up after a few attempts, and say why.
         Effect::Defragment { .. }
         | Effect::Compact { .. }
+        | Effect::BackUpBeforeStop { .. }
         | Effect::PrepareRestore { .. }
         | Effect::VerifyBackup { .. }
         | Effect::MoveLeader { .. } => return None,

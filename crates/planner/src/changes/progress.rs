@@ -103,6 +103,7 @@ pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
 pub(crate) fn needs_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
     plan_order::plan_of(&model.state, pod) == PlanName::Recovery
         && !is_at_rest(model, pod)
+        && !model.state.is_stopped()
 }
 
 /// A leaving member counts for its successor, and an operator may have forced the pod's recovery to complete.

@@ -9,13 +9,14 @@ use crate::changes::defragment::{self, MaintenanceRefusal};
 use crate::changes::pause::{self, PauseRefusal};
 use crate::changes::replacement::{CancelRefusal, ReplaceRefusal};
 use crate::changes::restore::{self, RestoreRefusal};
+use crate::changes::shutdown::{self, StopError};
 use crate::changes::volumes::save::{self, SaveError};
 use crate::changes::volumes::{ReleaseError, release};
 use crate::changes::{replacement, restart};
 use crate::commands::client_impact;
 use crate::commands::operations::in_the_way::{self, RunningRestore};
 use crate::commands::plan_commands::{self, PlanRefusal};
-use crate::health::assess;
+use crate::health::{assess, other_clusters};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 pub use crate::model::command::Command;
@@ -23,7 +24,8 @@ use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, ReplaceCause, ReplaceOptions, TargetId,
+    MaintenanceRequest, NewPlace, PersistedState, ReplaceCause, ReplaceOptions,
+    ShutdownStage, TargetId,
 };
 use crate::waiting::WouldLoseQuorum;
 
@@ -54,7 +56,8 @@ impl Command {
                 return Err(CommandRefusal::OtherService(own_name));
             }
             // A save has its own refusal during an uninstall.
-            Command::Uninstall { .. } | Command::SaveVolumes { .. } => {}
+            Command::SaveVolumes { .. } if model.state.uninstall().is_some() => {}
+            Command::Uninstall { .. } => {}
             Command::FreeReservation { id, .. } if may_be_ours(model, id) => {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
@@ -62,6 +65,11 @@ impl Command {
             Command::FreeReservation { .. } => return Ok((Event::Tick, None)),
             _ if model.state.uninstall().is_some() => {
                 return Err(CommandRefusal::Uninstalled);
+            }
+            _ if needs_members(&self)
+                && let Some(stopped) = ClusterStopped::of(&model.state) =>
+            {
+                return Err(stopped.into());
             }
             Command::MayDeleteHost { host } => {
                 agents::judge_deletion(model, host)?;
@@ -80,6 +88,37 @@ impl Command {
     }
 }
 
+/// Whether a command has to wait until a stopped cluster has been started.
+fn needs_members(command: &Command) -> bool {
+    !matches!(
+        command,
+        Command::StopCluster { .. }
+            | Command::StartCluster
+            | Command::ChangeTarget { .. }
+            | Command::AnnounceUpdate(_)
+            | Command::AwaitTarget
+    )
+}
+
+/// The refusal of whatever needs members, from an operator's `stop` until the next `start`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{by} has stopped the cluster. Run `start` first")]
+pub struct ClusterStopped {
+    /// The operator.
+    pub by: String,
+}
+
+impl ClusterStopped {
+    /// It is `None` unless the cluster is stopped, or about to be.
+    #[must_use]
+    pub fn of(state: &PersistedState) -> Option<Self> {
+        let shutdown = state.cluster().shutdown()?;
+        (shutdown.stage != ShutdownStage::Starting).then(|| ClusterStopped {
+            by: shutdown.by.clone(),
+        })
+    }
+}
+
 /// Adds to a refusal the operation that has caused it.
 fn name_operation(
     model: &Assessment<'_>,
@@ -95,6 +134,7 @@ fn name_operation(
                 | R::Pause(_, PauseRefusal::NotFormed)
                 | R::Maintain(MaintenanceRefusal::NotFormed)
                 | R::Restore(RestoreRefusal::UnderWay(_))
+                | R::Stop(StopError::NotFormed)
         ) || matches!(refusal, R::Agent(AgentRefusal::Stays { .. }))
             && !state.cluster().is_formed();
     if needs_formed_cluster && let Some(restore) = in_the_way::restore(state) {
@@ -111,6 +151,11 @@ fn name_operation(
         )
         | R::CannotRestart(pod, restart::RestartError::Futile { .. })
         | R::Pause(pod, PauseRefusal::Leaving) => changing(*pod),
+        R::Stop(
+            StopError::OtherOperation
+            | StopError::MemberChanging(_)
+            | StopError::VotersDown(_),
+        ) => in_the_way::of_shutdown(state),
         R::Agent(AgentRefusal::NotItsTurn(cause)) => in_the_way::of_cause(model, cause),
         R::Restart(_, cost)
         | R::Replace(_, ReplaceRefusal::WouldLoseQuorum(cost))
@@ -247,6 +292,19 @@ fn judge(
         Command::Reseed { pod, fenced } => {
             restore::judge_member(model, *pod, fenced)?;
         }
+        Command::StopCluster { force } => {
+            let said = shutdown::validate_stop(model, *force)?;
+            if !model.state.is_stopped()
+                && in_the_way::of_shutdown(&model.state).is_some()
+            {
+                return Err(StopError::OtherOperation.into());
+            }
+            return Ok(Some(said));
+        }
+        Command::StartCluster if other_clusters::is_state_outdated(model) => {
+            return Err(R::OutdatedState);
+        }
+        Command::StartCluster => return Ok(Some(shutdown::describe_start(model))),
         Command::DiscardKeptData => {
             let said = match model.state.unsaved().next() {
                 Some(_) => "The members delete the data from before the restore.",
@@ -374,6 +432,17 @@ pub enum CommandRefusal {
     /// A backup that cannot be restored now.
     #[error("Cannot restore data: {0}")]
     Restore(#[from] RestoreRefusal),
+    /// A cluster that cannot be stopped now.
+    #[error("Cannot stop the cluster: {0}")]
+    Stop(#[from] StopError),
+    /// The command needs members, and an operator has stopped them.
+    #[error("Nothing was changed: {0}")]
+    Stopped(#[from] ClusterStopped),
+    /// A start would take the members that run for stray tasks, and kill them.
+    #[error(
+        "Nothing was started: members run that the scheduler's state does not know. Follow the next step of `status`"
+    )]
+    OutdatedState,
     /// Retained volumes that cannot be released.
     #[error("Nothing is released: {0}")]
     Release(#[from] ReleaseError),
@@ -431,9 +500,7 @@ impl CommandRefusal {
 /// Whoever pauses a second member may want to stop them all.
 fn shutdown_hint(refusal: &PauseRefusal) -> &'static str {
     match refusal {
-        PauseRefusal::WouldLoseQuorum(_) => {
-            ". To stop all members, see operations/shut-down.md in the manual"
-        }
+        PauseRefusal::WouldLoseQuorum(_) => ". To stop all members, run `stop`",
         PauseRefusal::NotFormed | PauseRefusal::Leaving => "",
     }
 }

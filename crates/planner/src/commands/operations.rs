@@ -127,6 +127,9 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
         Command::ChangeTarget { id, options, .. } => update(id, options.clone()),
         Command::AwaitTarget => update(before.target(), Default::default()),
         Command::AnnounceUpdate(options) => Goal::AnnouncedUpdate(options.clone()),
+        Command::StopCluster { .. } => Goal::StopCluster,
+        Command::StartCluster if before.cluster().shutdown().is_none() => Goal::Stored,
+        Command::StartCluster => Goal::StartCluster,
         Command::Uninstall { .. } => Goal::Uninstall,
         Command::SaveVolumes { pod } => Goal::SaveVolumes(*pod),
         Command::TellPlan { .. }
@@ -172,6 +175,17 @@ fn interruption(
     match (&earlier.goal, goal) {
         (Goal::Uninstall | Goal::Job | Goal::PrefixRestore { .. }, _) => None,
         (_, Goal::Uninstall) => superseded("the service is being uninstalled".to_owned()),
+        (Goal::StopCluster, Goal::StartCluster) => {
+            let cause =
+                format!("{by} has started the cluster before the stop was complete");
+            Some(OperationResult::Cancelled { by, cause })
+        }
+        (Goal::StartCluster, Goal::StopCluster) => {
+            superseded("the cluster is being stopped again".to_owned())
+        }
+        (Goal::StartCluster, Goal::Restore { .. }) => {
+            superseded("the cluster is being restored instead".to_owned())
+        }
         (Goal::Restore { .. } | Goal::Stop(PlanName::Restore), Goal::Restore { .. }) => {
             superseded("a later restore has replaced this one".to_owned())
         }

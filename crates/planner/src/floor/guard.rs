@@ -37,6 +37,8 @@ pub(super) enum StopGround {
     /// A restore or another bootstrap replaces the cluster.
     ClusterEnding,
     Uninstall,
+    /// An operator stops the whole cluster, which ends the quorum on purpose.
+    Shutdown,
     /// An earlier permit is in the state.
     AlreadyStopping,
     /// The task is no pod's, and no member of a cluster that may be the current one.
@@ -184,6 +186,8 @@ pub(super) fn unconditional_permit(
         StopGround::ClusterEnding
     } else if state.uninstall().is_some() {
         StopGround::Uninstall
+    } else if state.is_stopped() {
+        StopGround::Shutdown
     } else if slot.is_told_to_stop() {
         StopGround::AlreadyStopping
     } else if slot.running().is_none_or(|launch| launch.paused) {

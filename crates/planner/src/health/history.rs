@@ -290,10 +290,15 @@ pub(crate) fn record_pass(model: &mut Model) {
         // A restored cluster has the users of its backup.
         model.observed.authentication.state = None;
     }
+    // A stop is no outage, and what has failed before it starts afresh.
+    let is_stopped = state.is_stopped();
+    if is_stopped {
+        model.observed.without_quorum_since = None;
+    }
     model
         .observed
         .failed_pods
-        .retain(|pod| is_formed && state.slots().has(*pod));
+        .retain(|pod| is_formed && !is_stopped && state.slots().has(*pod));
     let assessment = assess(model);
     let counting: Vec<SlotName> = model
         .pods()

@@ -44,9 +44,9 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
     let since = finding.since;
     let since = slot.down_since().map_or(since, |down| down.min(since));
     match planned::operation(model, pod, slot) {
-        Some(operation @ (Operation::Bootstrap | Operation::Pause)) => {
-            MemberStatus::OutOfService { operation }
-        }
+        Some(
+            operation @ (Operation::Bootstrap | Operation::Pause | Operation::Shutdown),
+        ) => MemberStatus::OutOfService { operation },
         Some(operation) if has_failed_before(model, pod, slot, operation) => {
             MemberStatus::Failing {
                 symptom: Symptom::Recovering(operation),

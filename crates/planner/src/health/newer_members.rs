@@ -7,6 +7,7 @@
 //!
 //! | What is known of a suspect | The state is outdated |
 //! |---|---|
+//! | The state says that the cluster is stopped, and the task began after that stop | yes |
 //! | A quorum lists its member, which the state has never had | yes |
 //! | A quorum lists no such member | no |
 //! | No quorum answers, and its own etcd or a recorded member lists such a member | yes |
@@ -78,6 +79,11 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
 
 fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     let state = &model.state;
+    if let Some(stop) = state.cluster().stopped()
+        && task.started_ms > model.to_calendar(stop.since).0
+    {
+        return true;
+    }
     let own = task.answer.as_ref();
     let own = own.filter(|answer| answer.cluster_id == task.cluster_id);
     let is_its = |member: &MemberSeen| match own {

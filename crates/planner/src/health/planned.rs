@@ -10,7 +10,9 @@ use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
 use crate::model::member_status::{MemberStatus, Operation};
 use crate::model::observed::{MesosLink, TaskState};
-use crate::model::state::{EndKind, Launch, ReplaceCause, Slot, StopCause};
+use crate::model::state::{
+    EndKind, Launch, ReplaceCause, ShutdownStage, Slot, StopCause,
+};
 use crate::model::time::Timestamp;
 
 /// An agent has fetched the binaries, and the executor has checked the volume, within this time.
@@ -93,6 +95,9 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     if !state.cluster().is_formed() {
         return Some(Operation::Bootstrap);
     }
+    if state.is_stopped() {
+        return Some(Operation::Shutdown);
+    }
     if model.is_unreachable(pod) || state.volume_fault(pod).is_some() {
         return None;
     }
@@ -168,6 +173,11 @@ pub(crate) fn is_stop_overdue(model: &Model, pod: SlotName) -> bool {
 fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     if !slot.membership().has_vote() {
         return slot.failures().in_a_row == 0;
+    }
+    if let Some(start) = model.state.cluster().shutdown_at(ShutdownStage::Starting)
+        && slot.last_end().is_none_or(|end| end.at <= start.since)
+    {
+        return is_recent(model, start.since, LAUNCHED_WITHIN);
     }
     let Some(end) = slot.last_end() else {
         return slot

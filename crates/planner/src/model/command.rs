@@ -120,6 +120,13 @@ pub enum Command {
         /// Its agent.
         host: Hostname,
     },
+    /// Stop all members, and keep everything.
+    StopCluster {
+        /// Whether they stop although the backup fails or a voter is down.
+        force: bool,
+    },
+    /// Launch the members of a stopped cluster again.
+    StartCluster,
     /// Remove the whole service.
     Uninstall {
         /// The name of the service, so that nobody removes another one by mistake.
@@ -193,6 +200,8 @@ impl Command {
             | Command::DrainAgent { .. }
             | Command::MayDeleteHost { .. }
             | Command::FreeReservation { .. }
+            | Command::StopCluster { .. }
+            | Command::StartCluster
             | Command::Uninstall { .. }
             | Command::AwaitTarget
             | Command::AnnounceUpdate(_)
@@ -290,6 +299,11 @@ impl fmt::Display for Command {
             Command::FreeReservation { id, host } => {
                 write!(f, "free reservation {id} on agent {host}")
             }
+            Command::StopCluster { force: false } => f.write_str("stop the cluster"),
+            Command::StopCluster { force: true } => {
+                f.write_str("stop the cluster with force")
+            }
+            Command::StartCluster => f.write_str("start the cluster"),
             Command::Uninstall { service, .. } => write!(f, "uninstall {service}"),
             Command::ChangeTarget { options, .. } | Command::AnnounceUpdate(options) => {
                 f.write_str(&describe_update(options))

@@ -194,6 +194,11 @@ pub enum Effect {
         /// The target of the update that the snapshot precedes.
         target: TargetId,
     },
+    /// Take a backup, and let the continuous backup catch up, before all members stop.
+    BackUpBeforeStop {
+        /// When the stop was asked for. A later stop needs a backup of its own.
+        since: Timestamp,
+    },
     /// Check a backup before it is restored.
     PrepareRestore {
         /// The id of the backup.
@@ -353,6 +358,7 @@ impl Effect {
             | Effect::Defragment { .. }
             | Effect::Compact { .. }
             | Effect::TakeSnapshot { .. }
+            | Effect::BackUpBeforeStop { .. }
             | Effect::PrepareRestore { .. }
             | Effect::VerifyBackup { .. }
             | Effect::EnableDowngrade { .. }
@@ -439,6 +445,7 @@ impl Effect {
             Effect::Defragment { .. } => EffectKind::Defragment,
             Effect::Compact { .. } => EffectKind::Compact,
             Effect::TakeSnapshot { .. } => EffectKind::TakeSnapshot,
+            Effect::BackUpBeforeStop { .. } => EffectKind::BackUpBeforeStop,
             Effect::PrepareRestore { .. } => EffectKind::PrepareRestore,
             Effect::VerifyBackup { .. } => EffectKind::VerifyBackup,
             Effect::EnableDowngrade { .. } => EffectKind::EnableDowngrade,
@@ -506,6 +513,8 @@ named! {
         Compact = "compact",
         /// A backup is taken before an update.
         TakeSnapshot = "take-snapshot",
+        /// A backup is taken before all members stop.
+        BackUpBeforeStop = "back-up-before-stop",
         /// A backup is checked before it is restored.
         PrepareRestore = "prepare-restore",
         /// ACCEPT that launches the verification of a backup.
@@ -592,6 +601,9 @@ impl fmt::Display for Effect {
             },
             Effect::RunTrial { pod, .. } => write!(f, "try options beside {pod}"),
             Effect::TakeSnapshot { .. } => f.write_str("take a snapshot"),
+            Effect::BackUpBeforeStop { .. } => {
+                f.write_str("take a backup before the stop")
+            }
             Effect::PrepareRestore { backup, .. } => {
                 write!(f, "prepare the restore of backup {backup}")
             }

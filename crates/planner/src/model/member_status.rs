@@ -46,6 +46,8 @@ pub enum Operation {
     Removal,
     /// An operator has paused it.
     Pause,
+    /// An operator has stopped the whole cluster.
+    Shutdown,
     /// Its database is defragmented.
     Defragmentation,
 }
@@ -183,6 +185,7 @@ impl fmt::Display for Operation {
             Operation::Stop => "is stopping",
             Operation::Removal => "is leaving the cluster",
             Operation::Pause => "is paused",
+            Operation::Shutdown => "is stopped",
             Operation::Defragmentation => "is being defragmented",
         })
     }

@@ -36,6 +36,7 @@ mod reclaim;
 mod replaced;
 mod replacement;
 mod restore;
+mod shutdown;
 mod slot;
 #[cfg(feature = "test-support")]
 mod test_support;
@@ -79,6 +80,7 @@ pub use replacement::{
     NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions, ReplaceRequest, Replacement,
 };
 pub use restore::{MemberData, Restore, RestoreSource, RestoreStage};
+pub use shutdown::{Shutdown, ShutdownStage};
 pub use slot::Slot;
 #[cfg(feature = "test-support")]
 pub use test_support::SlotFields;

@@ -34,6 +34,8 @@ pub(super) enum Control {
     EarlierService,
     /// The members are being removed, so their absence is no fault.
     Uninstalling,
+    /// An operator has stopped the members, so their absence is no fault.
+    Stopped,
     Managed,
 }
 
@@ -81,6 +83,8 @@ impl Control {
             Control::EarlierService
         } else if state.uninstall().is_some() {
             Control::Uninstalling
+        } else if state.is_stopped() {
+            Control::Stopped
         } else {
             Control::Managed
         }

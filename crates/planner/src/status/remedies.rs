@@ -45,6 +45,7 @@ pub fn command_for(action: &Action) -> Option<Command> {
             fenced: Vec::new(),
         },
         Action::DiscardVolumes { pod } => Command::DiscardVolumes { pod: pod.0 },
+        Action::StartCluster => Command::StartCluster,
         Action::DiscardKeptData => Command::DiscardKeptData,
         Action::FreeSpace => Command::Maintain {
             pod: None,

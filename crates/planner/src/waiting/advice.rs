@@ -48,6 +48,10 @@ impl WaitingReason {
                     Remedy::manual("If there was no such service, set service.new_cluster").only_if(Precondition::NeverHadData),
                 ],
             ),
+            WaitingReason::ClusterStopped { by } => (
+                format!("{by} has stopped the cluster"),
+                vec![Remedy::command("To serve clients again, run", Action::StartCluster)],
+            ),
             WaitingReason::Uninstalling { hosts, lost } => uninstalling(hosts, lost),
             WaitingReason::Uninstalled { left_behind } => uninstalled(left_behind),
             WaitingReason::OffersRefused(refused) => {

@@ -22,6 +22,9 @@ impl WaitingReason {
             Self::CollectingOffers { .. } => Code::CollectingOffers,
             Self::Uninstalling { .. } => Code::Uninstalling,
             Self::Uninstalled { .. } => Code::Uninstalled,
+            Self::BackingUpBeforeStop => Code::PreparingStop,
+            Self::StoppingCluster { .. } => Code::ClusterStopping,
+            Self::ClusterStopped { .. } => Code::ClusterStopped,
             Self::CannotBePlaced { .. } => Code::CannotBePlaced,
             Self::OffersRefused(_) => Code::NoSuitableOffer,
             Self::OwnResourcesNotOffered { .. } | Self::AgentNotListed { .. } => {

@@ -523,6 +523,21 @@ suites! {
         service(3, 2),
         Faults { etcds: 40, ..in_peace(200) };
 
+    /// The cluster is stopped and started at any moment, while options change, hosts lose their power and the state is lost.
+    the_cluster_is_stopped_and_started: |seed|
+        Service { replace_after_ms: Some(60_000), ..service(by_seed(seed, &[3, 3, 1, 5]), 1) },
+        Faults {
+            shutdowns: 20,
+            changes: by_seed(seed / 4, &[0, 90]),
+            power_cuts: by_seed(seed / 8, &[0, 2]),
+            lost_states: by_seed(seed / 16, &[0, 0, 1]),
+            ..faults(300, 40, 30)
+        };
+
+    the_cluster_is_stopped_and_started_in_peace: |seed|
+        service(by_seed(seed, &[3, 5]), 2),
+        Faults { shutdowns: 15, changes: 80, replacements: 120, ..in_peace(300) };
+
     /// At any moment, while all kinds of things break: nothing stays reserved.
     the_service_is_uninstalled: |seed|
         service(by_seed(seed, &[3, 3, 1, 5]), 1),
@@ -839,6 +854,21 @@ fn a_cancel_supersedes_the_approval_of_its_update() {
                 World::new(seed, service(by_seed(seed, &[3, 5]), 0), Faults::NONE);
             explained(seed, world, |world| {
                 world.cancel_approved_update().map(|()| Ending::Well)
+            })
+        },
+    );
+}
+
+#[test]
+fn a_stopped_state_that_is_out_of_date_kills_no_member() {
+    check_seeds(
+        "a_stopped_state_that_is_out_of_date_kills_no_member",
+        seeds(20),
+        |seed| {
+            let world =
+                World::new(seed, service(by_seed(seed, &[3, 1, 5]), 0), Faults::NONE);
+            explained(seed, world, |world| {
+                world.put_back_stopped_state().map(|()| Ending::Well)
             })
         },
     );

@@ -78,6 +78,7 @@ mod rollouts;
 mod saves;
 mod self_start;
 mod shut_out;
+mod shutdowns;
 mod sound_members;
 mod sources;
 mod status;
@@ -221,6 +222,8 @@ pub(crate) struct Faults {
     /// An operator changes the target or starts a rolling restart, once in so many
     /// ticks; 0 for never.
     pub(crate) changes: u64,
+    /// An operator stops or starts the cluster, once in so many ticks; 0 for never.
+    pub(crate) shutdowns: u64,
     /// An operator restarts a pod, once in so many ticks; 0 for never.
     pub(crate) restarts: u64,
     /// An operator restores a backup, or stops a restore, once in so many ticks; 0 for never.
@@ -279,6 +282,7 @@ impl Faults {
         hands: 0,
         changes: 0,
         restarts: 0,
+        shutdowns: 0,
         restores: 0,
         saves: 0,
         store: 0,

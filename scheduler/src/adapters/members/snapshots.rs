@@ -7,6 +7,7 @@ use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::WaitingReason;
+use etcd_planner::commands::judging::ClusterStopped;
 use etcd_planner::commands::operations::in_the_way;
 use etcd_planner::health::serving::{Serving, Witness};
 use etcd_planner::model::state::Membership;
@@ -119,6 +120,11 @@ pub(crate) fn why_no_source(published: &Published) -> String {
         && let Some(restore) = in_the_way::restore(&published.state)
     {
         return restore.to_string();
+    }
+    if let Some(stopped) =
+        ClusterStopped::of(&published.state).filter(|_| published.state.is_stopped())
+    {
+        return stopped.to_string();
     }
     let mut unknown = Vec::new();
     for (pod, serving) in &published.status.health.serving {

@@ -6,7 +6,7 @@ use etcd_backup_service::{
     ClusterOrigin, ClusterView, Donors, EtcdSettings, MembersView, RestoreView,
 };
 use etcd_planner::health::serving::Serving;
-use etcd_planner::model::state::{Custody, RestoreSource, RestoreStage};
+use etcd_planner::model::state::{Custody, RestoreSource, RestoreStage, ShutdownStage};
 
 use crate::adapters::members::probing::running_members;
 use crate::adapters::members::{self, hashing, snapshots};
@@ -24,6 +24,9 @@ pub(super) fn of(published: &Published) -> ClusterView {
         is_formed: cluster.is_formed(),
         adopted_at_ms: state.adopted().map(|at| at.0),
         has_running_plan: has_work(published),
+        is_stopped: cluster
+            .shutdown()
+            .is_some_and(|shutdown| shutdown.stage != ShutdownStage::BackingUp),
         is_uninstalling: state.uninstall().is_some(),
         restore: restore(published),
         members: members(published),

@@ -88,6 +88,10 @@ impl Tls {
         })
     }
 
+    pub(crate) fn expires_at_ms(&self) -> Option<u64> {
+        expiry::first_at_ms(&self.files.current().certificates)
+    }
+
     /// The certificates in `scheduler.client_ca`, as PEM.
     pub(crate) fn client_cas(&self) -> Vec<String> {
         self.files.current().client_cas.clone()

@@ -7,6 +7,17 @@ use super::reading;
 
 const DAY: i64 = 24 * 3600;
 
+/// When the first of these certificates expires, in milliseconds since 1970.
+pub(super) fn first_at_ms(certificates: &[String]) -> Option<u64> {
+    let not_after = |pem: &String| {
+        reading::read(pem, |certificate| {
+            certificate.validity().not_after.timestamp()
+        })
+    };
+    let seconds = certificates.iter().filter_map(not_after).min()?;
+    Some(u64::try_from(seconds).ok()? * 1000)
+}
+
 /// The first of these certificates that has expired, or soon will.
 pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
     let read = |it: &String| {

@@ -444,13 +444,22 @@ impl Certificates {
         self.expiry(numbers).map(|expiring| format!("{expiring}."))
     }
 
-    pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<ExpiringCa> {
+    /// When the first of the CAs in use expires.
+    pub(crate) fn expires_at_ms(&self, numbers: &Numbers) -> Option<u64> {
+        expiry::first_at_ms(&self.cas_in_use(numbers)?)
+    }
+
+    fn cas_in_use(&self, numbers: &Numbers) -> Option<Vec<String>> {
         if self.signer == Signer::Members {
             return None;
         }
         let of_members = self.pair(numbers.signs_for_peers()).ok()?;
         let all = self.for_clients(numbers).ok()? + &of_members.peers.certificate;
-        let expiry = expiry::expires_soon(&reading::certificates_in(&all))?;
+        Some(reading::certificates_in(&all))
+    }
+
+    pub(crate) fn expiry(&self, numbers: &Numbers) -> Option<ExpiringCa> {
+        let expiry = expiry::expires_soon(&self.cas_in_use(numbers)?)?;
         let owner = match (self.signer, &self.given) {
             (Signer::Dcos, _) => CaOwner::Dcos,
             (_, Some(_)) => CaOwner::Operator,

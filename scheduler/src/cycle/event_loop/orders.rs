@@ -216,6 +216,7 @@ impl EventLoop {
             | Command::ReplacePod { .. }
             | Command::ReplacePodOn { .. }
             | Command::PausePod { .. }
+            | Command::StartCluster
             | Command::Restore { .. }
             | Command::Reseed { .. } => self.model.target.tls,
             Command::ChangeTarget { target, .. } => target.tls,

@@ -535,7 +535,9 @@ impl PodChange<'_> {
             | StopCause::Replace
             | StopCause::Pause
             | StopCause::Roll => self.asker.cloned(),
-            StopCause::AbandonedBirth | StopCause::Uninstall => None,
+            StopCause::AbandonedBirth | StopCause::Uninstall | StopCause::Shutdown => {
+                None
+            }
         }
     }
 
@@ -613,6 +615,7 @@ fn words(cause: StopCause) -> &'static str {
         StopCause::Roll => "members are restarted one after the other",
         StopCause::Pause => "the pod is being paused or resumed",
         StopCause::Replace => "its member leaves the cluster",
+        StopCause::Shutdown => "an operator stops the cluster",
         StopCause::Uninstall => "the service is being uninstalled",
         StopCause::AbandonedBirth => "a new cluster replaces this one",
     }

@@ -94,6 +94,7 @@ fn take_step(draft: &mut Draft<'_>) {
         | Lifecycle::AbandoningBootstrap => {}
         Lifecycle::Adopting
         | Lifecycle::Running
+        | Lifecycle::Stopped
         | Lifecycle::AwaitingSource(_)
         | Lifecycle::CheckingSource(_) => {}
     }

@@ -24,6 +24,10 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     };
     let is_over =
         |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
+    // After a stop, disks that are mounted late look like lost data. So the policy waits until a quorum has been back.
+    if draft.state.cluster().shutdown().is_some() {
+        return;
+    }
     if quorum_may_return(&draft.state) || !is_over(model.observed.without_quorum_since) {
         return;
     }

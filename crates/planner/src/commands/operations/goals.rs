@@ -8,7 +8,7 @@ use etcd_launch::{ClusterId, MemberId, SlotName};
 use crate::changes::agents::{self, HostNeeded};
 use crate::changes::progress::{self, Work};
 use crate::changes::volumes::save::{self, VolumeState};
-use crate::changes::{self, decommission, left_undone};
+use crate::changes::{self, decommission, left_undone, shutdown};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -84,6 +84,21 @@ fn follows(plan: PlanName) -> Evaluation {
 pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     match &operation.goal {
         Goal::Stored => Break(Succeeded),
+        Goal::StopCluster
+            if model.state.is_stopped() && shutdown::still_running(model).is_empty() =>
+        {
+            Break(Succeeded)
+        }
+        Goal::StopCluster => Continue(WORKING),
+        Goal::StartCluster if model.state.cluster().shutdown().is_none() => {
+            Break(Succeeded)
+        }
+        Goal::StartCluster => follows(PlanName::Recovery),
+        Goal::Update(_) if model.state.is_stopped() => waits(
+            Stage::AwaitingQuorum,
+            PlanName::Update,
+            Some("the cluster is stopped, and gets the options after `start`".to_owned()),
+        ),
         Goal::AnnouncedUpdate(_) => of_announcement(model, operation),
         Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
         Goal::Drain(host) => match agents::judge_deletion(model, host) {

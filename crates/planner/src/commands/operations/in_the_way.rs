@@ -4,6 +4,7 @@ use std::fmt;
 
 use etcd_launch::SlotName;
 
+use super::overlaps;
 use crate::changes::{agents, replacement};
 use crate::health::defragmenting;
 use crate::model::assessment::Assessment;
@@ -55,6 +56,17 @@ fn defragmentation(state: &PersistedState) -> Option<&Operation> {
         .operations()
         .running()
         .find(|operation| operation.goal == Goal::Plan(PlanName::Maintenance))
+}
+
+/// An operation that a stop of all members would interrupt. An update that was accepted during an earlier stop has not
+/// begun while the members start, and must not keep an operator from stopping them again.
+pub(crate) fn of_shutdown(state: &PersistedState) -> Option<&Operation> {
+    let is_down = state.cluster().shutdown().is_some();
+    state.operations().running().find(|operation| {
+        let has_not_begun = is_down && matches!(operation.goal, Goal::Update(_));
+        overlaps::changes_members(&operation.goal) && !has_not_begun
+            || matches!(operation.goal, Goal::PrefixRestore { .. })
+    })
 }
 
 /// The running operations that change the members one after another, the oldest first.

@@ -293,10 +293,12 @@ impl Afterwards {
 
 const DEFRAGMENTATION: Goal = Goal::Plan(PlanName::Maintenance);
 
-fn changes_members(goal: &Goal) -> bool {
+pub(super) fn changes_members(goal: &Goal) -> bool {
     !matches!(
         goal,
         Goal::Stored
+            | Goal::StopCluster
+            | Goal::StartCluster
             | Goal::Stop(_)
             | Goal::AnnouncedUpdate(_)
             | Goal::SaveVolumes(_)

@@ -5,7 +5,7 @@
 use etcd_launch::{ClusterId, ClusterToken};
 use serde::{Deserialize, Serialize};
 
-use super::Restore;
+use super::{Restore, Shutdown};
 use crate::model::time::Timestamp;
 
 /// The cluster of the service, with its newest restore.
@@ -14,6 +14,8 @@ pub struct Cluster {
     pub(super) state: ClusterState,
     /// How many restores and reseeds have been requested.
     pub(super) restores: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) shutdown: Option<Shutdown>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +120,8 @@ pub(crate) enum Lifecycle {
     AbandoningBootstrap,
     Adopting,
     Running,
+    /// An operator has stopped all members. They keep their volumes and their IDs.
+    Stopped,
     /// A restore or reseed is prepared. The current cluster is untouched.
     Staging,
     /// The members change over to the data of a backup, or of one member.
@@ -148,6 +152,7 @@ impl Cluster {
             ClusterState::AbandoningBootstrap { .. } => Lifecycle::AbandoningBootstrap,
             ClusterState::Formed { .. } if self.is_restoring() => Lifecycle::Staging,
             ClusterState::Formed { .. } if self.is_unknown() => Lifecycle::Adopting,
+            ClusterState::Formed { .. } if self.stopped().is_some() => Lifecycle::Stopped,
             ClusterState::Formed { .. } => Lifecycle::Running,
             ClusterState::Joining { .. } => Lifecycle::Joining,
             ClusterState::Switching { restore, step } => {

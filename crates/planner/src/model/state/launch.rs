@@ -63,6 +63,8 @@ pub enum StopCause {
     AbandonedBirth,
     /// The service is being uninstalled.
     Uninstall,
+    /// An operator stops the whole cluster.
+    Shutdown,
 }
 
 /// How a launch ended.

@@ -80,6 +80,10 @@ pub enum Goal {
     GoneHost(Hostname, Vec<SlotName>),
     /// The retained volumes of this pod are saved.
     SaveVolumes(SlotName),
+    /// No member serves, and each has kept its volume.
+    StopCluster,
+    /// The members of a stopped cluster serve again.
+    StartCluster,
     /// Mesos has removed the framework.
     Uninstall,
     /// A controller of the scheduler does the work, and reports its result.

@@ -213,19 +213,28 @@ impl Cluster {
             identity,
             restore: None,
         };
-        Cluster { state, restores: 0 }
+        Cluster {
+            state,
+            ..Cluster::default()
+        }
     }
 
     /// The first attempt of a new service.
     pub fn bootstrapping(attempt: Incarnation) -> Self {
         let state = ClusterState::Bootstrapping(attempt);
-        Cluster { state, restores: 0 }
+        Cluster {
+            state,
+            ..Cluster::default()
+        }
     }
 
     /// An attempt that is given up.
     pub fn abandoning(attempt: Incarnation, why: String) -> Self {
         let state = ClusterState::AbandoningBootstrap { attempt, why };
-        Cluster { state, restores: 0 }
+        Cluster {
+            state,
+            ..Cluster::default()
+        }
     }
 
     /// A cluster whose state store was lost, and that has had no quorum since.
@@ -239,7 +248,11 @@ impl Cluster {
     pub fn joining(cluster: Incarnation, restore: Restore) -> Self {
         let restores = restore.number;
         let state = ClusterState::Joining { cluster, restore };
-        Cluster { state, restores }
+        Cluster {
+            state,
+            restores,
+            shutdown: None,
+        }
     }
 
     /// The state between two clusters, before or after the initial members of the next one were chosen.
@@ -249,14 +262,22 @@ impl Cluster {
             attempt.map_or(Switch::Stopped, Switch::Starting),
         );
         let state = ClusterState::Switching { restore, step };
-        Cluster { state, restores }
+        Cluster {
+            state,
+            restores,
+            shutdown: None,
+        }
     }
 
     /// Initial members that were chosen before this restore was requested, and so lack its data.
     pub fn outdated(restore: Restore, attempt: Incarnation) -> Self {
         let (restores, step) = (restore.number, Switch::Outdated(attempt));
         let state = ClusterState::Switching { restore, step };
-        Cluster { state, restores }
+        Cluster {
+            state,
+            restores,
+            shutdown: None,
+        }
     }
 
     /// The identity of a cluster that has formed. It panics in any other state.

@@ -210,6 +210,13 @@ fn of_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
         AbandoningBootstrap, Absent, Bootstrapping, Formed, Joining, Switching,
     };
 
+    past(
+        [cluster
+            .shutdown
+            .as_mut()
+            .map(|shutdown| &mut shutdown.since)],
+        visit,
+    );
     if let Some(restore) = cluster.restore_mut() {
         of_restore(restore, visit);
     }

@@ -1,8 +1,9 @@
 //! Why the scheduler does not manage the members as usual.
 
-use etcd_conditions::{Code, Condition};
+use etcd_conditions::{Code, Condition, Subject};
 
-use super::other_clusters;
+use super::{other_clusters, waiting};
+use crate::changes::shutdown;
 use crate::model::Model;
 use crate::model::adoption::NotAdopted;
 use crate::model::observed::MesosLink;
@@ -20,6 +21,14 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
             return vec![Condition::of_service(Code::NotManaged, cause)];
         }
         Control::EarlierService => vec![earlier_members(model)],
+        // The service may wait for something else too, such as a master.
+        Control::Stopped => {
+            let reason = shutdown::reason(model)
+                .filter(|reason| input.facts.service_waiting.as_ref() != Some(reason));
+            Vec::from_iter(
+                reason.map(|reason| waiting::condition(Subject::Service, &reason)),
+            )
+        }
         Control::Uninstalling | Control::Managed => Vec::new(),
     };
     conditions.extend(other_clusters::of_earlier_clusters(model));

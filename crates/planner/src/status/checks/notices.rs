@@ -25,7 +25,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions.extend(super::open_files::warnings(model));
     conditions.extend(volumes(model));
     conditions.extend(failed_maintenance(model));
-    if let Some(why) = placing::impossible(model) {
+    // The hosts of a stopped cluster may be off on purpose.
+    if let Some(why) = placing::impossible(model).filter(|_| !model.state.is_stopped()) {
         let cause =
             format!("{why}. Running members stay. A lost member could not be replaced.");
         conditions.push(Condition::of_service(Code::NoSpareAgent, cause));

@@ -257,6 +257,7 @@ fn without_cluster(model: &Model) -> Option<Condition> {
     let cause = match model.state.lifecycle() {
         Lifecycle::Adopting
         | Lifecycle::Running
+        | Lifecycle::Stopped
         | Lifecycle::Staging
         | Lifecycle::Joining => {
             return None;

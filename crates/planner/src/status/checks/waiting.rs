@@ -20,7 +20,10 @@ use crate::places::placing::fit;
 use crate::status::input::{Control, Input};
 use crate::waiting::{RetainedVolume, WaitingReason, silent_with_restored_cas};
 
-fn condition(subject: impl Into<Subject>, reason: &WaitingReason) -> Condition {
+pub(super) fn condition(
+    subject: impl Into<Subject>,
+    reason: &WaitingReason,
+) -> Condition {
     let (cause, remedies) = reason.cause_and_remedies();
     Condition::new(reason.condition_code(), subject, cause).with(remedies)
 }

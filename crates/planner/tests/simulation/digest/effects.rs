@@ -76,6 +76,7 @@ pub(super) fn arguments(effect: &Effect) -> Value {
             json!([agent_id.0, executor_id.0, id, program, tuning, user])
         }
         Effect::Defragment { limit, .. } => json!(limit.as_secs_f64()),
+        Effect::BackUpBeforeStop { since } => json!(since.0),
         Effect::TakeSnapshot { target } => json!(target.0),
         Effect::PrepareRestore {
             must_save,

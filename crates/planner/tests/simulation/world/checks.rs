@@ -28,6 +28,7 @@ impl World {
             }
         }
         self.check_snapshot(decision)?;
+        self.check_stopped(decision)?;
         let hosts: Vec<_> = decision
             .state
             .slots()
@@ -176,6 +177,7 @@ impl World {
         let nobody_else = decided
             && state.slots().values().count() == usize::from(self.model.target.members);
         state.cluster().is_formed()
+            && state.cluster().shutdown().is_none()
             && state.maintenance().open().is_none()
             && state.authority().rotation.is_none()
             && !state.is_restoring()

@@ -26,7 +26,7 @@ impl World {
         match own.max(earlier.map(|(at, ..)| *at).max()) {
             Some(at) => {
                 if let Effect::Kill { task_id, .. } = &effect
-                    && !self.stored.cluster().is_formed()
+                    && (!self.stored.cluster().is_formed() || self.stored.is_stopped())
                 {
                     self.killed_without_cluster.insert(task_id.clone());
                 }

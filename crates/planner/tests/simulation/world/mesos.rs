@@ -440,6 +440,7 @@ impl World {
                 Ok(())
             }),
             Effect::Defragment { member_id, .. } => self.defragment(*member_id),
+            Effect::BackUpBeforeStop { .. } => self.with_quorum(|_| Ok(())),
             Effect::TakeSnapshot { target } => self.take_snapshot(target),
             Effect::PrepareRestore { since, .. } => self.prepare_restore(*since),
             Effect::AskVolume {
@@ -498,6 +499,15 @@ impl World {
             || is_all_stuck
             || self.faults.hidden > 0 && !is_stable
             || !is_formed
+            || self
+                .stored
+                .slots()
+                .values()
+                .filter_map(|slot| slot.launch())
+                .any(|launch| {
+                    launch.stop_asked
+                        == Some(etcd_planner::model::state::StopCause::Shutdown)
+                })
             || self.killed_without_cluster.contains(task_id)
             || !serves(&id)
         {

@@ -159,6 +159,13 @@ impl World {
             }
             Goal::Stop(_) => has_cluster,
             Goal::SaveVolumes(pod) => self.has_saved_volumes_of(*pod),
+            Goal::StopCluster => {
+                let running = self
+                    .current_tasks(state)
+                    .filter(|(_, task)| runs_etcd(task));
+                2 * running.count() <= state.slots().values().count()
+            }
+            Goal::StartCluster => has_cluster && state.cluster().id() == start.cluster,
             Goal::Uninstall => self.torn_down,
             // A start makes an announcement an update, and this world has no controller that reports a job's result.
             Goal::AnnouncedUpdate(_) | Goal::Job | Goal::PrefixRestore { .. } => false,

@@ -56,6 +56,7 @@ impl World {
             }
             return;
         }
+        self.stop_or_start();
         if self.faults.follows_status() {
             self.follow_status();
         } else if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {

@@ -8,10 +8,11 @@ use etcd_planner::status::command_for;
 use super::World;
 
 /// They change nothing, or are incomplete.
-const NOT_FOR_THE_PLANNER: [&str; 6] = [
+const NOT_FOR_THE_PLANNER: [&str; 7] = [
     "`status",
     "`plan status",
     "`plan watch",
+    "`stop`",
     "`agent list",
     "`etcdctl",
     "`--",

@@ -75,7 +75,7 @@ impl World {
         let state = &self.model.state;
         let Some(cluster) = self
             .current_cluster()
-            .filter(|_| state.uninstall().is_none())
+            .filter(|_| state.uninstall().is_none() && !state.is_stopped())
         else {
             return;
         };

@@ -1,0 +1,289 @@
+//! `stop` and `start`: all members stop, and later the same members start on the same volumes.
+//!
+//! Every acknowledged write is in the WALs of a majority, so this needs no restore, and it never bootstraps. The backup
+//! before the stop is for the case that those volumes do not survive.
+
+use etcd_launch::SlotName;
+
+use crate::changes::verification;
+use crate::floor::stopping;
+use crate::health::{assess, certificates, quorum, quorum_loss};
+use crate::members::launch_config;
+use crate::model::Model;
+use crate::model::assessment::Assessment;
+use crate::model::effect::{Effect, Outcome};
+use crate::model::member_status::{MemberStatus, Operation};
+use crate::model::offer::Hostname;
+use crate::model::state::{
+    Goal, Lifecycle, OperationResult, PersistedState, Shutdown, ShutdownStage, Slot,
+    StopCause,
+};
+use crate::model::time::Timestamp;
+use crate::turn::draft::Draft;
+use crate::waiting::{WaitingReason, listed};
+
+/// Why the cluster is not stopped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StopError {
+    /// It is being deployed, restored or adopted.
+    #[error("the cluster has not formed yet")]
+    NotFormed,
+    /// A member that is half added or removed would have to be sorted out without a quorum.
+    #[error("the member of {0} is being changed. Wait until that has ended")]
+    MemberChanging(SlotName),
+    /// An operation that changes members is running.
+    #[error("another operation is changing the members. Wait until it has ended")]
+    OtherOperation,
+    /// The cluster would start with fewer members that have all writes.
+    #[error("not every voter is healthy: {}. Repair that first, or use --force", listed(.0))]
+    VotersDown(Vec<SlotName>),
+    /// The backup before the stop has failed, for this reason.
+    #[error(
+        "the backup has failed: {0}. Correct that, or use --force to stop without a backup"
+    )]
+    BackupFailed(String),
+}
+
+/// Returns what the operator should know of the stop. To stop a stopped cluster changes nothing.
+pub(crate) fn validate_stop(
+    model: &Assessment<'_>,
+    force: bool,
+) -> Result<String, StopError> {
+    if model.state.is_stopped() {
+        return Ok("The cluster is stopped already.".to_owned());
+    }
+    validate_members(model, force)?;
+    let backup = if force {
+        "A backup is attempted, and then all members stop, even if it has failed."
+    } else {
+        "A backup is taken, and then all members stop."
+    };
+    Ok(format!(
+        "{backup} No client is served until `start`. The volumes and reservations stay."
+    ))
+}
+
+fn validate_members(model: &Assessment<'_>, force: bool) -> Result<(), StopError> {
+    let state = &model.state;
+    if state.lifecycle() != Lifecycle::Running {
+        return Err(StopError::NotFormed);
+    }
+    if let Some(slot) = state.slots().values().find(|slot| is_changing(slot)) {
+        return Err(StopError::MemberChanging(slot.name().current()));
+    }
+    let deployed = state.slots().iter().filter(|(_, slot)| slot.is_deployed());
+    let down: Vec<SlotName> = deployed
+        .map(|(pod, _)| pod)
+        .filter(|pod| !model.status(*pod).is_serving())
+        .collect();
+    if down.is_empty() || force {
+        Ok(())
+    } else {
+        Err(StopError::VotersDown(down))
+    }
+}
+
+fn is_changing(slot: &Slot) -> bool {
+    slot.name().is_leaving() || slot.is_to_be_replaced() || slot.membership().joins()
+}
+
+/// Returns what the operator should know of the start.
+pub(crate) fn describe_start(model: &Model) -> String {
+    let state = &model.state;
+    match state.cluster().shutdown().map(|shutdown| shutdown.stage) {
+        None => return "The cluster is not stopped, so nothing changes.".to_owned(),
+        Some(ShutdownStage::BackingUp) => {
+            return "The stop is cancelled. No member has stopped yet.".to_owned();
+        }
+        Some(ShutdownStage::Stopped | ShutdownStage::Starting) => {}
+    }
+    let mut text = "The same members start on their own volumes.".to_owned();
+    let voters = quorum::voters(state);
+    let away = voters
+        .iter()
+        .filter(|pod| quorum_loss::is_host_away(model, **pod));
+    let missing: Vec<Hostname> = away
+        .filter_map(|pod| state.slots()[*pod].hostname())
+        .collect();
+    if !missing.is_empty() {
+        text += &format!(
+            " Mesos does not reach {}. Clients are served once {} of the {} members are back.",
+            listed(&missing),
+            quorum::majority(voters.len()),
+            voters.len()
+        );
+    }
+    text
+}
+
+pub(crate) fn request_stop(
+    state: &mut PersistedState,
+    by: String,
+    is_forced: bool,
+    now: Timestamp,
+) {
+    match state.shutdown_mut() {
+        Some(shutdown) if shutdown.stage != ShutdownStage::Starting => {
+            shutdown.is_forced |= is_forced
+        }
+        shutdown => {
+            *shutdown = Some(Shutdown {
+                by,
+                is_forced,
+                stage: ShutdownStage::BackingUp,
+                since: now,
+            })
+        }
+    }
+}
+
+pub(crate) fn request_start(state: &mut PersistedState, now: Timestamp) {
+    let shutdown = state.shutdown_mut();
+    shutdown.take_if(|shutdown| shutdown.stage == ShutdownStage::BackingUp);
+    let Some(shutdown) = shutdown
+        .as_mut()
+        .filter(|shutdown| shutdown.stage == ShutdownStage::Stopped)
+    else {
+        return;
+    };
+    (shutdown.stage, shutdown.since) = (ShutdownStage::Starting, now);
+    for slot in state.slots_mut().values_mut() {
+        // The time of the stop counts neither as downtime for `service.replace_after`, nor as a backoff.
+        slot.track_downtime(false, now);
+        slot.clear_failures();
+        if !slot.runs() {
+            slot.withdraw_stop();
+        }
+    }
+}
+
+/// Lets the members stop, or ends the stop with its cause. A voter may have failed during the backup.
+pub(crate) fn record_backup(model: &mut Model, since: Timestamp, outcome: &Outcome) {
+    let shutdown = model.state.cluster().shutdown_at(ShutdownStage::BackingUp);
+    let Some(is_forced) = shutdown
+        .filter(|shutdown| shutdown.since == since)
+        .map(|shutdown| shutdown.is_forced)
+    else {
+        return;
+    };
+    let result = match outcome {
+        Outcome::Failed { why } if !is_forced => {
+            Err(StopError::BackupFailed(why.clone()))
+        }
+        _ => validate_members(&assess(model), is_forced),
+    };
+    let now = model.clock;
+    let Err(error) = result else {
+        if let Some(shutdown) = model.state.shutdown_mut() {
+            (shutdown.stage, shutdown.since) = (ShutdownStage::Stopped, now);
+        }
+        return;
+    };
+    *model.state.shutdown_mut() = None;
+    for operation in model.state.operations_mut().running_mut() {
+        if operation.goal == Goal::StopCluster {
+            operation.finish(
+                OperationResult::Failed(format!("no member was stopped, since {error}")),
+                now,
+            );
+        }
+    }
+}
+
+/// Asks for the backup before a stop. Returns whether a stop waits for it, in which case no other work may begin.
+pub(crate) fn back_up(draft: &mut Draft<'_>) -> bool {
+    let Some(shutdown) = draft.state.cluster().shutdown_at(ShutdownStage::BackingUp)
+    else {
+        return false;
+    };
+    let backup = Effect::BackUpBeforeStop {
+        since: shutdown.since,
+    };
+    if !draft.model.is_in_flight(|effect| *effect == backup) {
+        draft.effects.push(backup);
+    }
+    draft.service_waiting = Some(WaitingReason::BackingUpBeforeStop);
+    true
+}
+
+/// The whole pass of a stopped cluster. It stops the tasks that the state has launched, and no others: a task that it
+/// does not know may be a member that a later `start` has launched, if this state is an older copy.
+pub(crate) fn keep_stopped(draft: &mut Draft<'_>) {
+    for pod in draft.slot_names() {
+        if draft.slot(pod).runs() {
+            stopping::stop_at_once(draft, pod, StopCause::Shutdown);
+        }
+    }
+    verification::launch(draft);
+    draft.service_waiting = reason(draft.model);
+}
+
+/// Why nothing happens to a stopped cluster.
+pub(crate) fn reason(model: &Assessment<'_>) -> Option<WaitingReason> {
+    let by = model.state.cluster().stopped()?.by.clone();
+    Some(match still_running(model) {
+        pods if pods.is_empty() => WaitingReason::ClusterStopped { by },
+        pods => WaitingReason::StoppingCluster { pods },
+    })
+}
+
+/// The pods whose tasks have to end before the stop is complete. A minority on hosts that Mesos does not reach serves
+/// nobody, and is stopped when those hosts return.
+pub(crate) fn still_running(model: &Assessment<'_>) -> Vec<SlotName> {
+    let running: Vec<SlotName> = model.pods().filter(|pod| model.runs(*pod)).collect();
+    let is_minority = running.len() < quorum::majority(quorum::voter_count(&model.state));
+    if is_minority && running.iter().all(|pod| model.is_unreachable(*pod)) {
+        Vec::new()
+    } else {
+        running
+    }
+}
+
+/// Ends a start once there is a quorum, and each other member serves or has a fault.
+pub(crate) fn finish_start(draft: &mut Draft<'_>) {
+    let model = draft.model;
+    let is_starting = |pod| {
+        matches!(
+            model.status(pod),
+            MemberStatus::OutOfService {
+                operation: Operation::Start | Operation::Stop
+            }
+        )
+    };
+    if model
+        .state
+        .cluster()
+        .shutdown_at(ShutdownStage::Starting)
+        .is_some()
+        && model.pods().any(|pod| {
+            model.status(pod).is_serving() && !model.state.slots()[pod].is_told_to_stop()
+        })
+        && !model.pods().any(is_starting)
+    {
+        *draft.state.shutdown_mut() = None;
+    }
+}
+
+/// Whether this member has to start as it was stopped, before it gets the changes that were accepted meanwhile. Otherwise
+/// all members would get an untried change at once. One that cannot start as it was may need that change.
+pub(crate) fn starts_unchanged(draft: &Draft<'_>, pod: SlotName) -> bool {
+    if draft
+        .state
+        .cluster()
+        .shutdown_at(ShutdownStage::Starting)
+        .is_none()
+    {
+        return false;
+    }
+    let model = draft.model;
+    let programs = draft
+        .slot(pod)
+        .launch_config()
+        .map(|config| &config.program);
+    let cannot_start = launch_config::failing(draft, pod).is_some()
+        || programs
+            .is_some_and(|programs| model.observed.why_not_at_hand(programs).is_some())
+        || certificates::unusable_files(model, pod).is_some()
+        || model.runs(pod) && certificates::has_expired(model, pod);
+    !cannot_start
+}

@@ -1,0 +1,139 @@
+//! An operator stops and starts the cluster, and nothing happens to it in between.
+
+use etcd_conditions::Code;
+use etcd_planner::Decision;
+use etcd_planner::model::command::Command;
+use etcd_planner::model::effect::Effect;
+
+use super::{TaskPhase, World};
+
+impl World {
+    /// While faults happen, either command may come at any moment. Afterwards the operator follows `status`.
+    pub(super) fn stop_or_start(&mut self) {
+        if self.faults.shutdowns == 0 {
+            return;
+        }
+        let command = if !self.faulty() {
+            let is_due = self.tick.is_multiple_of(10) && self.model.state.is_stopped();
+            if !is_due {
+                return;
+            }
+            Command::StartCluster
+        } else if !self.chance.once_in(self.faults.shutdowns) {
+            return;
+        } else if self
+            .chance
+            .once_in(if self.model.state.is_stopped() { 2 } else { 4 })
+        {
+            Command::StartCluster
+        } else {
+            Command::StopCluster {
+                force: self.chance.once_in(3),
+            }
+        };
+        self.send_command(command, "carol");
+    }
+
+    /// A stopped cluster gets no task, loses no volume, and keeps its members.
+    pub(super) fn check_stopped(&self, decision: &Decision) -> Result<(), String> {
+        if !decision.state.is_stopped() {
+            return Ok(());
+        }
+        let launched =
+            |task: &etcd_planner::model::offer::TaskId| {
+                decision.state.slots().values().any(|slot| {
+                    slot.launch().is_some_and(|launch| launch.task_id == *task)
+                })
+            };
+        for effect in &decision.effects {
+            let is_allowed = match effect {
+                Effect::Kill { task_id, .. } => launched(task_id),
+                Effect::Decline { .. }
+                | Effect::Suppress
+                | Effect::Revive
+                | Effect::Reconcile { .. }
+                | Effect::ReconcileAll
+                | Effect::VerifyBackup { .. } => true,
+                _ => false,
+            };
+            if !is_allowed {
+                return Err(format!(
+                    "the cluster is stopped, and the scheduler would {effect}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The state is put back from the time of a stop, after the cluster was started again. No member is killed for it.
+    pub(crate) fn put_back_stopped_state(&mut self) -> Result<(), String> {
+        self.only_obeys = true;
+        self.roll_out()?;
+        self.send_command(Command::StopCluster { force: false }, "alice")
+            .ok_or("the stop is refused")?;
+        self.step()?;
+        self.run_until(300, |world| {
+            world.stored.operations().running().next().is_none()
+        })?;
+        if !self.tasks.is_empty()
+            || !self
+                .conditions()
+                .iter()
+                .all(|condition| !condition.is_fault())
+        {
+            return Err(format!(
+                "the stop has left tasks or faults: {:?}",
+                self.conditions()
+            ));
+        }
+        let stopped = self.stored.clone();
+        for _ in 0..self.chance.below(600) {
+            self.step()?;
+        }
+        self.send_command(Command::StartCluster, "alice")
+            .ok_or("the start is refused")?;
+        for _ in 0..120 {
+            self.step()?;
+            if let Some(fault) = self
+                .conditions()
+                .iter()
+                .find(|condition| condition.is_fault())
+            {
+                return Err(format!("a start raises an alarm: {fault}"));
+            }
+        }
+        let tasks: Vec<_> = self.tasks.keys().cloned().collect();
+
+        self.stored = stopped;
+        self.lineage.is_state_outdated = true;
+        self.crash();
+        for _ in 0..120 {
+            self.step()?;
+        }
+        let runs = |id| {
+            self.tasks
+                .get(id)
+                .is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
+        };
+        if tasks.len() != usize::from(self.model.target.members)
+            || !tasks.iter().all(runs)
+        {
+            return Err(
+                "the stopped state has killed a member that was launched after it"
+                    .to_owned(),
+            );
+        }
+        let codes: Vec<Code> = self
+            .conditions()
+            .iter()
+            .map(|condition| condition.code)
+            .collect();
+        if !codes.contains(&Code::OtherCluster)
+            || codes.contains(&Code::ClusterStopped)
+            || self.send_command(Command::StartCluster, "bob").is_some()
+        {
+            return Err(format!("the state is taken for the current one: {codes:?}"));
+        }
+        Ok(())
+    }
+}

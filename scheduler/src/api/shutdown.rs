@@ -1,0 +1,72 @@
+//! `stop` and `start`.
+
+use axum::extract::{Extension, State};
+use etcd_api::Message;
+use etcd_api::requests::service::{StartCluster, StopCluster};
+use etcd_backup::catalog::utc;
+
+use super::commands::submit_or_try;
+use super::refusal::Answer;
+use super::routes::Routes;
+use super::{ApiState, Authorized, answer, certificates};
+use crate::state::commands::{Accepted, Actor, Command};
+
+pub(super) fn routes() -> Routes {
+    Routes::new().add(stop).add(start)
+}
+
+async fn stop(
+    Authorized(StopCluster { force, dry_run }): Authorized<StopCluster>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let expiries = expiries(&state);
+    let accepted =
+        submit_or_try(&state, by, Command::StopCluster { force }, dry_run).await?;
+    respond(accepted, expiries, dry_run)
+}
+
+async fn start(
+    Authorized(StartCluster { dry_run }): Authorized<StartCluster>,
+    State(state): State<ApiState>,
+    Extension(by): Extension<Actor>,
+) -> Answer {
+    let accepted = submit_or_try(&state, by, Command::StartCluster, dry_run).await?;
+    respond(accepted, Vec::new(), dry_run)
+}
+
+fn respond(accepted: Accepted, notes: Vec<String>, is_dry_run: bool) -> Answer {
+    let sentences: Vec<String> = accepted.remarks.into_iter().chain(notes).collect();
+    let message = sentences.join(" ");
+    let response = answer::result(&Message { message }, is_dry_run);
+    Ok(answer::with_operation(response, accepted.operation))
+}
+
+/// A sentence for each kind of certificate that nothing renews while the cluster is stopped. A member gets a new one at
+/// each start if the scheduler issues it.
+fn expiries(state: &ApiState) -> Vec<String> {
+    let published = state.published();
+    let has_tls = published.target.tls.has_certificates();
+    let mut expiries = Vec::new();
+    if has_tls && published.target.tuning.certificate.is_some() {
+        let members = certificates::all(&published).into_iter();
+        let first = members.map(|certificate| certificate.expires_at_ms).min();
+        expiries.push(("The first of the members' pre-issued certificates", first));
+    }
+    if has_tls {
+        expiries.push((
+            "The CA",
+            state
+                .certificates
+                .expires_at_ms(published.state.authority()),
+        ));
+    }
+    expiries.push((
+        "The certificate of the scheduler's API",
+        state.tls.as_ref().and_then(|tls| tls.expires_at_ms()),
+    ));
+    let describe = |(what, at_ms): (&str, Option<u64>)| {
+        Some(format!("{what} expires at {}.", utc(at_ms?)))
+    };
+    expiries.into_iter().filter_map(describe).collect()
+}
