@@ -8,6 +8,7 @@ LOCAL   := $(BIN)/etcd-local
 AGENTS  ?= 3
 OPTIONS ?=
 ISOLATION ?=
+RELEASES ?=
 SECONDS ?= 600
 SEEDS   ?= 10000
 RUNS    ?= 20
@@ -18,6 +19,7 @@ RUNS    ?= 20
 help:
 	@echo 'make up [OPTIONS=options.json] [AGENTS=3]   starts Mesos and a three-member etcd on this machine;'
 	@echo '                                             ETCD=3.6.18 make up runs another release of etcd'
+	@echo '                                             make up RELEASES=3.5,3.6 lets etcd.version choose these too'
 	@echo '                                             ISOLATION=linux make up enforces limits, as DC/OS does'
 	@echo '                                             INSTALL=0 make up leaves dcos package install etcd to you'
 	@echo 'make status [VERBOSE=1]                     how the cluster is; with VERBOSE=1 all plans and warnings'
@@ -55,7 +57,7 @@ setup: build
 
 up: build
 	@$(LOCAL) up --agents $(AGENTS) $(if $(OPTIONS),--options "$(OPTIONS)") \
-		$(if $(ISOLATION),--isolation $(ISOLATION)) $(if $(filter 0,$(INSTALL)),--no-install)
+		$(addprefix --releases=,$(RELEASES)) $(if $(ISOLATION),--isolation $(ISOLATION)) $(if $(filter 0,$(INSTALL)),--no-install)
 
 $(LOCAL):
 	@echo 'Nothing has been built yet. Run make up first.' >&2; exit 1

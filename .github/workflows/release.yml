@@ -36,9 +36,13 @@ jobs:
             sed "s|](docs/|]($files/docs/|g" >target/notes.md
           test -s target/notes.md
       - run: |
-          archive=etcd-v$ETCD_VERSION-linux-amd64.tar.gz
-          curl -fsSL -o "target/$archive" "https://github.com/etcd-io/etcd/releases/download/v$ETCD_VERSION/$archive"
-          make preflight dist MACOS_CLI=target/macos/dcos-etcd ETCD_ARCHIVE="target/$archive"
+          archives=
+          for version in $ETCD_VERSION; do
+            archive=etcd-v$version-linux-amd64.tar.gz
+            curl -fsSL -o "target/$archive" "https://github.com/etcd-io/etcd/releases/download/v$version/$archive"
+            archives="$archives target/$archive"
+          done
+          make preflight dist MACOS_CLI=target/macos/dcos-etcd ETCD_ARCHIVE="$archives"
         env:
           ETCD_VERSION: ${{ vars.ETCD_VERSION }}
           ETCD_SHA256: ${{ vars.ETCD_SHA256 }}

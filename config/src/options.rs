@@ -412,9 +412,10 @@ section! {
         /// The SHA-256 sum of the archive at `etcd.uri`.
         sha256: Option<String> = None, Kind::OptionalText(text::SHA256), RESTART;
 
-        /// The etcd version, such as `3.5.30`. Required with `etcd.uri`. With
-        /// `scheduler.etcd_dir`, leave it empty, or set it to refuse every other version.
-        /// An update may change the minor version by one step, where etcd supports it.
+        /// The etcd version, such as `3.6` or `3.6.18`. It chooses one of the releases that the
+        /// DC/OS package or `scheduler.etcd_dir` carries. An upgrade then goes through all minor
+        /// versions in between, and a new package keeps the minor version. If it is empty, the
+        /// service has the default release. With `etcd.uri`, it is the full version of that archive.
         /// Versions that can easily lose or corrupt data are refused.
         version: Option<String> = None, Kind::OptionalText(text::VERSION), RESTART;
 
@@ -598,8 +599,9 @@ section! {
         executor_sha256: Option<String> = None, Kind::OptionalText(text::SHA256), PROGRAM;
 
         /// The directory with the binaries `etcd` and `etcdctl` that agents fetch from
-        /// the scheduler. If the directory has `etcdutl`, agents fetch that too. Set
-        /// either this option or `etcd.uri`.
+        /// the scheduler. If the directory has `etcdutl`, agents fetch that too. It may
+        /// have a subdirectory for each release that `etcd.version` can choose. Set either
+        /// this option or `etcd.uri`.
         etcd_dir: Option<PathBuf> = None, Kind::OptionalText(text::PATH), RESTART;
 
         /// The format of log lines: `text` for people, `json` for machines.

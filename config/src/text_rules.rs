@@ -212,17 +212,15 @@ pub(crate) const SHA256: TextRule =
         text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
     });
 
-pub(crate) const VERSION: TextRule = string(
-    "an etcd version with three numbers, such as 3.5.30",
-    |text| {
+pub(crate) const VERSION: TextRule =
+    string("an etcd version such as 3.6 or 3.6.18", |text| {
         let mut numbers = text.split('.');
         let is_number = |number: &str| {
             number.bytes().all(|byte| byte.is_ascii_digit())
                 && number.parse::<u16>().is_ok()
         };
-        numbers.clone().count() == 3 && numbers.all(is_number)
-    },
-);
+        matches!(numbers.clone().count(), 2 | 3) && numbers.all(is_number)
+    });
 
 /// Whether a text has letters, and no spaces or control characters between them.
 fn is_word(text: &str) -> bool {

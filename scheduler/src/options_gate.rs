@@ -43,7 +43,9 @@ use std::fmt;
 use etcd_config::{Change, GivenOptions, KEEP_OPTIONS, Options, Refusal, Warning};
 use etcd_planner::{PersistedState, Target};
 
-pub(crate) use configuration::{Configuration, SCALE_IN_PERMISSION, is_service_option};
+pub(crate) use configuration::{
+    Configuration, EtcdChoice, SCALE_IN_PERMISSION, is_service_option,
+};
 pub(crate) use etcd::Binaries;
 
 /// The options on which `Bypass`, `BackupKey` and `BackupStore` depend.
@@ -396,11 +398,15 @@ pub(crate) fn validate(
         return Err(Refusals(refusals));
     }
 
-    let programs = facts.findings.binaries.programs.clone();
-    let configuration = Configuration::new(&proposal.options, &proposal.given, programs);
+    let binaries = facts.findings.binaries.clone();
+    let configuration = Configuration {
+        etcd_steps: binaries.etcd_steps,
+        etcd_choice: Some(binaries.etcd_choice),
+        ..Configuration::new(&proposal.options, &proposal.given, binaries.programs)
+    };
     let target = Target {
         missing_protections: exposure::missing_protections(proposal, facts),
-        ..target::target(&configuration.options, configuration.programs.clone())
+        ..configuration.target()
     };
     let mut changes = proposal.changes(current);
     changes
@@ -422,11 +428,14 @@ pub(crate) fn keep_current(
     start: &Options,
 ) -> Permit {
     let current = current.in_process_of(start);
-    let configuration =
-        Configuration::new(&current.options, &current.given, current.programs);
+    let configuration = Configuration {
+        etcd_steps: current.etcd_steps,
+        etcd_choice: current.etcd_choice,
+        ..Configuration::new(&current.options, &current.given, current.programs)
+    };
     let target = Target {
         missing_protections: stored.missing_protections.clone(),
-        ..target::target(&configuration.options, configuration.programs.clone())
+        ..configuration.target()
     };
     Permit {
         configuration,
@@ -443,6 +452,12 @@ fn advice(
     facts: &Facts<'_>,
 ) -> Vec<Warning> {
     let (_, mut warnings) = proposal.options.check();
+    if let EtcdChoice::IgnoredVersion(version) = &facts.findings.binaries.etcd_choice {
+        warnings.push(Warning {
+            option: "etcd.version",
+            message: format!("{version} chooses nothing, since an earlier package has ignored it. Remove it, or set another value"),
+        });
+    }
     if let Some(current) = current {
         warnings.extend(describe_retention(current, proposal));
         if Rule::StateLocation.applies_to(proposal.way)

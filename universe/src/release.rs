@@ -84,12 +84,13 @@ pub struct Parts {
     /// windows/dcos-etcd.exe.
     #[arg(long, default_value = "target/x86_64-unknown-linux-gnu/release")]
     pub programs: PathBuf,
-    /// Release archive of etcd, such as etcd-v3.6.6-linux-amd64.tar.gz.
-    #[arg(long, value_name = "FILE")]
-    pub etcd: PathBuf,
-    /// Version of etcd in the archive.
-    #[arg(long, value_name = "VERSION")]
-    pub etcd_version: String,
+    /// Release archive of etcd, such as etcd-v3.6.6-linux-amd64.tar.gz. Give one for each minor version that
+    /// etcd.version can choose. The first one is the default.
+    #[arg(long, value_name = "FILE", required = true)]
+    pub etcd: Vec<PathBuf>,
+    /// Version of etcd in each archive, in the same order.
+    #[arg(long, value_name = "VERSION", required = true)]
+    pub etcd_version: Vec<String>,
     /// Where the web server will offer the directory.
     #[arg(long)]
     pub url: String,
@@ -114,6 +115,11 @@ pub enum ReleaseError {
         "the URL must begin with http:// or https://, and have only ASCII characters: {0}"
     )]
     Url(String),
+    /// The archives and their versions do not pair up.
+    #[error(
+        "each --etcd needs an --etcd-version such as 3.6.18, and no two may have the same minor version"
+    )]
+    EtcdVersions,
 }
 
 /// A kind of repository. Cosmos asks for the newest that it knows, and takes an answer only
@@ -175,6 +181,27 @@ fn plugin_zip(name: &str, executable: &[u8]) -> io::Result<Vec<u8>> {
     Ok(zip.finish()?.into_inner())
 }
 
+/// The name of each archive among the package's assets: `etcd` for the default, and names like `etcd-3-5` for the others.
+fn etcd_assets(parts: &Parts) -> Result<Vec<String>, ReleaseError> {
+    let mut assets = Vec::new();
+    for version in &parts.etcd_version {
+        let numbers: Result<Vec<u16>, _> = version.split('.').map(str::parse).collect();
+        let Ok([major, minor, _]) = numbers.as_deref() else {
+            return Err(ReleaseError::EtcdVersions);
+        };
+        let asset = format!("etcd-{major}-{minor}");
+        if assets.contains(&asset) {
+            return Err(ReleaseError::EtcdVersions);
+        }
+        assets.push(asset);
+    }
+    if assets.is_empty() || assets.len() != parts.etcd.len() {
+        return Err(ReleaseError::EtcdVersions);
+    }
+    "etcd".clone_into(&mut assets[0]);
+    Ok(assets)
+}
+
 /// Builds the release in a directory, and returns its package.
 ///
 /// # Errors
@@ -185,11 +212,11 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
     if !is_web.contains(&true) || !parts.url.is_ascii() {
         return Err(ReleaseError::Url(parts.url.clone()));
     }
+    let assets = etcd_assets(parts)?;
     fs::create_dir_all(directory).map_err(file_error(directory))?;
     let mut names = vec![
         ("@version@", VERSION.to_owned()),
         ("@url@", parts.url.trim_end_matches('/').to_owned()),
-        ("@etcd-version@", parts.etcd_version.clone()),
     ];
     let mut sums = String::new();
     let read = |path: &Path| fs::read(path).map_err(file_error(path));
@@ -212,8 +239,19 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
         let path = parts.programs.join(program);
         names.push((name, add(&path, read(&path)?)?));
     }
-    names.push(("@etcd-sha256@", add(&parts.etcd, read(&parts.etcd)?)?));
     let mut resource: Value = serde_json::from_str(RESOURCE)?;
+    let mut releases = Vec::new();
+    for ((archive, version), asset) in
+        parts.etcd.iter().zip(&parts.etcd_version).zip(assets)
+    {
+        let sum = add(archive, read(archive)?)?;
+        let file = archive.file_name().unwrap_or_default().display();
+        resource["assets"]["uris"][&asset] = json!(format!("@url@/{sum}/{file}"));
+        releases.push(format!(
+            "{version} {sum} {{{{resource.assets.uris.{asset}}}}}"
+        ));
+    }
+    names.push(("@etcd-releases@", releases.join(" ")));
     for (slot, file) in OTHER_CLIS {
         let path = parts.programs.join(slot).join(file);
         if path.exists() {
@@ -231,8 +269,6 @@ pub fn build(parts: &Parts, directory: &Path) -> Result<Package, ReleaseError> {
             });
         }
     }
-    let archive = parts.etcd.file_name().unwrap_or_default();
-    names.push(("@etcd-file@", archive.to_string_lossy().into_owned()));
 
     let filled = |text: &str| {
         let names = names.iter();

@@ -28,8 +28,8 @@ fn package_in(directory: &tempfile::TempDir) -> Package {
     fs::write(&etcd, "etcd").unwrap();
     let parts = Parts {
         programs,
-        etcd,
-        etcd_version: "3.6.6".to_owned(),
+        etcd: vec![etcd],
+        etcd_version: vec!["3.6.6".to_owned()],
         url: "http://10.0.0.1/etcd/".to_owned(),
     };
     let out = directory.path().join("out");
@@ -162,12 +162,29 @@ fn dcos_refuses_other_addresses() {
     for url in ["ftp://x", "http://\u{e4}", "10.0.0.1"] {
         let parts = Parts {
             programs: "/missing".into(),
-            etcd: "/missing/etcd.tar.gz".into(),
-            etcd_version: "3.6.6".to_owned(),
+            etcd: vec!["/missing/etcd.tar.gz".into()],
+            etcd_version: vec!["3.6.6".to_owned()],
             url: url.to_owned(),
         };
         let refused = release::build(&parts, std::path::Path::new("/missing"));
         assert!(refused.unwrap_err().to_string().contains(url), "{url}");
+    }
+}
+
+#[test]
+fn a_repository_takes_one_archive_for_each_minor_version() {
+    for versions in [&["3.6.6"][..], &["3.6.6", "3.6.18"], &["3.6.6", "3.5"]] {
+        let parts = Parts {
+            programs: "/missing".into(),
+            etcd: vec!["/missing/a.tar.gz".into(), "/missing/b.tar.gz".into()],
+            etcd_version: versions.iter().map(ToString::to_string).collect(),
+            url: "http://10.0.0.1".to_owned(),
+        };
+        let refused = release::build(&parts, std::path::Path::new("/missing"));
+        assert!(
+            matches!(refused, Err(release::ReleaseError::EtcdVersions)),
+            "{versions:?}"
+        );
     }
 }
 
@@ -204,9 +221,7 @@ fn directly(package: &Package, given: &Value) -> Result<Options, LoadErrors> {
     scheduler["executor_uri"] = variable("ETCDFW_SCHEDULER__EXECUTOR_URI");
     scheduler["executor_sha256"] = variable("ETCDFW_SCHEDULER__EXECUTOR_SHA256");
     if options["etcd"]["uri"] == "" {
-        options["etcd"]["uri"] = variable("ETCDFW_ETCD__URI");
-        options["etcd"]["sha256"] = variable("ETCDFW_ETCD__SHA256");
-        options["etcd"]["version"] = json!("3.6.6");
+        options["etcd"]["sha256"] = json!("");
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), options.to_string()).unwrap();

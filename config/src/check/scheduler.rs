@@ -45,7 +45,11 @@ impl Findings<'_> {
                 self.warn(sha256, format!("this option has no effect without {uri}"));
             }
         }
-        if scheduler.etcd_dir.is_none() && etcd.uri.is_none() {
+        // The DC/OS package names its executor, and carries etcd too.
+        if scheduler.etcd_dir.is_none()
+            && etcd.uri.is_none()
+            && scheduler.executor_uri.is_none()
+        {
             self.refuse(
                 "scheduler.etcd_dir",
                 &["etcd.uri"],
@@ -171,7 +175,8 @@ impl Findings<'_> {
     /// An archive does not tell its version, and a program that is served does.
     pub(super) fn etcd_version(&mut self) {
         let etcd = &self.options.etcd;
-        if etcd.uri.is_some() && etcd.version.is_none() {
+        let has_patch = |version: &String| version.split('.').count() == 3;
+        if etcd.uri.is_some() && !etcd.version.as_ref().is_some_and(has_patch) {
             self.refuse(
                 "etcd.version",
                 &["etcd.uri"],

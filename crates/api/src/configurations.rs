@@ -309,6 +309,18 @@ pub struct ChangePreview {
     /// For a cancel after the update has completed, which change it undoes. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<String>,
+    /// For an upgrade of several steps, the etcd version that the members have, and that of each step. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upgrade_path: Vec<String>,
+}
+
+/// Describes an upgrade from the first of these etcd versions through each of the others.
+#[must_use]
+pub fn describe_upgrade_path(path: &[String]) -> String {
+    format!(
+        "etcd is upgraded step by step, with a backup before each: {}",
+        path.join(" => ")
+    )
 }
 
 impl From<TargetChange> for ChangePreview {
@@ -326,6 +338,7 @@ impl From<TargetChange> for ChangePreview {
             undecided: Vec::new(),
             order_rule: None,
             undoes: None,
+            upgrade_path: Vec::new(),
         }
     }
 }
@@ -356,6 +369,9 @@ impl ChangePreview {
             if !pods.is_empty() {
                 sentences.push(format!("{title}: {}", pods.join(", ")));
             }
+        }
+        if !self.upgrade_path.is_empty() {
+            sentences.push(describe_upgrade_path(&self.upgrade_path));
         }
         sentences.extend(self.restarts_in_place());
         if let Some(rule) = &self.order_rule {

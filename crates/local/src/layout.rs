@@ -152,11 +152,20 @@ impl Layout {
         self.root.join("release")
     }
 
-    /// The version of etcd in this release, if there is one.
-    pub(crate) fn etcd_version(&self) -> Option<String> {
-        let files = fs::read_to_string(self.release().join("SHA256SUMS")).ok()?;
-        let archive = files.lines().find_map(|line| line.split_once("/etcd-v"))?.1;
-        Some(archive.split_once("-linux")?.0.to_owned())
+    /// The versions of etcd in this release, the default first.
+    pub(crate) fn etcd_versions(&self) -> Vec<String> {
+        let files =
+            fs::read_to_string(self.release().join("SHA256SUMS")).unwrap_or_default();
+        let version = |line: &str| {
+            Some(
+                line.split_once("/etcd-v")?
+                    .1
+                    .split_once("-linux")?
+                    .0
+                    .to_owned(),
+            )
+        };
+        files.lines().filter_map(version).collect()
     }
 
     /// What the gateway keeps: services and repositories.

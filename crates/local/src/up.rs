@@ -7,6 +7,7 @@
 mod client;
 mod dcos_client;
 mod env;
+mod etcd_releases;
 mod install;
 mod members;
 mod ports;
@@ -58,6 +59,9 @@ pub struct UpArguments {
     /// Directory for state, logs and sandboxes.
     #[arg(long, default_value = ".local", value_name = "DIRECTORY")]
     root: PathBuf,
+    /// Further releases of etcd for the package, such as 3.5,3.6. They are kept for the next `up`.
+    #[arg(long, value_delimiter = ',', value_name = "VERSIONS")]
+    releases: Vec<String>,
     /// Start Mesos and the gateway only, and leave `dcos package install etcd` to you.
     #[arg(long)]
     no_install: bool,
@@ -110,9 +114,19 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
     setup::machine::ensure(&cache, &say)?;
     layout.make_network(arguments.isolation, &say)?;
     let mesos = programs::ensure(&cache, &say)?;
-    // A cluster keeps its etcd until another one is asked for.
-    let kept = layout.etcd_version();
-    let etcd = setup::etcd::ensure(&cache, kept.as_deref(), &say)?;
+    let options = arguments
+        .options
+        .as_deref()
+        .map(install::read_options)
+        .transpose()?;
+    let releases = etcd_releases::ensure(
+        &layout,
+        &cache,
+        &arguments.releases,
+        options.as_ref(),
+        &say,
+    )?;
+    let etcd = &releases[0];
     say(&format!(
         "etcd {} from {}",
         etcd.version,
@@ -120,12 +134,11 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
     ));
 
     let helper = HelperProgram::find()?;
-    let archive = setup::etcd::archive(&etcd, &cache)?;
     let beside = helper.path().parent();
     let beside = beside.context("etcd-local has no directory")?;
     let programs = setup::own_programs::ensure(beside, &cache, &say)?;
-    let package = install::build(&layout, &programs, &etcd, archive)?;
-    let wanted = install::Wanted::new(&layout, package, arguments.options.as_deref())?;
+    let package = install::build(&layout, &programs, &releases, &cache)?;
+    let wanted = install::Wanted::new(&layout, package, options)?;
     on_runtime(async {
         let mut parts = Parts::adopt(&layout, mesos, helper, arguments.agents)?;
         parts.check_ports(&layout, wanted.ports)?;

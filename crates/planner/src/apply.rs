@@ -112,10 +112,11 @@ impl Model {
                 self.see(pod, |seen| seen.certificates_refused = refused);
             }
             Event::EffectDone { id, outcome } => self.apply_outcome(id, outcome, now),
-            Event::SnapshotTaken(taken) => {
+            Event::SnapshotTaken(mut taken) => {
                 let is_for_target = taken.target == self.target_id;
                 self.inventory.snapshot_precedes =
                     self.target.program.version.filter(|_| is_for_target);
+                taken.precedes = self.inventory.snapshot_precedes;
                 self.state.record_snapshot(taken);
             }
             Event::VerificationAsked(verification) => {
@@ -391,6 +392,7 @@ impl Model {
             .collect();
         save::record_pass(self);
         readers::record_pass(self);
+        self.skip_finished_upgrade_steps();
         effects
     }
 

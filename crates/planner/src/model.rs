@@ -60,6 +60,7 @@ pub mod state;
 pub mod target;
 pub mod task_list;
 pub mod time;
+pub mod upgrade_path;
 pub mod versions;
 pub(crate) mod waits;
 
@@ -108,7 +109,7 @@ impl Model {
     /// The model of a scheduler that has just started. It has the state and no
     /// observations.
     pub fn new(target_id: TargetId, target: Target, state: PersistedState) -> Self {
-        Model {
+        let mut model = Model {
             target,
             target_id,
             state,
@@ -123,7 +124,9 @@ impl Model {
             retries: retries::Retries::default(),
             waits: waits::Waits::default(),
             inventory: inventory::Inventory::default(),
-        }
+        };
+        model.skip_finished_upgrade_steps();
+        model
     }
 
     /// Programs that members are launched with now, or may need later.
@@ -132,7 +135,7 @@ impl Model {
             .state
             .launch_configs()
             .map(|launch_config| &launch_config.program);
-        of_launch_configs.chain([&self.target.program])
+        of_launch_configs.chain(self.target.all_programs())
     }
 
     /// The present subscription.

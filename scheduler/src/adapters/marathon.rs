@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use etcd_config::{GivenOptions, Options, ServiceName};
+use etcd_config::{Options, ServiceName};
+use etcd_planner::model::programs::{Archive, EtcdVersion};
 
 /// The variables that matter here. Without Marathon, none is set.
 #[derive(Clone, Debug, Default)]
@@ -17,11 +18,31 @@ pub(crate) struct Marathon {
     pub(crate) service_account: Option<String>,
     /// Where metrics are sent, as `host:port`.
     pub(crate) statsd: Option<String>,
-    /// The etcd that the package gives a service without `etcd.uri`.
-    pub(crate) package_etcd: Option<Box<GivenOptions>>,
+    /// The releases of etcd that the package carries. The first one is its default.
+    pub(crate) package_etcds: Vec<PackageEtcd>,
     /// `service.name` as the app has it, even if the scheduler refuses it.
     given_name: Option<String>,
     sandbox: Option<Sandbox>,
+}
+
+/// A release of etcd in the package's repository.
+#[derive(Clone, Debug)]
+pub(crate) struct PackageEtcd {
+    pub(crate) version: EtcdVersion,
+    pub(crate) archive: Archive,
+}
+
+impl PackageEtcd {
+    fn parse([version, sha256, uri]: &[&str; 3]) -> Option<Self> {
+        let archive = Archive {
+            uri: (*uri).to_owned(),
+            sha256: sha256.parse().ok()?,
+        };
+        Some(PackageEtcd {
+            version: EtcdVersion::parse(version)?,
+            archive,
+        })
+    }
 }
 
 /// The Mesos sandbox of the scheduler's task.
@@ -49,13 +70,14 @@ impl Marathon {
             must_have_role && folder.is_some_and(|(group, _)| group == role)
         };
         let statsd = variable("STATSD_UDP_HOST").zip(variable("STATSD_UDP_PORT"));
-        let package_etcd = variable("PACKAGE_ETCD_URI").map(|uri| {
-            let mut options = Options::default();
-            options.etcd.uri = Some(uri);
-            options.etcd.sha256 = variable("PACKAGE_ETCD_SHA256");
-            options.etcd.version = variable("PACKAGE_ETCD_VERSION");
-            Box::new(GivenOptions::beside_defaults(&options))
-        });
+        let releases = variable("PACKAGE_ETCD_RELEASES").unwrap_or_default();
+        let words: Vec<&str> = releases.split_whitespace().collect();
+        let package_etcds = words
+            .as_chunks()
+            .0
+            .iter()
+            .filter_map(PackageEtcd::parse)
+            .collect();
         let sandbox = variable("MESOS_SANDBOX").map(|directory| Sandbox {
             directory: directory.into(),
             host: variable("HOST").unwrap_or_default(),
@@ -63,7 +85,7 @@ impl Marathon {
         });
         Marathon {
             sandbox,
-            package_etcd,
+            package_etcds,
             given_name: variable("ETCDFW_SERVICE__NAME"),
             app: variable("MARATHON_APP_ID"),
             // As in the SDK, any value will do.

@@ -477,6 +477,7 @@ pub(crate) async fn ask_backups(
             let taken = backups.create_before_upgrade(&target.0).await;
             taken.map(|stored| {
                 Event::SnapshotTaken(SnapshotTaken {
+                    precedes: None,
                     target: target.clone(),
                     path: stored.location,
                     revision: stored.manifest.revision,

@@ -4,9 +4,9 @@ use etcd_admin::not_to_be_chosen;
 use etcd_config::{Options, Refusal, Value};
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
-use etcd_planner::model::versions;
+use etcd_planner::model::versions::{self, VersionRefusal};
 
-use super::{Configuration, Facts, Proposal};
+use super::{Configuration, EtcdChoice, Facts, Platform, Proposal};
 
 /// The binary that restores backups.
 const RESTORE_TOOL: &str = "etcdutl";
@@ -19,9 +19,12 @@ pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the etcdutl bin
 #[derive(Clone, Debug)]
 pub(crate) struct Binaries {
     pub(crate) programs: Programs,
+    /// The etcds that the members need before that of `programs`.
+    pub(crate) etcd_steps: Vec<Programs>,
+    pub(crate) etcd_choice: EtcdChoice,
     /// Why the etcd in `scheduler.etcd_dir` is not the one that `etcd.version` names.
     pub(crate) version_mismatch: Option<String>,
-    /// Why the proposed etcd cannot be read. `programs` then has the current one.
+    /// Why the proposed etcd is not carried, or cannot be read. `programs` then has another one.
     pub(crate) unreadable: Option<Refusal>,
 }
 
@@ -29,9 +32,27 @@ impl From<Programs> for Binaries {
     fn from(programs: Programs) -> Self {
         Binaries {
             programs,
+            etcd_steps: Vec::new(),
+            etcd_choice: EtcdChoice::ByOptions,
             version_mismatch: None,
             unreadable: None,
         }
+    }
+}
+
+impl Binaries {
+    /// The binaries of a proposal that keeps those of the `current` configuration.
+    pub(crate) fn unchanged(current: &Configuration) -> Self {
+        Binaries {
+            etcd_steps: current.etcd_steps.clone(),
+            etcd_choice: current.etcd_choice.clone().unwrap_or_default(),
+            ..current.programs.clone().into()
+        }
+    }
+
+    /// The programs of each step, in their order.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Programs> {
+        self.etcd_steps.iter().chain([&self.programs])
     }
 }
 
@@ -58,14 +79,19 @@ pub(super) fn validate(
         );
     }
     // An etcd that the service has already may run on, whatever is known about it by now.
-    if stored.is_none_or(|stored| !wanted.has_same_etcd(stored)) {
-        reasons.extend(dangerous_bug(wanted, options));
-        if lacks_restore_tool(wanted) {
-            reasons.push(NO_RESTORE_TOOL.to_owned());
+    let has_other_etcd = stored.is_none_or(|stored| !wanted.has_same_etcd(stored));
+    if has_other_etcd {
+        for programs in binaries.all() {
+            reasons.extend(dangerous_bug(programs, options));
+            if lacks_restore_tool(programs) {
+                reasons.push(NO_RESTORE_TOOL.to_owned());
+            }
         }
-        if stored.is_some() {
-            reasons.extend(validate_upgrade_path(wanted, facts.state).err());
-        }
+    }
+    if current.is_some_and(|current| {
+        has_other_etcd || current.etcd_steps.len() != binaries.etcd_steps.len()
+    }) {
+        reasons.extend(validate_upgrade_path(options, facts).err());
     }
 
     let refuse_version = |reason| version_refusal(stored, wanted, options, reason);
@@ -87,20 +113,33 @@ fn is_restoring_with_executor(state: &PersistedState) -> bool {
     state.advances_raft_index() && members.any(|member| member.started)
 }
 
-fn validate_upgrade_path(
-    wanted: &Programs,
-    state: &PersistedState,
-) -> Result<(), String> {
-    let Some(version) = wanted.version else {
-        return Err("the version of this etcd is unknown, because the scheduler cannot run it. Set etcd.version".to_owned());
-    };
-    let running: Vec<EtcdVersion> = state
-        .launch_configs_in_use()
-        .filter_map(|launch_config| launch_config.program.version)
+fn validate_upgrade_path(options: &Options, facts: &Facts<'_>) -> Result<(), String> {
+    let configs = facts.state.launch_configs_in_use();
+    let mut running: Vec<EtcdVersion> = configs
+        .filter_map(|config| config.program.version)
         .collect();
-    versions::judge(&running, version)
-        .map(drop)
-        .map_err(|refusal| refusal.to_string())
+    let is_default_of_package = facts.platform != Platform::Mesos
+        && options.etcd.uri.is_none()
+        && options.etcd.version.is_none();
+    for programs in facts.findings.binaries.all() {
+        let Some(version) = programs.version else {
+            return Err("the version of this etcd is unknown, because the scheduler cannot run it. Set etcd.version".to_owned());
+        };
+        match versions::judge(&running, version) {
+            Ok(_) => running = vec![version],
+            Err(
+                refusal @ (VersionRefusal::SkipsMinor { from, .. }
+                | VersionRefusal::PatchFirst { from, .. }),
+            ) if is_default_of_package => {
+                let minor = from.minor_version();
+                return Err(format!(
+                    "{refusal}. Set etcd.version to {minor} to stay there. A later update to a newer etcd.version takes all steps"
+                ));
+            }
+            Err(refusal) => return Err(refusal.to_string()),
+        }
+    }
+    Ok(())
 }
 
 fn validate_v2_api(programs: &Programs, options: &Options) -> Option<Refusal> {
@@ -114,8 +153,8 @@ fn validate_v2_api(programs: &Programs, options: &Options) -> Option<Refusal> {
         to: Value::Switch(true),
         reason: format!(
             "etcd {version} has no v2 API; the last version with it is 3.5. Set \
-             etcd.enable_v2 = false, or install a new service with etcd 3.5: name its archive with \
-             etcd.uri, etcd.sha256 and etcd.version, or on plain Mesos its directory with scheduler.etcd_dir"
+             etcd.enable_v2 = false, or install a new service without etcd.version. It gets etcd 3.5 if \
+             the DC/OS package or scheduler.etcd_dir carries that"
         ),
     })
 }

@@ -19,7 +19,13 @@ pub(super) fn validate(
     if let Some(current) = current {
         let setups =
             Setup::new(&current.options, &current.programs).with_members(facts.state);
-        return introduced(&setups, wanted_setup);
+        let mut refusals = introduced(&setups, wanted_setup);
+        for step in &facts.findings.binaries.etcd_steps {
+            let mut of_step = introduced(&setups, Setup::new(wanted, step));
+            of_step.retain(|refusal| !refusals.contains(refusal));
+            refusals.extend(of_step);
+        }
+        return refusals;
     }
     // For a running service, the rule for transitions refuses a harmful flag when it is added.
     let harmful_flags = extra_flags::hazards(&wanted.etcd.extra_flags, &[]);

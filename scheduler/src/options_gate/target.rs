@@ -60,6 +60,7 @@ pub(crate) fn target(options: &Options, program: Programs) -> Target {
                 .collect(),
         },
         program,
+        later_programs: Vec::new(),
         tls: match etcd.tls_enabled {
             true => TlsStage::On,
             false => TlsStage::Off,

@@ -12,7 +12,7 @@ use etcd_planner::{Event, Model};
 use tokio::sync::{mpsc, watch};
 
 use super::credentials::service_account;
-use super::{StartError, sources, teardown};
+use super::{StartError, teardown};
 use crate::adapters::artifacts::Artifacts;
 use crate::adapters::marathon::Marathon;
 use crate::adapters::members::breaker::Breaker;
@@ -20,6 +20,7 @@ use crate::adapters::members::client::Client;
 use crate::adapters::members::reading::Readers;
 use crate::adapters::members::tls::MemberTls;
 use crate::adapters::mesos::credential::MesosCredentialFile;
+use crate::controllers::options::etcd_releases::EtcdHistory;
 
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Entry, Store};
@@ -76,8 +77,13 @@ pub(super) async fn build(
     let marathon = &started.marathon;
     let past = Past::read(&store);
     let effective = started.effective(&store)?.options;
-    let artifacts = Arc::new(artifacts(&effective)?);
-    let served = binaries::served(&effective, &artifacts).await;
+    let (artifacts, served) = binaries::open(
+        &effective,
+        &marathon.package_etcds,
+        &EtcdHistory::read(&store)?,
+    )
+    .await?;
+    let artifacts = Arc::new(artifacts);
     let target_before = store.load()?.map(|it| it.state.target().clone());
     let secrets = SecretReader::new(
         service_account(&started.options, marathon)?,
@@ -261,7 +267,7 @@ async fn report_snapshot_target(
 ) -> Result<(), StartError> {
     if let Some(snapshot) = model.state.snapshot()
         && let Some(stored) = store.target(&snapshot.target)?
-        && let Some(version) = stored.target.program.version
+        && let Some(version) = snapshot.precedes.or(stored.target.program.version)
     {
         client
             .report(
@@ -306,12 +312,6 @@ fn remove_service(model: &mut Model) {
     if model.state.framework_id().is_none() {
         model.apply(Event::FrameworkRemoved, clock::monotonic());
     }
-}
-
-fn artifacts(options: &Options) -> Result<Artifacts, StartError> {
-    let (executor, etcd) = sources(options)?;
-    let state = &options.scheduler.state_dir;
-    Ok(Artifacts::open(&executor, &etcd, state)?)
 }
 
 /// Tells the planner which programs are missing, and removes unused copies.

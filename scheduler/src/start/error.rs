@@ -11,6 +11,7 @@ use crate::adapters::artifacts::ArtifactError;
 use crate::adapters::secrets::Unusable;
 use crate::adapters::service_account::ServiceAccountError;
 use crate::adapters::store::StoreError;
+use crate::controllers::options::binaries::BinaryError;
 use crate::controllers::options::startup::StartupError;
 use crate::cycle::event_loop::LoopError;
 use crate::http::access::TokenFileError;
@@ -65,6 +66,15 @@ pub(crate) enum StartError {
     /// The event loop ended.
     #[error(transparent)]
     Loop(#[from] LoopError),
+}
+
+impl From<BinaryError> for StartError {
+    fn from(error: BinaryError) -> Self {
+        match error {
+            BinaryError::Unusable(unusable) => unusable.into(),
+            BinaryError::Artifact(error) => error.into(),
+        }
+    }
 }
 
 impl StartError {

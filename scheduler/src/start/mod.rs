@@ -51,7 +51,6 @@ use crate::adapters::secrets;
 pub(crate) use crate::adapters::start_files::note_start_files;
 use crate::adapters::store::Store;
 use crate::controllers::backups::host::with_store;
-pub(crate) use crate::controllers::options::binaries::sources;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::InitialState;
 use crate::cycle::effects::{EtcdAccess, FileSource, JOBS_AT_MOST};

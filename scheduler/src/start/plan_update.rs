@@ -14,10 +14,10 @@ use etcd_config::load::Loaded;
 use etcd_config::text_file;
 use etcd_planner::model::programs::Programs;
 
-use crate::adapters::artifacts::Artifacts;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{STORE_FILE, StoreError};
 use crate::controllers::options::binaries;
+use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::{self, Preview};
 use crate::start;
@@ -63,9 +63,10 @@ pub(crate) async fn from_store(loaded: &Loaded) -> Result<String, String> {
     let store = start::open_store(options).await.map_err(unreadable)?;
     let started = StartOptions::new(loaded, Default::default());
     let options = &started.effective(&store).map_err(unreadable)?.options;
-    let (executor, etcd) = start::sources(options).map_err(|why| no_start(&why))?;
-    let programs = Artifacts::preview(&executor, &etcd).map_err(|why| no_start(&why))?;
-    let served = binaries::at_source(options, programs).await;
+    let history = EtcdHistory::read(&store).map_err(unreadable)?;
+    let served = binaries::at_source(options, &[], &history)
+        .await
+        .map_err(|why| no_start(&why))?;
     let secrets = SecretReader::without_account();
     let findings = Box::pin(startup::inspect(&store, &started, served, &secrets)).await;
     let preview = startup::preview(&store, &started, &findings.map_err(unreadable)?);
@@ -81,6 +82,14 @@ fn told(preview: &Preview) -> String {
     let mut lines: Vec<String> =
         preview.changes.iter().map(ToString::to_string).collect();
     lines.extend(other_programs(&preview.present, &preview.wanted));
+    if !preview.upgrade_path.is_empty() {
+        let path: Vec<String> = preview
+            .upgrade_path
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        lines.push(etcd_api::configurations::describe_upgrade_path(&path));
+    }
     if lines.is_empty() {
         lines.push("Nothing would change.".to_owned());
     }

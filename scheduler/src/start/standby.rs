@@ -14,8 +14,7 @@ use tracing::{info, warn};
 use super::credentials::{self, Credentials};
 use super::doors::Doors;
 use super::mesos_login::{MesosLogin, REJECTED, Registration};
-use super::{StartError, masters, plan_update, sources};
-use crate::adapters::artifacts::Artifacts;
+use super::{StartError, masters, plan_update};
 use crate::adapters::credential_file::Version;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::start_files;
@@ -24,6 +23,7 @@ use crate::adapters::store::{
     ZooKeeperPlace,
 };
 use crate::controllers::certificates;
+use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::{self, PreviewError};
 use crate::controllers::options::{binaries, inspection};
@@ -116,7 +116,12 @@ impl Reporter {
                     .send_replace(LockState::Unknown(error.to_string()));
                 if self.logged.is_none() {
                     let mut report = StandbyReport::default();
-                    self.validate_options(&self.started.options, &[], &mut report);
+                    self.validate_options(
+                        &self.started.options,
+                        &[],
+                        &EtcdHistory::default(),
+                        &mut report,
+                    );
                     self.log(&report.status.problems);
                 }
             }
@@ -255,9 +260,12 @@ impl Reporter {
         let comparison = secrets.compare(&options);
         report.status.problems.extend(comparison.problems);
         report.other_secrets = comparison.differences;
-        if let Some(served) =
-            self.validate_options(&options, &store.encrypted_cas()?, report)
-        {
+        if let Some(served) = self.validate_options(
+            &options,
+            &store.encrypted_cas()?,
+            &EtcdHistory::read(store)?,
+            report,
+        ) {
             let report = &mut report.status;
             match startup::preview(store, &self.started, &served.into())? {
                 Ok(preview) => {
@@ -283,6 +291,7 @@ impl Reporter {
         &self,
         options: &Options,
         sealed_cas: &[String],
+        history: &EtcdHistory,
         report: &mut StandbyReport,
     ) -> Option<Binaries> {
         let problems = &mut report.status.problems;
@@ -310,13 +319,13 @@ impl Reporter {
                     .iter()
                     .map(ToString::to_string),
             );
-            let programs = sources(options)
-                .map_err(StartError::from)
-                .and_then(|(executor, etcd)| Ok(Artifacts::preview(&executor, &etcd)?));
-            let programs = programs
-                .map_err(|error| problems.push(error.to_string()))
-                .ok()?;
-            Some(binaries::at_source(options, programs).await)
+            match binaries::at_source(options, &[], history).await {
+                Ok(binaries) => Some(binaries),
+                Err(error) => {
+                    problems.push(error.to_string());
+                    None
+                }
+            }
         })
     }
 

@@ -78,14 +78,13 @@ impl UninstallOptions {
     }
 }
 
-/// Every start needs a complete description of some etcd, even if it launches none.
+/// Every start needs some etcd, even if it launches none. Without these options, that is the package's.
 fn use_package_etcd(options: &mut Options, marathon: &Marathon) {
     let etcd = &options.etcd;
     let is_complete =
         etcd.uri.is_some() && etcd.sha256.is_some() && etcd.version.is_some();
-    if !is_complete && let Some(package) = &marathon.package_etcd {
-        let package = package.applied_to(&Options::default());
-        *options = options.with(&package, OptionRow::is_etcd_source);
+    if !is_complete && !marathon.package_etcds.is_empty() {
+        *options = options.with(&Options::default(), OptionRow::is_etcd_source);
     }
 }
 
@@ -108,16 +107,16 @@ mod tests {
 
     fn load(option: &str, value: &str) -> UninstallOptions {
         let sum = "a".repeat(64);
-        let marathon = Marathon::new(|name| match name {
-            "PACKAGE_ETCD_URI" => Some(PACKAGE_ETCD.to_owned()),
-            "PACKAGE_ETCD_SHA256" => Some(sum.clone()),
-            "PACKAGE_ETCD_VERSION" => Some("3.6.17".to_owned()),
-            _ => None,
+        let marathon = Marathon::new(|name| {
+            (name == "PACKAGE_ETCD_RELEASES")
+                .then(|| format!("3.6.17 {sum} {PACKAGE_ETCD}"))
         });
         let options = [
             ("scheduler.masters", "127.0.0.1:5050"),
             ("scheduler.zookeeper", "zk://127.0.0.1:2181"),
             ("scheduler.listen", "0.0.0.0:8080"),
+            ("scheduler.executor_uri", "http://127.0.0.1/etcd-executor"),
+            ("scheduler.executor_sha256", &sum),
             (option, value),
         ];
         let environment =
@@ -151,11 +150,7 @@ mod tests {
                 Vec::from_iter(keeps_service.then_some(option))
             );
             assert!(loaded.options.scheduler.zookeeper.is_some(), "{option}");
-            assert_eq!(
-                loaded.options.etcd.uri.as_deref(),
-                Some(PACKAGE_ETCD),
-                "{option}"
-            );
+            assert_eq!(loaded.options.etcd.uri, None, "{option}");
             assert_eq!(loaded.options.scheduler.mesos_ca, None);
         }
     }

@@ -94,8 +94,8 @@ fn package(directory: &Path) -> Package {
     }
     let parts = Parts {
         programs: directory.to_owned(),
-        etcd,
-        etcd_version: "3.6.17".to_owned(),
+        etcd: vec![etcd],
+        etcd_version: vec!["3.6.17".to_owned()],
         url: NOWHERE.to_owned(),
     };
     release::build(&parts, &directory.join("repository")).unwrap()

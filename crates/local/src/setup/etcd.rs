@@ -61,6 +61,21 @@ impl EtcdBinaries {
     }
 }
 
+/// A minor version stands for its tested release. Any other text stands for itself.
+pub(crate) fn release_of(text: &str) -> &str {
+    let is_of_minor = |release: &&str| {
+        release
+            .rsplit_once('.')
+            .is_some_and(|(minor, _)| minor == text)
+    };
+    RELEASES.into_iter().find(is_of_minor).unwrap_or(text)
+}
+
+/// Whether a release has been built.
+pub(crate) fn is_cached(cache: &Path, release: &str) -> bool {
+    cache.join(format!("etcd-{release}")).is_dir()
+}
+
 /// Returns the etcd that the variable `ETCD` names. Without it, returns the release `kept`, or
 /// else the newest one. If that cannot be built, returns the etcd on PATH.
 pub fn ensure(
@@ -71,14 +86,10 @@ pub fn ensure(
     let choice = std::env::var_os(CHOICE_VARIABLE).filter(|choice| !choice.is_empty());
     if let Some(choice) = choice {
         let text = choice.to_string_lossy();
-        // A minor version stands for its tested release.
-        let tested = RELEASES
-            .into_iter()
-            .find(|it| it.rsplit_once('.').is_some_and(|(minor, _)| minor == text));
-        let text = tested.map_or(text, Into::into);
+        let text = release_of(&text);
         return match text.contains('/') {
             true => on_path(&choice, &std::env::temp_dir())?,
-            false if is_release(&text) => Some(ensure_release(cache, &text, progress)?),
+            false if is_release(text) => Some(ensure_release(cache, text, progress)?),
             false => None,
         }
         .with_context(|| {

@@ -15,7 +15,7 @@ use crate::daemon::Daemon;
 use crate::error::OrCannot;
 use crate::gateway::services::Kept;
 use crate::layout::Layout;
-use crate::setup::etcd::EtcdBinaries;
+use crate::setup::etcd::{self, EtcdBinaries};
 
 const GATEWAY_WITHIN: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -30,13 +30,19 @@ const PORTS: [&str; 2] = ["ETCDFW_ETCD__CLIENT_PORT", "ETCDFW_ETCD__PEER_PORT"];
 pub(super) fn build(
     layout: &Layout,
     programs: &Path,
-    etcd: &EtcdBinaries,
-    archive: PathBuf,
+    releases: &[EtcdBinaries],
+    cache: &Path,
 ) -> Result<Package> {
     let parts = Parts {
         programs: programs.to_owned(),
-        etcd: archive,
-        etcd_version: etcd.version.clone(),
+        etcd: releases
+            .iter()
+            .map(|release| etcd::archive(release, cache))
+            .collect::<Result<_>>()?,
+        etcd_version: releases
+            .iter()
+            .map(|release| release.version.clone())
+            .collect(),
         url: layout.files_url(),
     };
     forget_old_programs(&layout.release());
@@ -63,6 +69,17 @@ fn forget_old_programs(release: &Path) {
     }
 }
 
+/// Reads an options file as DC/OS takes it.
+pub(super) fn read_options(path: &Path) -> Result<Value> {
+    let text = fs::read(path).or_cannot("read", path)?;
+    let (_, options) = read_document(&text, &Origin::File(path.to_owned()))?;
+    for line in file_remarks(&text) {
+        eprintln!("{line}");
+    }
+    // Files for the scheduler may have lists where DC/OS wants text.
+    Ok(schema::for_dcos(&options))
+}
+
 /// What is to run.
 pub(super) struct Wanted {
     /// `None` to keep the options that the service has.
@@ -74,23 +91,12 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Reads the options, and checks what can be checked before anything is started.
+    /// Checks what can be checked before anything is started.
     pub(super) fn new(
         layout: &Layout,
         package: Package,
-        options: Option<&Path>,
+        options: Option<Value>,
     ) -> Result<Self> {
-        let read = |path: &Path| -> Result<Value> {
-            let text = fs::read(path).or_cannot("read", path)?;
-            let (_, options) = read_document(&text, &Origin::File(path.to_owned()))?;
-            file_remarks(&text)
-                .iter()
-                .for_each(|line| eprintln!("{line}"));
-            Ok(options)
-        };
-        let options = options.map(read).transpose()?;
-        // Files for the scheduler may have lists where DC/OS wants text.
-        let options = options.map(|it| schema::for_dcos(&it));
         let installed = Kept::read(layout)?.services.into_iter().next();
         let present = installed
             .as_ref()

@@ -133,6 +133,7 @@ impl Model {
         self.state.change_target(id.clone(), previous, switches_tls);
         self.target_id = id;
         self.target = target;
+        self.skip_finished_upgrade_steps();
         self.observed.target_errors.clear();
         self.observed.set_since.clear();
         for call in [Call::Snapshot, Call::Downgrade, Call::SwitchAuthentication] {

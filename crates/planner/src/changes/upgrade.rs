@@ -184,7 +184,26 @@ fn not_ready(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
             member_id: learner.member_id,
         });
     }
-    differing_versions(draft)
+    differing_versions(draft).or_else(|| unconverted_data(draft))
+}
+
+/// etcd converts the data some seconds after the last member has got a new minor version. The next one cannot read the
+/// data before that.
+fn unconverted_data(draft: &Draft<'_>) -> Option<Cause> {
+    let to = draft.model.target.program.version?;
+    for pod in quorum::voters(&draft.state) {
+        let data = draft
+            .model
+            .readings(pod)
+            .and_then(|answer| answer.storage_version());
+        if let (Some(data), Some(running)) = (data, running_version(draft, pod))
+            && data.minor < running.minor
+            && running.minor < to.minor
+        {
+            return Some(Cause::DataNotConverted { pod, to: running });
+        }
+    }
+    None
 }
 
 /// Whether a member's etcd crashes again and again, and the target has another patch of
@@ -242,7 +261,10 @@ fn no_snapshot(draft: &mut Draft<'_>) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let snapshot = draft.state.snapshot();
     let is_new = snapshot.is_some_and(|snapshot| {
-        let is_for_this = snapshot.target == model.target_id;
+        let is_for_step = snapshot
+            .precedes
+            .is_none_or(|version| Some(version) == model.target.program.version);
+        let is_for_this = snapshot.target == model.target_id && is_for_step;
         is_for_this && now.since(snapshot.at) <= SNAPSHOT_COUNTS_FOR
     });
     if is_new {

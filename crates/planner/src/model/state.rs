@@ -212,6 +212,9 @@ pub struct Uninstall {
 pub struct SnapshotTaken {
     /// The target of the update that the snapshot precedes.
     pub target: TargetId,
+    /// The etcd version that the members get next, if it is known. Each step of an upgrade has a snapshot of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub precedes: Option<etcd_launch::EtcdVersion>,
     /// The file.
     pub path: String,
     /// The lowest revision of the data that the snapshot can have.

@@ -49,6 +49,9 @@ pub struct Target {
     pub tuning: Tuning,
     /// etcd and the executor.
     pub program: Programs,
+    /// The steps of an upgrade that follow once all members run `program`. The last one has the etcd that the options name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub later_programs: Vec<Programs>,
     /// Whether members use TLS: `On` or `Off`.
     #[serde(rename = "scheme")]
     pub tls: TlsStage,

@@ -158,6 +158,10 @@ pub enum Cause {
     StorageVersionUnknown { voter: SlotName },
     #[error("waiting for {pod} to convert its data for etcd {}", .to.minor_version())]
     DataNotConverted { pod: SlotName, to: EtcdVersion },
+    #[error(
+        "the next step begins once all members are healthy with the etcd of this one"
+    )]
+    StepUnfinished,
     #[error("the data of {pod} is for etcd {}, and not yet for {}", .data.minor_version(), .to.minor_version())]
     DataIsNewer {
         pod: SlotName,

@@ -48,6 +48,7 @@ pub(crate) fn target(constraints: &str) -> Target {
             executor: None,
             version: None,
         },
+        later_programs: Vec::new(),
         tls: TlsStage::Off,
         stop_grace_ms: 30_000,
         deploy_strategy: etcd_config::DeployStrategy::Parallel,

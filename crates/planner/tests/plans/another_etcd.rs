@@ -4,7 +4,9 @@ use etcd_launch::{Phase, PodGeneration, Report};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::effect::{Effect, EffectId, InFlight, Outcome};
 use etcd_planner::model::programs::{EtcdVersion, Programs};
-use etcd_planner::model::state::{SnapshotTaken, Update, UpdateAttempt};
+use etcd_planner::model::state::{
+    FailureCause, FailureOutcome, SnapshotTaken, Update, UpdateAttempt, UpdateFailure,
+};
 
 use super::changes::{settle, taken_by_all};
 use super::*;
@@ -64,6 +66,7 @@ fn loses_leader_for_long(model: &mut Model, pod: SlotName) {
 
 fn snapshot_at(model: &mut Model, at: Timestamp) {
     let taken = SnapshotTaken {
+        precedes: None,
         target: model.target_id.clone(),
         path: "snapshots/1.db".into(),
         revision: 7,
@@ -139,6 +142,32 @@ fn a_snapshot_comes_first() {
     // One that was taken before another change.
     model.state.edit_snapshot().as_mut().unwrap().target = TargetId("t1".into());
     check_turn(&model, wanted);
+}
+
+#[test]
+fn a_failure_begins_no_further_step_even_after_a_restart() {
+    let mut model = wanting("3.6.18", ["3.6.18"; 3]);
+    model.target.later_programs = vec![etcd("3.7.5")];
+    let restarted = |model: &Model| {
+        let model = Model::new(
+            model.target_id.clone(),
+            model.target.clone(),
+            model.state.clone(),
+        );
+        model.target.program.version
+    };
+    assert_eq!(restarted(&model), EtcdVersion::parse("3.7.5"));
+    let (target, slot) = (
+        model.target_id.clone(),
+        model.state.edit_slots().get_mut(SlotName::of(1)).unwrap(),
+    );
+    *slot.edit_update_failure() = Some(UpdateFailure {
+        target,
+        cause: FailureCause::Configuration,
+        why: "etcd keeps exiting".into(),
+        outcome: FailureOutcome::RolledBack,
+    });
+    assert_eq!(restarted(&model), EtcdVersion::parse("3.6.18"));
 }
 
 #[test]

@@ -124,6 +124,7 @@ fn target(strategy: DeployStrategy) -> Target {
             executor: None,
             version: None,
         },
+        later_programs: Vec::new(),
         tls: etcd_launch::TlsStage::Off,
         stop_grace_ms: 30_000,
         deploy_strategy: strategy,

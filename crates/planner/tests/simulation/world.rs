@@ -451,6 +451,7 @@ pub(crate) fn target(service: Service) -> Target {
             executor: None,
             version: Some(FIRST_ETCD),
         },
+        later_programs: Vec::new(),
         tls: etcd_launch::TlsStage::Off,
         stop_grace_ms: 30_000,
         deploy_strategy: service.strategy,

@@ -68,6 +68,8 @@ pub(crate) enum EtcdSource {
     Directory(PathBuf),
     /// From elsewhere: a release archive, which Mesos' fetcher unpacks.
     Archive(Archive),
+    /// From where the service has this etcd already.
+    Stored(Box<Programs>),
 }
 
 /// What an agent fetches for one launch, and how it knows that it is the right thing.
@@ -170,8 +172,8 @@ const ETCD_HINT: &str = "option scheduler.etcd_dir";
 pub(crate) struct Artifacts {
     /// What this start serves.
     served: Programs,
-    /// The etcd that an update has added last. No target may name it yet.
-    added: Mutex<Option<Programs>>,
+    /// The etcds that an update has added last. No target may name them yet.
+    added: Mutex<Vec<Programs>>,
     kept: KeptPrograms,
     /// Open copies.
     open: Mutex<BTreeMap<Sha256, Arc<Program>>>,
@@ -244,23 +246,37 @@ impl Artifacts {
         programs_of(executor, etcd, &mut Program::checksum)
     }
 
-    /// Makes another etcd available to agents. A dry run only computes its checksums.
-    pub(crate) fn add_etcd(
+    /// Makes other etcds available to agents. A dry run only computes their checksums.
+    pub(crate) fn add_etcds(
         &self,
-        etcd: &EtcdSource,
+        etcds: &[EtcdSource],
         dry_run: bool,
-    ) -> Result<Programs, ArtifactError> {
+    ) -> Result<Vec<Programs>, ArtifactError> {
         if dry_run {
-            return etcd_of(etcd, &mut Program::checksum);
+            return Self::preview_etcds(etcds);
         }
         let mut added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
-        let programs = etcd_of(etcd, &mut |what, path, hint| {
+        let mut keep = |what: &str, path: &Path, hint| {
             let (program, sha256) = Program::keep(what, path, hint, &self.kept)?;
             let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
             open.insert(sha256.clone(), Arc::new(program));
             Ok(sha256)
-        })?;
-        Ok(added.insert(programs).clone())
+        };
+        *added = etcds
+            .iter()
+            .map(|etcd| etcd_of(etcd, &mut keep))
+            .collect::<Result<_, _>>()?;
+        Ok(added.clone())
+    }
+
+    /// The programs of these etcds, without an executor. Nothing is copied.
+    pub(crate) fn preview_etcds(
+        etcds: &[EtcdSource],
+    ) -> Result<Vec<Programs>, ArtifactError> {
+        etcds
+            .iter()
+            .map(|etcd| etcd_of(etcd, &mut Program::checksum))
+            .collect()
     }
 
     /// The programs that this start serves.
@@ -472,6 +488,12 @@ fn etcd_of(
                 checksums.insert(name.to_owned(), sha256);
             }
             (".".to_owned(), None)
+        }
+        EtcdSource::Stored(programs) => {
+            return Ok(Programs {
+                executor: None,
+                ..Programs::clone(programs)
+            });
         }
         EtcdSource::Archive(archive) => {
             let names = archive_names(&archive.uri);

@@ -116,7 +116,10 @@ impl Store {
             changes.retain(|change| !defaults.contains(change));
         }
         let programs = |id| {
-            Ok::<_, StoreError>(self.target(id)?.map(|stored| stored.target.program))
+            Ok::<_, StoreError>(
+                self.target(id)?
+                    .map(|stored| stored.target.final_programs().clone()),
+            )
         };
         let has_other_programs = programs(from)? != programs(to)?;
         changes.retain(|change| {
@@ -155,6 +158,7 @@ mod tests {
                 options: json!({}),
                 given: (name != "old").then(|| json!(name)),
                 defaults_revision: 0,
+                etcd_choice: None,
             };
             let id = TargetId(name.to_owned());
             store.put_sample_target(&id, &stored).unwrap();

@@ -61,6 +61,7 @@ pub(crate) use zookeeper::{
     LockHolder, REFUSES as ZOOKEEPER_REFUSES, StateAccess, ZooKeeper, ZooKeeperPlace,
 };
 
+use crate::options_gate::EtcdChoice;
 use crate::options_gate::{Configuration, Permit};
 
 /// Name of the store's file in the state directory.
@@ -129,6 +130,9 @@ pub(crate) struct StoredTarget {
     /// The [`etcd_config::DEFAULTS_REVISION`] of the release that stored it. 0 before release 2.0.0.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) defaults_revision: u32,
+    /// `None` before release 2.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) etcd_choice: Option<EtcdChoice>,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -141,6 +145,7 @@ impl StoredTarget {
             target,
             options: configuration.options.to_json(),
             given: Some(configuration.given.to_json()),
+            etcd_choice: configuration.etcd_choice.clone(),
             defaults_revision: etcd_config::DEFAULTS_REVISION,
         }
     }
@@ -150,6 +155,7 @@ impl StoredTarget {
             target,
             options: serde_json::Value::Null,
             given: None,
+            etcd_choice: Some(EtcdChoice::ByOptions),
             defaults_revision: etcd_config::DEFAULTS_REVISION,
         }
     }
@@ -170,6 +176,10 @@ impl StoredTarget {
         if self.defaults_revision > 0 {
             hash.update([0]);
             hash.update(self.defaults_revision.to_be_bytes());
+        }
+        if let Some(choice) = &self.etcd_choice {
+            hash.update([0]);
+            hash.update(serde_json::to_vec(choice).unwrap_or_default());
         }
         TargetId(stable_uuid::from_digest(&hash.finalize().into()))
     }

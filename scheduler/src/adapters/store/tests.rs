@@ -86,6 +86,7 @@ fn targets_are_never_changed() {
         options,
         given: Some(json!({"node": {}})),
         defaults_revision: 0,
+        etcd_choice: None,
     };
     let id = wanted.id();
     store.put_sample_target(&id, &wanted).unwrap();
@@ -202,6 +203,7 @@ fn saved() -> (TempDir, PathBuf) {
                 options: json!({"node": {}}),
                 given: None,
                 defaults_revision: 0,
+                etcd_choice: None,
             },
         )
         .unwrap();

@@ -22,7 +22,13 @@ pub(crate) async fn previous_options(
     published: &Published,
 ) -> Result<serde_json::Value, Refused> {
     let persisted = published.state.clone();
-    if etcd_planner::has_failed_update(&published.model) {
+    let upgrading = persisted.clone();
+    if etcd_planner::has_failed_update(&published.model)
+        || from_store(state, move |store| {
+            rollback::is_upgrading_by_version(store, &upgrading)
+        })
+        .await?
+    {
         return match find_rollback(state, persisted).await? {
             Rollback::Cancel(options) => Ok(options),
             Rollback::Manual(manual) => {

@@ -95,6 +95,9 @@ pub(super) async fn build(
         preview.order_rule = Some(rollout::ORDER_RULE.to_owned());
     }
     if !changes.is_empty() {
+        let path = Model::new(id.clone(), target.clone(), published.state.clone())
+            .upgrade_path();
+        preview.upgrade_path = path.iter().map(ToString::to_string).collect();
         preview.running =
             published.overlaps(&crate::state::commands::Command::ChangeTarget {
                 from: None,
@@ -130,7 +133,9 @@ fn predict(
     if restarts_scheduler {
         // To a start, the same archive at another URL is no change.
         for launch_config in state.launch_configs_mut() {
-            launch_config.program.adopt(&target.program);
+            for programs in target.all_programs() {
+                launch_config.program.adopt(programs);
+            }
         }
     }
     let mut model = Model::new(id.clone(), target.clone(), state);
@@ -215,7 +220,7 @@ async fn backup_warnings(state: &ApiState, permit: &Permit) -> Vec<String> {
     let mut warnings = Vec::from_iter(
         state
             .backups
-            .change_cost(&options.backup, given, target.program.version)
+            .change_cost(&options.backup, given, target.final_programs().version)
             .await,
     );
     let store = &options.backup.store;

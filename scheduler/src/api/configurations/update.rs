@@ -258,8 +258,14 @@ pub(crate) async fn validate(
     proposal: Proposal,
     dry_run: bool,
 ) -> Result<Permit, Refusals> {
-    let binaries =
-        binaries::requested(current, &proposal, &state.artifacts, dry_run).await;
+    let binaries = Box::pin(binaries::requested(
+        current,
+        &proposal,
+        (&state.started.marathon.package_etcds, &published.state),
+        &state.artifacts,
+        dry_run,
+    ))
+    .await;
     let access = Access {
         secrets: &state.secrets,
         fence: &state.store.fence(),

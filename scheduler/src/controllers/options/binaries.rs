@@ -4,52 +4,47 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use etcd_admin::program;
-use etcd_config::{OptionRow, Options, Refusal, find_option};
+use etcd_config::{Change, OptionRow, Options, Refusal, find_option};
 use etcd_launch::Sha256;
-use etcd_planner::model::programs::{Archive, EtcdVersion, Programs};
+use etcd_planner::PersistedState;
+use etcd_planner::model::programs::{EtcdVersion, Programs};
 use tracing::warn;
 
+use super::etcd_releases::{self, EtcdHistory, Release, Selection};
 use crate::adapters::artifacts::{
-    Artifacts, ETCD_FILES, EXECUTOR_FILE, EtcdSource, ExecutorSource,
+    ArtifactError, Artifacts, ETCD_FILES, EXECUTOR_FILE, EtcdSource, ExecutorSource,
 };
+use crate::adapters::marathon::PackageEtcd;
 use crate::adapters::secrets::Unusable;
 use crate::options_gate::etcd::{NO_RESTORE_TOOL, lacks_restore_tool};
 use crate::options_gate::{Binaries, Configuration, Proposal};
 
 /// In the place of an option's value.
-const NOT_SET: &str = "not set";
+pub(super) const NOT_SET: &str = "not set";
 
-/// Where agents fetch the executor and etcd.
-///
-/// # Errors
-///
-/// When an option is missing, or holds no checksum.
-pub(crate) fn sources(
-    options: &Options,
-) -> Result<(ExecutorSource, EtcdSource), Unusable> {
-    let scheduler = &options.scheduler;
-    let executor = match (&scheduler.executor_uri, &scheduler.executor_sha256) {
-        (Some(uri), Some(sha256)) => ExecutorSource::Uri {
-            uri: uri.clone(),
-            sha256: checksum("scheduler.executor_sha256", sha256)?,
-        },
-        _ => ExecutorSource::File(executor_beside_us(options)?),
-    };
-    let etcd = match (&scheduler.etcd_dir, &options.etcd.uri, &options.etcd.sha256) {
-        (Some(directory), _, _) => EtcdSource::Directory(directory.clone()),
-        (None, Some(uri), Some(sha256)) => EtcdSource::Archive(Archive {
-            uri: uri.clone(),
-            sha256: checksum("etcd.sha256", sha256)?,
-        }),
-        _ => {
-            let why = "agents fetch etcd from it";
-            return Err(Unusable::new("scheduler.etcd_dir", NOT_SET, why));
-        }
-    };
-    Ok((executor, etcd))
+/// Why a scheduler cannot start with these options.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BinaryError {
+    #[error(transparent)]
+    Unusable(#[from] Unusable),
+    #[error(transparent)]
+    Artifact(#[from] ArtifactError),
 }
 
-fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusable> {
+fn executor_source(options: &Options) -> Result<ExecutorSource, Unusable> {
+    let scheduler = &options.scheduler;
+    Ok(
+        match (&scheduler.executor_uri, &scheduler.executor_sha256) {
+            (Some(uri), Some(sha256)) => ExecutorSource::Uri {
+                uri: uri.clone(),
+                sha256: checksum("scheduler.executor_sha256", sha256)?,
+            },
+            _ => ExecutorSource::File(executor_beside_us(options)?),
+        },
+    )
+}
+
+pub(super) fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusable> {
     let sum = text.parse();
     sum.map_err(|_| Unusable::new(option, text, "it has not 64 hexadecimal digits"))
 }
@@ -66,36 +61,66 @@ fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
     beside.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
 }
 
-/// The binaries that this scheduler serves. Runs its own copy of etcd to learn the version.
-pub(crate) async fn served(options: &Options, artifacts: &Artifacts) -> Binaries {
-    ask_for_version(artifacts.served().clone(), artifacts.served_etcd(), options).await
+/// Copies the binaries that this start serves. Runs its own copy of etcd to learn the version.
+pub(crate) async fn open(
+    options: &Options,
+    package: &[PackageEtcd],
+    history: &EtcdHistory,
+) -> Result<(Artifacts, Binaries), BinaryError> {
+    let executor = executor_source(options)?;
+    let selection = etcd_releases::select(options, package, history).await?;
+    let artifacts = Artifacts::open(
+        &executor,
+        &selection.release.source,
+        &options.scheduler.state_dir,
+    )?;
+    let steps = artifacts.add_etcds(&sources(&selection.steps), false)?;
+    let etcd = etcd_to_ask(&selection).and(artifacts.served_etcd());
+    let binaries = describe(selection, artifacts.served().clone(), steps, etcd).await;
+    Ok((artifacts, binaries))
 }
 
 /// The binaries that a start with these options would serve. Runs the etcd in `scheduler.etcd_dir` to learn the version.
-pub(crate) async fn at_source(options: &Options, programs: Programs) -> Binaries {
-    let directory = options.scheduler.etcd_dir.as_ref();
-    let etcd = directory.map(|directory| directory.join(ETCD_FILES[0]));
-    ask_for_version(programs, etcd, options).await
+pub(crate) async fn at_source(
+    options: &Options,
+    package: &[PackageEtcd],
+    history: &EtcdHistory,
+) -> Result<Binaries, BinaryError> {
+    let executor = executor_source(options)?;
+    let selection = etcd_releases::select(options, package, history).await?;
+    let programs = Artifacts::preview(&executor, &selection.release.source)?;
+    let steps = Artifacts::preview_etcds(&sources(&selection.steps))?;
+    let etcd = etcd_to_ask(&selection);
+    Ok(describe(selection, programs, steps, etcd).await)
 }
 
-/// The binaries that a request names. Unless this is a dry run, the scheduler keeps a copy of another etcd.
+/// The binaries that a request names. Unless this is a dry run, the scheduler keeps a copy of each other etcd.
 pub(crate) async fn requested(
     current: &Configuration,
     proposal: &Proposal,
+    (package, state): (&[PackageEtcd], &PersistedState),
     artifacts: &Arc<Artifacts>,
     dry_run: bool,
 ) -> Binaries {
-    let unchanged = Binaries::from(current.programs.clone());
-    let mut changes = proposal.changes(Some(current)).into_iter();
-    let Some(change) = changes.rfind(|change| {
+    let chooses_etcd = |change: &Change| {
         find_option(change.option).is_some_and(OptionRow::is_etcd_source)
-    }) else {
-        return unchanged;
+            || change.option == "etcd.enable_v2" && !state.has_begun()
     };
-    match read_etcd(&proposal.options, artifacts, dry_run).await {
-        Ok(etcd) => {
-            let executor = current.programs.executor.clone();
-            at_source(&proposal.options, Programs { executor, ..etcd }).await
+    let Some(change) = proposal
+        .changes(Some(current))
+        .into_iter()
+        .rfind(chooses_etcd)
+    else {
+        return Binaries::unchanged(current);
+    };
+    let history = EtcdHistory::new(Some(current.clone()), state);
+    match read_etcds(&proposal.options, package, &history, artifacts, dry_run).await {
+        Ok(mut binaries) => {
+            binaries
+                .programs
+                .executor
+                .clone_from(&current.programs.executor);
+            binaries
         }
         Err(reason) => {
             let unreadable = Some(Refusal {
@@ -106,30 +131,55 @@ pub(crate) async fn requested(
             });
             Binaries {
                 unreadable,
-                ..unchanged
+                ..Binaries::unchanged(current)
             }
         }
     }
 }
 
-async fn read_etcd(
+async fn read_etcds(
     options: &Options,
+    package: &[PackageEtcd],
+    history: &EtcdHistory,
     artifacts: &Arc<Artifacts>,
     dry_run: bool,
-) -> Result<Programs, String> {
-    let (_, source) = sources(options).map_err(|unusable| unusable.why)?;
+) -> Result<Binaries, String> {
+    let selection = etcd_releases::select(options, package, history)
+        .await
+        .map_err(|unusable| unusable.why)?;
+    let mut all = sources(&selection.steps);
+    all.push(selection.release.source.clone());
     let artifacts = Arc::clone(artifacts);
     let added =
-        tokio::task::spawn_blocking(move || artifacts.add_etcd(&source, dry_run)).await;
-    added
+        tokio::task::spawn_blocking(move || artifacts.add_etcds(&all, dry_run)).await;
+    let mut steps = added
         .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())
+        .map_err(|error| error.to_string())?;
+    let programs = steps.pop().ok_or("no etcd was read")?;
+    let etcd = etcd_to_ask(&selection);
+    Ok(describe(selection, programs, steps, etcd).await)
 }
 
-async fn ask_for_version(
+fn sources(releases: &[Release]) -> Vec<EtcdSource> {
+    releases
+        .iter()
+        .map(|release| release.source.clone())
+        .collect()
+}
+
+fn etcd_to_ask(selection: &Selection) -> Option<PathBuf> {
+    match &selection.release.source {
+        EtcdSource::Directory(directory) => Some(directory.join(ETCD_FILES[0])),
+        EtcdSource::Archive(_) | EtcdSource::Stored(_) => None,
+    }
+}
+
+/// `programs` and `steps` have the checksums of the selected releases. The binary `etcd` is asked for its version.
+async fn describe(
+    selection: Selection,
     programs: Programs,
+    mut steps: Vec<Programs>,
     etcd: Option<PathBuf>,
-    options: &Options,
 ) -> Binaries {
     let answer = match etcd {
         Some(etcd) => match program::version_of(&etcd).await {
@@ -139,16 +189,23 @@ async fn ask_for_version(
         },
         None => None,
     };
-    with_version(programs, answer, options.etcd.version.as_deref())
+    for (step, release) in steps.iter_mut().zip(&selection.steps) {
+        step.version = release.version;
+    }
+    Binaries {
+        etcd_steps: steps,
+        etcd_choice: selection.choice,
+        unreadable: selection.refusal,
+        ..with_version(programs, answer, selection.release.version)
+    }
 }
 
 /// The `answer` of the binary counts more than the version that the options have `named`.
 fn with_version(
     programs: Programs,
     answer: Option<Result<EtcdVersion, String>>,
-    named: Option<&str>,
+    named: Option<EtcdVersion>,
 ) -> Binaries {
-    let named = named.and_then(EtcdVersion::parse);
     let mut binaries = Binaries::from(programs);
     binaries.programs.version = match answer {
         Some(Ok(found)) => {
@@ -192,7 +249,11 @@ mod tests {
                 let version = asked.map(|text| EtcdVersion::parse(text).unwrap());
                 version.map_err(str::to_owned)
             });
-            let served = with_version(samples::target().program, asked, named);
+            let served = with_version(
+                samples::target().program,
+                asked,
+                named.and_then(EtcdVersion::parse),
+            );
             let version = served.programs.version.map(|it| it.to_string());
             let found = (version.as_deref(), served.version_mismatch.is_some());
             assert_eq!(found, expected);

@@ -1,54 +1,79 @@
 //! Which etcd the options name after a request.
 
 use etcd_config::{GivenOptions, OptionRow, Options, Refusal, Value, changes};
+use etcd_launch::EtcdVersion;
 
 use super::start_options::StartOptions;
 
+const VERSION: &str = "etcd.version";
+
 /// Returns the options that name etcd once `sent` is applied to the `current` ones.
 ///
-/// If none is left, the default applies: the DC/OS package's etcd, or the one in the scheduler's options file.
+/// If they name no source, the default applies: the DC/OS package's releases, or the source in the scheduler's options file.
 pub(super) fn resolve(
     started: &StartOptions,
     current: &GivenOptions,
     sent: &GivenOptions,
     replace: bool,
 ) -> Result<GivenOptions, Box<Refusal>> {
-    let package = started.marathon.package_etcd.as_deref();
-    let [default, current, sent] = [package.unwrap_or(&started.given), current, sent]
-        .map(|given| given.only(OptionRow::is_etcd_source));
+    let package = &started.marathon.package_etcds;
+    let default = started
+        .given
+        .only(|row| row.is_etcd_source() && package.is_empty());
+    let [mut current, sent] =
+        [current, sent].map(|given| given.only(OptionRow::is_etcd_source));
     let (old, asked) = (values(&current), values(&sent));
     // A directory takes the place of an archive, and the other way round.
     let is_other_source = asked.scheduler.etcd_dir.is_some()
         && asked.scheduler.etcd_dir != old.scheduler.etcd_dir
         || asked.etcd.uri.is_some() && old.etcd.uri.is_none();
-    // DC/OS merges a request only with what operators have set, and with nothing if it replaces that.
-    let is_dropped = package.is_some() && (replace || old == values(&default));
-    let merged = if is_other_source || is_dropped {
+    if is_other_source {
+        // A full version describes the old source. A minor version is a choice, which holds for any directory.
+        let is_minor = old
+            .etcd
+            .version
+            .as_deref()
+            .is_some_and(|version| EtcdVersion::parse(version).is_none());
+        current = current
+            .only(|row| row.name == VERSION && is_minor && asked.etcd.uri.is_none());
+    }
+    // DC/OS merges a request with nothing if it replaces the options.
+    let merged = if replace && !package.is_empty() {
         sent
     } else {
         sent.onto(&current)
     };
     let new = values(&merged);
-    if new.scheduler.etcd_dir.is_some() {
-        // Without Marathon, the etcd in a directory is asked for its version later.
-        if started.marathon.app.is_some() {
-            validate_description(&old, &new, false)?;
-        }
+    if new.etcd.uri.is_some() && new.scheduler.etcd_dir.is_none() {
+        validate_description(&old, &new, asked.etcd.uri.is_some())?;
         return Ok(merged);
     }
-    if new.etcd.uri.is_none() {
-        validate_description(&values(&default), &new, false)?;
+    if new.scheduler.etcd_dir.is_some() {
+        return Ok(merged);
+    }
+    let mut described = values(&default);
+    if described.etcd.uri.is_some() {
+        validate_description(&described, &new, false)?;
         return Ok(default);
     }
-    validate_description(&old, &new, asked.etcd.uri.is_some())?;
-    Ok(merged)
+    // The version chooses among the default's releases, but a checksum that is left over describes none of them.
+    described.etcd.version.clone_from(&new.etcd.version);
+    if package
+        .iter()
+        .all(|etcd| Some(etcd.archive.sha256.as_str()) != new.etcd.sha256.as_deref())
+    {
+        validate_description(&described, &new, false)?;
+    }
+    Ok(merged
+        .only(|row| row.name == VERSION && new.etcd.version.is_some())
+        .onto(&default))
 }
 
 fn values(given: &GivenOptions) -> Options {
     given.applied_to(&Options::default())
 }
 
-/// `etcd.version` and `etcd.sha256` only describe the archive at `etcd.uri`, so they cannot choose another etcd.
+/// Beside `etcd.uri`, `etcd.version` and `etcd.sha256` only describe that archive, so they cannot choose another etcd.
 fn validate_description(
     old: &Options,
     new: &Options,
@@ -59,9 +84,7 @@ fn validate_description(
         .into_iter()
         .find(|change| match change.option {
             _ if change.to == Value::Unset => false,
-            "etcd.version" => {
-                !names_archive || !is_other_archive && change.from != Value::Unset
-            }
+            VERSION => !names_archive || !is_other_archive && change.from != Value::Unset,
             "etcd.sha256" => !names_archive,
             _ => false,
         });

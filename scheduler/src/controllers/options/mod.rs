@@ -5,6 +5,7 @@
 //! |---|---|
 //! | What does a start propose, and what does it store? | `startup` |
 //! | What do a merge, a replacement, a cancel and a restored state propose? | `proposals`, `etcd_source` |
+//! | Which of the releases that are carried does the service get? | `etcd_releases` |
 //! | Do the binaries, files and store of a proposal work? | `inspection`, `binaries` |
 //! | To which options does `update cancel` return? | `rollback` |
 //! | What applies if the stored options cannot be read? | `unreadable` |
@@ -12,6 +13,7 @@
 
 pub(crate) mod binaries;
 pub(crate) mod client_impact;
+pub(crate) mod etcd_releases;
 mod etcd_source;
 pub(crate) mod inspection;
 pub(crate) mod proposals;

@@ -4,6 +4,8 @@
 //! `update cancel` and the next step in `status` both come from [`after_failure`], so `status` advises the command only
 //! where it can roll back.
 
+mod cancelled_upgrade;
+
 use etcd_config::{
     Change, GivenOptions, OptionRow, Options, changes, find_option, hide_url_passwords,
 };
@@ -14,6 +16,7 @@ use etcd_planner::status::facts::ManualRollback;
 use etcd_planner::{Model, PersistedState, Target, has_failed_update};
 use serde_json::Value;
 
+use self::cancelled_upgrade::{VersionAfterCancel, is_upgrade_by_version};
 use super::start_options::StartOptions;
 use super::stored::options_of;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
@@ -187,6 +190,29 @@ pub(crate) fn advice(
     })
 }
 
+/// Whether members have yet to get the etcd that `etcd.version` has chosen. `update cancel` can end such an upgrade
+/// although nothing has failed.
+pub(crate) fn is_upgrading_by_version(
+    store: &Store,
+    state: &PersistedState,
+) -> Result<bool, StoreError> {
+    let Some(point) = &state.previous_targets().rollback_point else {
+        return Ok(false);
+    };
+    let Some((current, previous)) =
+        store.target(state.target())?.zip(store.target(point)?)
+    else {
+        return Ok(false);
+    };
+    let wanted = current.target.final_programs();
+    let has_members_left = state
+        .launch_configs_in_use()
+        .any(|config| !config.program.has_same_etcd(wanted));
+    Ok(has_members_left
+        && !state.previous_targets().is_rollback
+        && is_upgrade_by_version(&current, &previous))
+}
+
 /// How to undo the update to the current target, if it fails.
 pub(crate) fn after_failure(
     store: &Store,
@@ -213,20 +239,42 @@ fn choose(
     previous: &StoredTarget,
     state: &PersistedState,
 ) -> Rollback {
-    let (Some((failed_options, failed_given)), Some((options, given))) =
+    let (Some((failed_options, failed_given)), Some((mut options, mut given))) =
         (options_of(failed), options_of(previous))
     else {
         return Rollback::Manual(ManualRollback::Unknown);
     };
     let is_on_dcos = started.marathon.app.is_some();
-    let (new, old) = (&failed.target.program, &previous.target.program);
+    let (new, old) = (
+        failed.target.final_programs(),
+        previous.target.final_programs(),
+    );
     let has_other_executor = new.executor != old.executor;
     let has_other_etcd = !new.has_same_etcd(old);
+    let is_by_version = is_upgrade_by_version(failed, previous);
+    if is_by_version {
+        match cancelled_upgrade::version(failed, previous, state) {
+            VersionAfterCancel::Previous => {}
+            VersionAfterCancel::Named(version) => {
+                options = options.with(&failed_options, OptionRow::is_etcd_source);
+                options.etcd.version = Some(version);
+                let etcd = GivenOptions::beside_defaults(&etcd_source(&options));
+                given = etcd.onto(&given.only(|row| !row.is_etcd_source()));
+            }
+            VersionAfterCancel::NeedsDowngrade(version) => {
+                return Rollback::Manual(ManualRollback::SetEtcd(vec![(
+                    "etcd.version".to_owned(),
+                    version,
+                )]));
+            }
+        }
+    }
     let names_other_etcd = etcd_source(&failed_options) != etcd_source(&options);
-    let came_with_package =
-        has_other_executor && is_etcd_of_package(started, &failed_options);
+    let came_with_package = has_other_executor
+        && !is_by_version
+        && is_etcd_of_package(started, &failed_options);
     let reverts_etcd = has_other_etcd && names_other_etcd && !came_with_package;
-    if reverts_etcd && is_on_dcos {
+    if reverts_etcd && is_on_dcos && (!is_by_version || options.etcd.uri.is_some()) {
         // `update cancel` sends DC/OS the old values. That would pin the package's etcd for all later package versions.
         return Rollback::Manual(ManualRollback::SetEtcd(etcd_settings(
             started, &options,
@@ -286,6 +334,10 @@ fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) ->
         {
             file[section][key] = values[section][key].clone();
         }
+        // On plain Mesos, a request keeps the etcd that it does not mention.
+        if change.option == "etcd.version" && options.etcd.version.is_none() {
+            file["etcd"]["version"] = "".into();
+        }
     }
     file
 }
@@ -295,22 +347,25 @@ fn etcd_source(options: &Options) -> Options {
     Options::default().with(options, OptionRow::is_etcd_source)
 }
 
+/// The packages before 2.1.0 gave their own archive as `etcd.uri`.
 fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
-    let package = started.marathon.package_etcd.as_deref();
-    package.is_some_and(|package| {
-        package.applied_to(&Options::default()) == etcd_source(options)
-    })
+    let package = &started.marathon.package_etcds;
+    match &options.etcd.uri {
+        Some(uri) => package.first().is_some_and(|etcd| etcd.archive.uri == *uri),
+        None => !package.is_empty() && options.scheduler.etcd_dir.is_none(),
+    }
 }
 
 /// The values for `update start --set` that give a DC/OS service the etcd of these options.
 fn etcd_settings(started: &StartOptions, options: &Options) -> Vec<(String, String)> {
     let etcd = &options.etcd;
-    let [mut uri, sha256, version] = if is_etcd_of_package(started, options) {
-        Default::default()
-    } else {
-        [&etcd.uri, &etcd.sha256, &etcd.version]
-            .map(|value| value.clone().unwrap_or_default())
-    };
+    let [mut uri, sha256, version] =
+        if etcd.uri.is_some() && is_etcd_of_package(started, options) {
+            Default::default()
+        } else {
+            [&etcd.uri, &etcd.sha256, &etcd.version]
+                .map(|value| value.clone().unwrap_or_default())
+        };
     // Every reader sees `status`, and the URL may have a password or a signature.
     if uri.contains('?') || hide_url_passwords(&uri) != uri {
         uri = "PREVIOUS_URL".to_owned();

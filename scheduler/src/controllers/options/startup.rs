@@ -65,7 +65,7 @@ pub(crate) async fn inspect(
         secrets,
         fence: &store.fence(),
     };
-    let Some(service) = StoredService::read(store, start, &binaries.programs)? else {
+    let Some(service) = StoredService::read(store, start, &binaries)? else {
         return Ok(
             inspection::inspect(None, &first_proposal(start), binaries, access).await,
         );
@@ -88,9 +88,7 @@ pub(crate) fn begin(
     start: &StartOptions,
     findings: &Findings,
 ) -> Result<InitialState, StartupError> {
-    let Some(mut service) =
-        StoredService::read(store, start, &findings.binaries.programs)?
-    else {
+    let Some(mut service) = StoredService::read(store, start, &findings.binaries)? else {
         return begin_first(store, start, findings);
     };
     if let Some(stored) = service.unreadable_target().cloned() {
@@ -210,10 +208,7 @@ fn state_with_target(
     if let Some((stored, current)) = service.target.as_ref().zip(service.current.as_ref())
     {
         state.fill_missing_users(&current.options.service.user);
-        let target = Target {
-            program: current.programs.clone(),
-            ..stored.target.clone()
-        };
+        let target = service.with_known_sources(&stored.target);
         let before = new_model(state.target().clone(), target, state.clone());
         let previous = rollback::previous_targets(store, &before, id)?;
         let continues = (!service.has_other_options || is_refused)
@@ -307,10 +302,7 @@ fn begin_without_options(
     if state != service.stored.state {
         version = store.save(&state, version)?;
     }
-    let mut target = Target {
-        program: service.programs.clone(),
-        ..stored.target.clone()
-    };
+    let mut target = service.with_known_sources(&stored.target);
     if stored.has_earlier_default("etcd.reclaim_history") {
         target.keeps_history = !options.etcd.reclaim_history;
     }

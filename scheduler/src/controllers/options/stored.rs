@@ -13,7 +13,9 @@ pub(crate) fn configuration_of(stored: &StoredTarget) -> Option<Configuration> {
     Some(Configuration {
         options,
         given,
-        programs: stored.target.program.clone(),
+        programs: stored.target.final_programs().clone(),
+        etcd_steps: stored.target.intermediate_programs(),
+        etcd_choice: stored.etcd_choice.clone(),
     })
 }
 

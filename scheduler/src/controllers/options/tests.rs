@@ -361,6 +361,7 @@ fn what_somebody_gave_is_known_even_if_nobody_noted_it() {
         options: serde_json::to_value(&options).unwrap(),
         given: None,
         defaults_revision: 0,
+        etcd_choice: None,
     };
     let service = Service::new();
     let store = &service.store;

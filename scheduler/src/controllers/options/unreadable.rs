@@ -42,8 +42,12 @@ pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configu
         }
     }
     let given = GivenOptions::beside_defaults(&options).only(is_service_option);
-    Configuration::new(&options, &given, target.program.clone())
-        .in_process_of(&started.options)
+    let configuration = Configuration {
+        etcd_steps: target.intermediate_programs(),
+        etcd_choice: stored.etcd_choice.clone(),
+        ..Configuration::new(&options, &given, target.final_programs().clone())
+    };
+    configuration.in_process_of(&started.options)
 }
 
 /// The options whose change affects members or is validated, as an options file has them.

@@ -179,7 +179,7 @@ impl EventLoop {
         if are_all_needed {
             return;
         }
-        needed.push(self.model.target.program.clone());
+        needed.extend(self.model.target.all_programs().cloned());
         let artifacts = Arc::clone(&self.wiring.files.artifacts);
         tokio::task::spawn_blocking(move || artifacts.forget_all_but(needed.iter()));
     }

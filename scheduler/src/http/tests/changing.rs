@@ -33,6 +33,7 @@ fn first_target(program: Programs) -> StoredTarget {
         options: serde_json::to_value(&options).unwrap(),
         given: Some(json!({"scheduler": {"etcd_dir": options.scheduler.etcd_dir}})),
         defaults_revision: etcd_config::DEFAULTS_REVISION,
+        etcd_choice: Some(Default::default()),
     }
 }
 

@@ -16,6 +16,7 @@ fn stored(target: Target, options: Value) -> StoredTarget {
         options,
         given: None,
         defaults_revision: 0,
+        etcd_choice: None,
     }
 }
 

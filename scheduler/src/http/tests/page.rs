@@ -400,6 +400,7 @@ fn note_a_change(service: &Service) {
             options: serde_json::to_value(&options).unwrap(),
             given: Some(json!({"etcd": {"heartbeat_interval": interval}})),
             defaults_revision: 0,
+            etcd_choice: None,
         };
         service.state.store.put_sample_target(id, &stored).unwrap();
     }

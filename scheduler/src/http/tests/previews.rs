@@ -1,6 +1,7 @@
 //! Compares each preview with the rollout that follows it. The planner's simulation stands in for Mesos and etcd.
 
 mod installation;
+mod upgrades;
 
 use etcd_config::{ChangeClass, option_table};
 

@@ -13,18 +13,18 @@ use super::earlier_backups::{self, EarlierBackups};
 use super::files::Files;
 use super::options::shares_path_with_masters;
 use super::{InitError, print_line};
-use crate::adapters::artifacts::Artifacts;
 use crate::adapters::mesos::translate::offers;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{
     StateAccess, Store, ZOOKEEPER_REFUSES, ZooKeeper, ZooKeeperPlace,
 };
 use crate::controllers::options::binaries::at_source;
+use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::{startup, zookeeper_place};
+use crate::start::masters;
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
 use crate::start::supervisor::Supervisor;
-use crate::start::{masters, sources};
 
 const MASTERS_WITHIN: Duration = Duration::from_secs(20);
 
@@ -383,10 +383,9 @@ fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
 }
 
 async fn binaries(options: &Options) -> Outcome {
-    let (executor, etcd) = sources(options).map_err(|error| error.to_string())?;
-    let programs =
-        Artifacts::preview(&executor, &etcd).map_err(|error| error.to_string())?;
-    let served = at_source(options, programs).await;
+    let served = at_source(options, &[], &EtcdHistory::default())
+        .await
+        .map_err(|error| error.to_string())?;
     let version = served.programs.version;
     let start = StartOptions {
         options: options.clone(),

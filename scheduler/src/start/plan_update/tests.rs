@@ -31,9 +31,10 @@ impl Service {
         let loaded = service.load(&[]);
         let state = &loaded.options.scheduler.state_dir;
         let store = Store::open(state).unwrap();
-        let (executor, etcd) = start::sources(&loaded.options).unwrap();
-        let programs = Artifacts::open(&executor, &etcd, state).unwrap();
-        let served = binaries::served(&loaded.options, &programs).await.into();
+        let (_, served) = binaries::open(&loaded.options, &[], &EtcdHistory::default())
+            .await
+            .unwrap();
+        let served = served.into();
         let begun = startup::begin(
             &store,
             &StartOptions::new(&loaded, Default::default()),
@@ -215,9 +216,9 @@ async fn members_that_have_it_already_are_not_named() {
     let service = Service::new().await;
     service.put_program("executor", "two");
     let loaded = service.load(&[]);
-    let (executor, etcd) = start::sources(&loaded.options).unwrap();
-    let programs = Artifacts::preview(&executor, &etcd).unwrap();
-    let served = binaries::at_source(&loaded.options, programs).await;
+    let served = binaries::at_source(&loaded.options, &[], &EtcdHistory::default())
+        .await
+        .unwrap();
     service.change_state(|state| {
         let pod = state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         pod.edit_launch_config().as_mut().unwrap().program = served.programs;

@@ -138,6 +138,11 @@ impl Procedure for Plan {
                     })
             })
         };
+        if !model.target.later_programs.is_empty() && is_rolled_out() {
+            return Some(WaitingReason::BeforeAnotherEtcd {
+                why: Cause::StepUnfinished,
+            });
+        }
         (authentication::is_pending(model) && is_rolled_out())
             .then_some(WaitingReason::SwitchingAuthentication)
     }

@@ -38,6 +38,10 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     if run.model.state.cluster_mut().apply(ClusterInput::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
+    while run.model.target.begin_next_step() {
+        run.prerequisites.push(Prerequisite::Backup);
+        run.complete(PlanName::Update, Prerequisite::CanaryApproval);
+    }
     run.complete(PlanName::SwitchTls, Prerequisite::ClientApproval);
     run.finish(model)
 }

@@ -258,6 +258,7 @@ impl World {
             Ok(())
         })?;
         self.inbox.push(Event::SnapshotTaken(SnapshotTaken {
+            precedes: None,
             target: target.clone(),
             path: format!("snapshots/{}", self.now.0),
             revision,

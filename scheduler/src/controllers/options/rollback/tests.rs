@@ -44,9 +44,9 @@ fn target(etcd: char, executor: char, options: &Value) -> StoredTarget {
 fn started(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
     let marathon = Marathon::new(|name| match name {
         "MARATHON_APP_ID" if is_on_dcos => Some("/etcd".to_owned()),
-        "PACKAGE_ETCD_URI" if is_on_dcos => Some(uri(PACKAGE)),
-        "PACKAGE_ETCD_SHA256" => Some(checksum(PACKAGE)),
-        "PACKAGE_ETCD_VERSION" => Some("3.5.30".to_owned()),
+        "PACKAGE_ETCD_RELEASES" if is_on_dcos => {
+            Some(format!("3.5.30 {} {}", checksum(PACKAGE), uri(PACKAGE)))
+        }
         _ => None,
     });
     StartOptions {

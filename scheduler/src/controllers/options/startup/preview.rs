@@ -1,11 +1,11 @@
 //! What a start would change, for `plan-update` and for a standby.
 
 use etcd_config::{Change, ChangeClass, OptionRow, find_option};
-use etcd_launch::SlotName;
+use etcd_launch::{EtcdVersion, SlotName};
 use etcd_planner::changes::rollout;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::{Slot, TargetId};
-use etcd_planner::{Model, PersistedState, Target, restart_order};
+use etcd_planner::{Model, restart_order};
 
 use super::stored_service::StoredService;
 use crate::adapters::store::{Store, StoreError};
@@ -21,6 +21,8 @@ pub(crate) struct Preview {
     pub(crate) present: Programs,
     /// The binaries of the start.
     pub(crate) wanted: Programs,
+    /// See [`Model::upgrade_path`].
+    pub(crate) upgrade_path: Vec<EtcdVersion>,
     /// The members that would be restarted or replaced, in that order, and whether each has a task that is known to run.
     pub(crate) members: Vec<(SlotName, bool)>,
 }
@@ -39,8 +41,7 @@ pub(crate) fn preview(
     start: &StartOptions,
     findings: &Findings,
 ) -> Result<Result<Preview, PreviewError>, StoreError> {
-    let Some(service) = StoredService::read(store, start, &findings.binaries.programs)?
-    else {
+    let Some(service) = StoredService::read(store, start, &findings.binaries)? else {
         return Ok(Err(PreviewError::NoStoredOptions));
     };
     let (Some(stored), Some(current)) = (&service.target, &service.current) else {
@@ -65,11 +66,18 @@ pub(crate) fn preview(
             change.class = ChangeClass::Scheduler;
         }
     }
+    // Under another ID, since a new target is tried again where the last one has failed.
+    let model = Model::new(
+        TargetId(String::new()),
+        permit.target().clone(),
+        service.state.clone(),
+    );
     Ok(Ok(Preview {
         changes,
         present: current.programs.clone(),
         wanted: wanted.programs.clone(),
-        members: affected_members(service.state.clone(), permit.target().clone()),
+        upgrade_path: model.upgrade_path(),
+        members: affected_members(&model),
     }))
 }
 
@@ -79,12 +87,10 @@ fn names_a_binary(change: &Change) -> bool {
 }
 
 /// The members that would be restarted or replaced, and whether each has a task that is known to run.
-fn affected_members(state: PersistedState, target: Target) -> Vec<(SlotName, bool)> {
-    // Under another ID, since a new target is tried again where the last one has failed.
-    let model = Model::new(TargetId(String::new()), target, state);
-    let members = rollout::predict(&model).members;
+fn affected_members(model: &Model) -> Vec<(SlotName, bool)> {
+    let members = rollout::predict(model).members;
     let mut pods: Vec<SlotName> = members.iter().map(|member| member.pod).collect();
-    let order = restart_order(&model);
+    let order = restart_order(model);
     // Added pods have no slot yet, and come last.
     pods.sort_by_key(|pod| {
         order

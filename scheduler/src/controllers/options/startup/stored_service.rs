@@ -2,6 +2,7 @@
 
 use etcd_config::{OptionRow, Options};
 use etcd_planner::PersistedState;
+use etcd_planner::Target;
 use etcd_planner::model::programs::Programs;
 
 use super::{facts, first_proposal, new_model};
@@ -10,7 +11,7 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::stored::options_of;
 use crate::controllers::options::{rollback, unreadable};
 use crate::options_gate::{
-    self, Configuration, Findings, Permit, Proposal, Refusals, Way,
+    self, Binaries, Configuration, Findings, Permit, Proposal, Refusals, Way,
 };
 
 pub(super) struct StoredService {
@@ -32,28 +33,31 @@ pub(super) struct StoredService {
 }
 
 impl StoredService {
-    /// Returns `None` if the store has no state. `served` are the binaries of this start.
+    /// Returns `None` if the store has no state. `binaries` are those of this start.
     pub(super) fn read(
         store: &Store,
         start: &StartOptions,
-        served: &Programs,
+        binaries: &Binaries,
     ) -> Result<Option<Self>, StoreError> {
         let Some(stored) = store.load()? else {
             return Ok(None);
         };
+        let served = &binaries.programs;
         let has_other_options = store.start_options()? != Some(start.given.to_json());
         let start = start.effective(store)?;
         let mut state = stored.state.clone();
         // The same binaries from another place are no change.
         for launch_config in state.launch_configs_mut() {
-            launch_config.program.adopt(served);
+            for programs in binaries.all() {
+                launch_config.program.adopt(programs);
+            }
         }
         let target = store
             .target(state.target())?
             .or_else(|| unreadable::target_of_members(&state, &start));
         let mut programs = target
             .as_ref()
-            .map_or(served, |stored| &stored.target.program)
+            .map_or(served, |stored| stored.target.final_programs())
             .clone();
         programs.adopt(served);
         let current = target
@@ -78,6 +82,16 @@ impl StoredService {
             current,
             before_update,
         }))
+    }
+
+    /// The stored target, with what this start knows about its binaries.
+    pub(super) fn with_known_sources(&self, stored: &Target) -> Target {
+        let target = Target {
+            program: self.programs.clone(),
+            later_programs: Vec::new(),
+            ..stored.clone()
+        };
+        target.through(&stored.intermediate_programs())
     }
 
     /// The current target, if its options cannot be read.
@@ -132,5 +146,7 @@ fn with_new_defaults(
         options: options.with(&start.options, is_outdated),
         given: start.given.only(is_outdated).onto(&still_given),
         programs: programs.clone(),
+        etcd_steps: stored.target.intermediate_programs(),
+        etcd_choice: stored.etcd_choice.clone(),
     })
 }

@@ -14,10 +14,10 @@ use etcd_universe::{Package, release, render};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::adapters::artifacts::Artifacts;
 use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::agents::AgentList;
 use crate::controllers::options::binaries;
+use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::begin;
 use crate::http::tests::{Answer, Orders, Service, WRITE, healthy};
@@ -44,9 +44,12 @@ pub(super) struct Installation {
     root: TempDir,
 }
 
+/// The first one is the default.
+const VERSIONS: [&str; 3] = ["3.5.32", "3.6.17", "3.7.5"];
+
 /// Writes stand-ins for all binaries, and builds the real package of them.
 fn build_package(root: &Path) -> Package {
-    for version in ["3.5.32", "3.6.17"] {
+    for version in VERSIONS {
         fs::create_dir(root.join(version)).unwrap();
         for name in ["etcd", "etcdctl", "etcdutl"] {
             write_program(
@@ -56,14 +59,15 @@ fn build_package(root: &Path) -> Package {
             .unwrap();
         }
     }
-    let archive = "etcd-v3.5.32-linux-amd64.tar.gz";
-    for name in ["etcd-scheduler", "etcd-executor", "dcos-etcd", archive] {
+    let archives = VERSIONS.map(|version| format!("etcd-v{version}-linux-amd64.tar.gz"));
+    let programs = ["etcd-scheduler", "etcd-executor", "dcos-etcd"].map(str::to_owned);
+    for name in programs.iter().chain(&archives) {
         write_program(&root.join(name), name).unwrap();
     }
     let parts = release::Parts {
         programs: root.to_owned(),
-        etcd: root.join(archive),
-        etcd_version: "3.5.32".to_owned(),
+        etcd: archives.map(|archive| root.join(archive)).into(),
+        etcd_version: VERSIONS.map(str::to_owned).into(),
         url: "http://127.0.0.1/package".to_owned(),
     };
     release::build(&parts, &root.join("package")).unwrap()
@@ -140,14 +144,17 @@ impl Installation {
             ..Sources::default()
         })
         .unwrap();
-        let (executor, etcd) = binaries::sources(&loaded.options).unwrap();
-        let served = binaries::at_source(
-            &loaded.options,
-            Artifacts::preview(&executor, &etcd).unwrap(),
-        )
-        .await;
         let state = &mut self.service.state;
         state.started = Arc::new(StartOptions::new(&loaded, marathon));
+        let options = state.started.effective(&state.store).unwrap().options;
+        let history = EtcdHistory::read(&state.store).unwrap();
+        let served = binaries::at_source(
+            &options,
+            &state.started.marathon.package_etcds,
+            &history,
+        )
+        .await
+        .unwrap();
         let model = begin(&state.store, &state.started, &served.into())
             .unwrap()
             .model;
@@ -174,6 +181,7 @@ impl Installation {
             let (section, key) = option.split_once('.').unwrap();
             document[section][key] = match text {
                 "" => cleared(option),
+                _ if option == "etcd.version" => text.into(),
                 _ => serde_json::from_str(text).unwrap_or_else(|_| text.into()),
             };
         }
@@ -185,7 +193,11 @@ impl Installation {
             "/v1/configurations/target?dry_run={dry_run}&replace={}",
             line.contains("--replace")
         );
-        let body = self.document(line).to_string();
+        self.ask("PUT", &path, self.document(line).to_string())
+            .await
+    }
+
+    async fn ask(&mut self, method: &str, path: &str, body: String) -> Answer {
         let (world, (sender, mut orders)) = (&mut self.world, Orders::channel());
         self.service.state.commands = sender;
         let published = Published::of(&world.model, Default::default(), world.now);
@@ -202,7 +214,7 @@ impl Installation {
             }
         };
         tokio::select! {
-            answer = self.service.ask_with("PUT", &path, Some(WRITE), body.into()) => answer,
+            answer = self.service.ask_with(method, path, Some(WRITE), body.into()) => answer,
             () = event_loop => unreachable!("the service has a sender"),
         }
     }
@@ -212,11 +224,48 @@ impl Installation {
         serde_json::from_str(&answer.body).map_err(|_| answer.body)
     }
 
-    pub(super) async fn apply(&mut self, line: &str) {
+    fn save_state(&self) {
         let store = &self.service.state.store;
         store
             .save(&self.world.stored, store.load().unwrap().unwrap().version)
             .unwrap();
+    }
+
+    pub(super) async fn restart_scheduler(&mut self) {
+        self.save_state();
+        let model = self.begin().await;
+        self.restart_with(model);
+    }
+
+    /// `update cancel`. On DC/OS, the CLI replaces the options that Cosmos keeps.
+    pub(super) async fn cancel(&mut self) {
+        self.save_state();
+        if self.platform == Platform::Mesos {
+            let answer = self
+                .ask(
+                    "PUT",
+                    "/v1/configurations/target?previous=true",
+                    String::new(),
+                )
+                .await;
+            return assert_eq!(answer.status, 200, "{}", answer.body);
+        }
+        let published =
+            Published::of(&self.world.model, Default::default(), self.world.now);
+        let Ok(options) = crate::api::configurations::cancel::previous_options(
+            &self.service.state,
+            &published,
+        )
+        .await
+        else {
+            panic!("the cancel is refused");
+        };
+        self.kept = etcd_config::for_package(&options);
+        self.restart_scheduler().await;
+    }
+
+    pub(super) async fn apply(&mut self, line: &str) {
+        self.save_state();
         if self.platform == Platform::Mesos {
             let answer = self.put(line, false).await;
             assert_eq!(answer.status, 200, "{line}: {}", answer.body);

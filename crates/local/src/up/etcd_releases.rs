@@ -1,0 +1,108 @@
+//! The releases of etcd that the package of `make up` carries. Each is built only when it is asked for.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use etcd_launch::EtcdVersion;
+use serde_json::Value;
+
+use crate::layout::Layout;
+use crate::setup::etcd::{self, EtcdBinaries, RELEASES};
+
+/// Returns the package's releases, the default first. `asked` are the versions of `--releases`.
+pub(super) fn ensure(
+    layout: &Layout,
+    cache: &Path,
+    asked: &[String],
+    options: Option<&Value>,
+    progress: &dyn Fn(&str),
+) -> Result<Vec<EtcdBinaries>> {
+    let mut kept = layout.etcd_versions();
+    let of_options = options.and_then(|options| named_by(options, kept.is_empty()));
+    // A cluster keeps its etcd until another one is asked for. A new one builds only the etcd that it runs.
+    let default = kept.first().map(String::as_str).or(of_options);
+    let default = etcd::ensure(cache, default, progress)?;
+    kept.retain(|version| etcd::is_cached(cache, version));
+    let mut wanted: Vec<&str> = asked
+        .iter()
+        .map(|version| etcd::release_of(version))
+        .collect();
+    wanted.extend(of_options);
+
+    let mut releases = Vec::new();
+    for version in others(&default.version, &wanted, &kept)? {
+        releases.push(etcd::ensure_release(cache, &version.to_string(), progress)?);
+    }
+    releases.insert(0, default);
+    Ok(releases)
+}
+
+/// The release that the options need.
+fn named_by(options: &Value, is_new: bool) -> Option<&str> {
+    let text = |key: &str| {
+        options["etcd"][key]
+            .as_str()
+            .filter(|text| !text.is_empty())
+    };
+    if text("uri").is_some() {
+        return None;
+    }
+    let with_v2 = (is_new && options["etcd"]["enable_v2"] == true).then_some("3.5");
+    text("version").or(with_v2).map(etcd::release_of)
+}
+
+/// One release for each minor version beside the default's. An upgrade needs those between the wanted ones too.
+fn others(default: &str, wanted: &[&str], kept: &[String]) -> Result<Vec<EtcdVersion>> {
+    let parse = |text: &str| {
+        EtcdVersion::parse(text).with_context(|| {
+            format!("{text} is no version of etcd, such as 3.6 or 3.6.18")
+        })
+    };
+    let mut versions = vec![parse(default)?];
+    for version in wanted {
+        versions.push(parse(version)?);
+    }
+    let minors = || versions.iter().map(|version| version.minor);
+    let (lowest, highest) = (minors().min(), minors().max());
+    versions.extend(
+        kept.iter()
+            .filter_map(|version| EtcdVersion::parse(version)),
+    );
+    let tested = RELEASES.into_iter().filter_map(EtcdVersion::parse);
+    versions.extend(
+        tested.filter(|version| {
+            lowest < Some(version.minor) && Some(version.minor) < highest
+        }),
+    );
+
+    let mut chosen: Vec<EtcdVersion> = Vec::new();
+    for version in versions {
+        if chosen.iter().all(|other| !other.has_same_minor(version)) {
+            chosen.push(version);
+        }
+    }
+    Ok(chosen.split_off(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_asked_for_is_built_with_the_steps_between() {
+        let built = |default, wanted: &[&str]| {
+            Vec::from_iter(
+                others(default, wanted, &[])
+                    .unwrap()
+                    .iter()
+                    .map(ToString::to_string),
+            )
+        };
+        assert_eq!(built(RELEASES[2], &[]), [""; 0]);
+        assert_eq!(built(RELEASES[0], &[RELEASES[0]]), [""; 0]);
+        assert_eq!(
+            built(RELEASES[0], &[RELEASES[2]]),
+            [RELEASES[2], RELEASES[1]]
+        );
+    }
+}

@@ -1,0 +1,215 @@
+//! An upgrade that needs several etcd releases, one after the other.
+//!
+//! The stored target lists all steps. The model's copy of it drops those that are finished, so each procedure sees an
+//! ordinary update to one etcd. The members' launch configurations tell which steps are finished, so nothing else is stored.
+
+use crate::model::Model;
+use crate::model::programs::{EtcdVersion, Programs};
+use crate::model::state::PersistedState;
+use crate::model::target::Target;
+use crate::model::versions::{self, VersionRefusal};
+
+/// An upgrade needs a release that the installation does not carry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MissingStep {
+    /// etcd cannot skip this minor version.
+    #[error("the upgrade has to go through etcd {}, which is not carried", .0.minor_version())]
+    Minor(EtcdVersion),
+    /// etcd cannot leave a minor version before this patch release.
+    #[error("the upgrade has to go through etcd {0} or a later {minor}, which is not carried", minor = .0.minor_version())]
+    Patch(EtcdVersion),
+}
+
+/// The `carried` releases that members of the `running` versions need before they can get `to`, in their order.
+///
+/// The result is empty if `to` can follow at once, or if no step would help, as for a downgrade.
+///
+/// # Errors
+///
+/// If a step is not carried.
+pub fn steps_before(
+    running: &[EtcdVersion],
+    to: EtcdVersion,
+    carried: &[EtcdVersion],
+) -> Result<Vec<EtcdVersion>, MissingStep> {
+    let newest_from = |first: EtcdVersion| {
+        let of_minor = carried
+            .iter()
+            .copied()
+            .filter(|version| version.has_same_minor(first));
+        of_minor.max().filter(|version| *version >= first)
+    };
+    let step = match versions::judge(running, to) {
+        Err(VersionRefusal::SkipsMinor { .. }) => {
+            let minor = EtcdVersion::new(to.major, to.minor - 1, 0);
+            newest_from(minor).ok_or(MissingStep::Minor(minor))?
+        }
+        Err(VersionRefusal::PatchFirst { first, .. }) if first < to => {
+            newest_from(first).ok_or(MissingStep::Patch(first))?
+        }
+        Ok(_) | Err(_) => return Ok(Vec::new()),
+    };
+    if let Err(VersionRefusal::PatchFirst { first, .. }) = versions::judge(&[step], to) {
+        return Err(MissingStep::Patch(first));
+    }
+    let mut steps = steps_before(running, step, carried)?;
+    steps.push(step);
+    Ok(steps)
+}
+
+impl Target {
+    /// This target, which the members reach through the etcds of these `steps`. Each has this target's executor.
+    #[must_use]
+    pub fn through(mut self, steps: &[Programs]) -> Target {
+        for step in steps.iter().rev() {
+            let step = Programs {
+                executor: self.program.executor.clone(),
+                ..step.clone()
+            };
+            let later = std::mem::replace(&mut self.program, step);
+            self.later_programs.insert(0, later);
+        }
+        self
+    }
+
+    /// The programs of each step, in their order.
+    pub fn all_programs(&self) -> impl Iterator<Item = &Programs> {
+        [&self.program].into_iter().chain(&self.later_programs)
+    }
+
+    /// The programs that the members have in the end.
+    pub fn final_programs(&self) -> &Programs {
+        self.later_programs.last().unwrap_or(&self.program)
+    }
+
+    /// The programs of all steps but the last.
+    pub fn intermediate_programs(&self) -> Vec<Programs> {
+        self.all_programs()
+            .take(self.later_programs.len())
+            .cloned()
+            .collect()
+    }
+
+    /// Goes on to the next step. Returns whether there is one.
+    pub(crate) fn begin_next_step(&mut self) -> bool {
+        if self.later_programs.is_empty() {
+            return false;
+        }
+        self.program = self.later_programs.remove(0);
+        true
+    }
+}
+
+impl PersistedState {
+    /// The oldest etcd version that a member is launched with.
+    pub fn oldest_etcd(&self) -> Option<EtcdVersion> {
+        self.launch_configs_in_use()
+            .filter_map(|config| config.program.version)
+            .min()
+    }
+}
+
+impl Model {
+    /// The version of the oldest member, and that of each step that is left. It is empty unless several steps are left.
+    pub fn upgrade_path(&self) -> Vec<EtcdVersion> {
+        if self.target.later_programs.is_empty() {
+            return Vec::new();
+        }
+        let steps = self
+            .target
+            .all_programs()
+            .filter_map(|programs| programs.version);
+        let mut path: Vec<EtcdVersion> =
+            self.state.oldest_etcd().into_iter().chain(steps).collect();
+        path.dedup();
+        path
+    }
+
+    pub(crate) fn skip_finished_upgrade_steps(&mut self) {
+        while !self.target.later_programs.is_empty() {
+            if self.needs_no_earlier_step() {
+                self.target.begin_next_step();
+            } else if self.has_finished_step() {
+                self.target.begin_next_step();
+                // The next etcd gets a canary and a trial of its own.
+                self.state.overrides_mut().update_approved = None;
+                self.inventory.waived_trials = None;
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Whether a member has the etcd of a later step already, or no member is left whose data would need this step.
+    fn needs_no_earlier_step(&self) -> bool {
+        let is_later = |programs: &Programs| {
+            self.target
+                .later_programs
+                .iter()
+                .any(|later| later.has_same_etcd(programs))
+        };
+        let mut configs = self.state.launch_configs_in_use().peekable();
+        configs.peek().is_none() || configs.any(|config| is_later(&config.program))
+    }
+
+    /// Whether each member has proved healthy with the etcd of this step. After a failure, no further step begins.
+    fn has_finished_step(&self) -> bool {
+        let state = &self.state;
+        state.cluster().is_formed()
+            && state.failed_update(&self.target_id).is_none()
+            && state.slots().values().all(|slot| slot.updating().is_none())
+            && state
+                .launch_configs_in_use()
+                .all(|config| config.program.has_same_etcd(&self.target.program))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn steps(running: &str, to: &str, carried: &str) -> String {
+        let versions = |text: &str| {
+            Vec::from_iter(
+                text.split_whitespace()
+                    .map(|word| EtcdVersion::parse(word).unwrap()),
+            )
+        };
+        match steps_before(&versions(running), versions(to)[0], &versions(carried)) {
+            Ok(steps) => Vec::from_iter(steps.iter().map(ToString::to_string)).join(" "),
+            Err(missing) => missing.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_path_has_each_minor_version_and_the_patch_that_etcd_asks_for() {
+        let all = "3.5.33 3.5.37 3.6.18 3.7.5";
+        assert_eq!(steps("3.6.18", "3.7.5", all), "");
+        assert_eq!(steps("3.5.32", "3.7.5", all), "3.6.18");
+        assert_eq!(steps("3.5.30", "3.7.5", all), "3.5.37 3.6.18");
+        assert_eq!(steps("3.5.30", "3.6.18", all), "3.5.37");
+        assert_eq!(steps("3.4.23", "3.7.5", all), "3.5.37 3.6.18");
+        assert_eq!(steps("3.5.37 3.6.18", "3.7.5", all), "3.6.18");
+    }
+
+    #[test]
+    fn a_downgrade_has_no_steps() {
+        assert_eq!(steps("3.7.5", "3.5.37", "3.5.37 3.6.18 3.7.5"), "");
+        assert_eq!(steps("3.7.1", "3.6.18", "3.6.18 3.7.5"), "");
+    }
+
+    #[test]
+    fn a_missing_step_is_named() {
+        assert!(
+            steps("3.5.37", "3.7.5", "3.5.37 3.7.5").contains("through etcd 3.6, which")
+        );
+        assert!(
+            steps("3.5.37", "3.7.5", "3.6.10 3.7.5")
+                .contains("through etcd 3.6.11 or a later 3.6")
+        );
+        assert!(
+            steps("3.5.30", "3.7.5", "3.5.31 3.6.18 3.7.5")
+                .contains("through etcd 3.5.32 or")
+        );
+    }
+}

@@ -1,0 +1,612 @@
+//! Which release of etcd a service gets, of those that the DC/OS package or `scheduler.etcd_dir` carries.
+//!
+//! The first row that applies decides.
+//!
+//! | Options | Release |
+//! |---|---|
+//! | `etcd.uri` | that archive |
+//! | `etcd.version` | the newest one of that version, with the steps that lead there. If none is carried, the one that members run |
+//! | `etcd.enable_v2` when the service was new | the newest 3.5 |
+//! | none | the package's default, or the etcd in `scheduler.etcd_dir` itself |
+//! | none, and `scheduler.etcd_dir` has only subdirectories | the newest one of the members' minor version, or of all |
+
+use std::path::{Path, PathBuf};
+
+use etcd_admin::program;
+use etcd_config::{Options, Refusal, Value};
+use etcd_planner::PersistedState;
+use etcd_planner::model::programs::{Archive, EtcdVersion, Programs};
+use etcd_planner::model::upgrade_path;
+
+use super::binaries::{NOT_SET, checksum};
+use super::stored::configuration_of;
+use crate::adapters::artifacts::{ETCD_FILES, EtcdSource};
+use crate::adapters::marathon::PackageEtcd;
+use crate::adapters::secrets::Unusable;
+use crate::adapters::store::{Store, StoreError};
+use crate::options_gate::{Configuration, EtcdChoice};
+
+/// The last minor version with the v2 API.
+const WITH_V2_API: VersionPattern = VersionPattern::Minor(EtcdVersion::new(3, 5, 0));
+
+/// A value of `etcd.version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum VersionPattern {
+    /// Any patch release of this version's minor version.
+    Minor(EtcdVersion),
+    Exact(EtcdVersion),
+}
+
+impl VersionPattern {
+    fn parse(text: &str) -> Option<Self> {
+        let minor = || EtcdVersion::parse(&format!("{text}.0")).map(Self::Minor);
+        EtcdVersion::parse(text).map(Self::Exact).or_else(minor)
+    }
+
+    fn matches(self, version: Option<EtcdVersion>) -> bool {
+        version.is_some_and(|version| match self {
+            Self::Minor(minor) => version.has_same_minor(minor),
+            Self::Exact(exact) => version == exact,
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Release {
+    /// `None` if the binary has not been asked, or cannot run on this machine.
+    pub(super) version: Option<EtcdVersion>,
+    pub(super) source: EtcdSource,
+}
+
+impl Release {
+    fn stored(programs: &Programs) -> Self {
+        Release {
+            version: programs.version,
+            source: EtcdSource::Stored(Box::new(programs.clone())),
+        }
+    }
+
+    /// The agents may run a binary that this machine cannot run. Then a name such as `3.6.18` or `etcd-v3.6.18-linux-amd64`
+    /// tells the version.
+    async fn in_subdirectory(directory: PathBuf) -> Self {
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        let of_name = name
+            .split('-')
+            .find_map(|word| EtcdVersion::parse(word.trim_start_matches('v')));
+        Release {
+            version: version_in(&directory).await.or(of_name),
+            source: EtcdSource::Directory(directory),
+        }
+    }
+}
+
+async fn version_in(directory: &Path) -> Option<EtcdVersion> {
+    program::version_of(&directory.join(ETCD_FILES[0]))
+        .await
+        .ok()
+        .flatten()
+}
+
+/// The result of the table in this module's documentation.
+#[derive(Clone, Debug)]
+pub(super) struct Selection {
+    pub(super) release: Release,
+    /// The releases that the members need before that.
+    pub(super) steps: Vec<Release>,
+    pub(super) choice: EtcdChoice,
+    /// Why `etcd.version` cannot be had.
+    pub(super) refusal: Option<Refusal>,
+}
+
+impl From<Release> for Selection {
+    fn from(release: Release) -> Self {
+        Selection {
+            release,
+            steps: Vec::new(),
+            choice: EtcdChoice::ByOptions,
+            refusal: None,
+        }
+    }
+}
+
+/// The etcd that a service has so far. The default is that of a new service.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EtcdHistory {
+    current: Option<Configuration>,
+    /// The programs of each member.
+    running: Vec<Programs>,
+    /// The programs to which a failed update would return a member.
+    previous: Vec<Programs>,
+    has_begun: bool,
+}
+
+impl EtcdHistory {
+    pub(crate) fn new(current: Option<Configuration>, state: &PersistedState) -> Self {
+        let updating = state
+            .slots()
+            .values()
+            .filter_map(|slot| slot.updating()?.previous_config.as_ref());
+        EtcdHistory {
+            current,
+            running: state
+                .launch_configs_in_use()
+                .map(|config| config.program.clone())
+                .collect(),
+            previous: updating.map(|config| config.program.clone()).collect(),
+            has_begun: state.has_begun(),
+        }
+    }
+
+    pub(crate) fn read(store: &Store) -> Result<Self, StoreError> {
+        let Some(stored) = store.load()? else {
+            return Ok(Self::default());
+        };
+        let target = store.target(stored.state.target())?;
+        Ok(Self::new(
+            target.as_ref().and_then(configuration_of),
+            &stored.state,
+        ))
+    }
+
+    fn running_versions(&self) -> Vec<EtcdVersion> {
+        self.running
+            .iter()
+            .filter_map(|programs| programs.version)
+            .collect()
+    }
+
+    fn find(&self, pattern: VersionPattern) -> Option<Release> {
+        let known = self.running.iter().chain(&self.previous);
+        let matching = known.filter(|programs| pattern.matches(programs.version));
+        matching
+            .max_by_key(|programs| programs.version)
+            .map(Release::stored)
+    }
+
+    /// The steps of the running upgrade to this version. They are not planned again, since the members' versions do not
+    /// tell whether the last step has proved healthy.
+    fn steps_in_progress(&self, to: EtcdVersion) -> Option<Vec<Release>> {
+        let current = self.current.as_ref()?;
+        let is_finished = self
+            .running
+            .iter()
+            .all(|programs| programs.version == Some(to));
+        if current.programs.version != Some(to)
+            || current.etcd_steps.is_empty()
+            || is_finished
+        {
+            return None;
+        }
+        Some(current.etcd_steps.iter().map(Release::stored).collect())
+    }
+}
+
+/// The releases of an installation.
+#[derive(Debug, Default)]
+struct Carried {
+    default: Option<Release>,
+    others: Vec<Release>,
+    is_package: bool,
+}
+
+impl Carried {
+    fn in_package(package: &[PackageEtcd]) -> Self {
+        let mut releases = package.iter().map(|etcd| Release {
+            version: Some(etcd.version),
+            source: EtcdSource::Archive(etcd.archive.clone()),
+        });
+        Carried {
+            default: releases.next(),
+            others: releases.collect(),
+            is_package: true,
+        }
+    }
+
+    /// No binary is run unless there is something to choose.
+    async fn in_directory(directory: &Path, has_preference: bool) -> Self {
+        let has_etcd = |directory: &Path| directory.join(ETCD_FILES[0]).is_file();
+        let mut own = Release {
+            version: None,
+            source: EtcdSource::Directory(directory.to_owned()),
+        };
+        let mut others = Vec::new();
+        if has_preference || !has_etcd(directory) {
+            // An unreadable directory is reported when its etcd is opened.
+            let entries = directory.read_dir().into_iter().flatten().flatten();
+            let mut subdirectories: Vec<PathBuf> = entries
+                .map(|entry| entry.path())
+                .filter(|path| has_etcd(path))
+                .collect();
+            subdirectories.sort();
+            for subdirectory in subdirectories {
+                others.push(Release::in_subdirectory(subdirectory).await);
+            }
+        }
+        if has_preference && has_etcd(directory) {
+            own.version = version_in(directory).await;
+        }
+        let default = (has_etcd(directory) || others.is_empty()).then_some(own);
+        Carried {
+            default,
+            others,
+            is_package: false,
+        }
+    }
+
+    /// The default is last, so that it is the maximum among releases of one version.
+    fn all(&self) -> impl Iterator<Item = &Release> {
+        self.others.iter().chain(&self.default)
+    }
+
+    fn versions(&self) -> Vec<EtcdVersion> {
+        let mut versions: Vec<EtcdVersion> =
+            self.all().filter_map(|release| release.version).collect();
+        versions.sort();
+        versions.dedup();
+        versions
+    }
+
+    fn find(&self, pattern: VersionPattern) -> Option<Release> {
+        let matching = self
+            .all()
+            .filter(|release| pattern.matches(release.version));
+        matching.max_by_key(|release| release.version).cloned()
+    }
+
+    fn describe(&self) -> String {
+        let owner = if self.is_package {
+            "The package"
+        } else {
+            "scheduler.etcd_dir"
+        };
+        let versions: Vec<String> =
+            self.versions().iter().map(ToString::to_string).collect();
+        if versions.is_empty() {
+            return format!("{owner} has no etcd whose version is known");
+        }
+        format!("{owner} carries etcd {}", versions.join(", "))
+    }
+}
+
+/// # Errors
+///
+/// If the options name no source of etcd at all, or an archive without a valid checksum.
+pub(super) async fn select(
+    options: &Options,
+    package: &[PackageEtcd],
+    history: &EtcdHistory,
+) -> Result<Selection, Unusable> {
+    let etcd = &options.etcd;
+    let carried = match (&options.scheduler.etcd_dir, &etcd.uri, &etcd.sha256) {
+        (Some(directory), ..) => {
+            let has_preference =
+                etcd.version.is_some() || etcd.enable_v2 || has_v2_release(history);
+            Carried::in_directory(directory, has_preference).await
+        }
+        (None, Some(uri), Some(sha256)) => {
+            let archive = Archive {
+                uri: uri.clone(),
+                sha256: checksum("etcd.sha256", sha256)?,
+            };
+            let version = etcd.version.as_deref().and_then(EtcdVersion::parse);
+            return Ok(Release {
+                version,
+                source: EtcdSource::Archive(archive),
+            }
+            .into());
+        }
+        (None, ..) => Carried::in_package(package),
+    };
+    choose(options, &carried, history).ok_or_else(|| {
+        Unusable::new("scheduler.etcd_dir", NOT_SET, "agents fetch etcd from it")
+    })
+}
+
+/// Returns `None` if nothing is carried.
+fn choose(
+    options: &Options,
+    carried: &Carried,
+    history: &EtcdHistory,
+) -> Option<Selection> {
+    let default = default_release(carried, history)?;
+    if let Some(text) = &options.etcd.version {
+        if carried.is_package && was_ignored(text, history) {
+            return Some(Selection {
+                choice: EtcdChoice::IgnoredVersion(text.clone()),
+                ..default.into()
+            });
+        }
+        return Some(by_version(text, carried, history).unwrap_or_else(|reason| {
+            let to = Value::Text(text.clone());
+            let reason = format!("{reason}. {}", carried.describe());
+            Selection {
+                refusal: Some(Refusal {
+                    option: "etcd.version",
+                    from: None,
+                    to,
+                    reason,
+                }),
+                ..default.into()
+            }
+        }));
+    }
+    Some(match v2_release(options, carried, history) {
+        Some(release) => Selection {
+            choice: EtcdChoice::V2Release,
+            ..release.into()
+        },
+        None => default.into(),
+    })
+}
+
+/// A new subdirectory must not begin an upgrade at the next start of the scheduler.
+fn default_release(carried: &Carried, history: &EtcdHistory) -> Option<Release> {
+    if carried.default.is_some() {
+        return carried.default.clone();
+    }
+    let newest = carried.all().max_by_key(|release| release.version)?.clone();
+    let Some(oldest_running) = history.running_versions().into_iter().min() else {
+        return Some(newest);
+    };
+    let minor = VersionPattern::Minor(oldest_running);
+    carried.find(minor).or_else(|| history.find(minor))
+}
+
+/// The packages before 2.1.0 ignored an `etcd.version` without `etcd.uri`. Such a leftover must not begin an upgrade or a
+/// downgrade. The minor version that the members run begins neither, and may be given with the package's upgrade.
+fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
+    match history.current.as_ref().map(|current| &current.etcd_choice) {
+        Some(Some(EtcdChoice::IgnoredVersion(ignored))) => ignored == text,
+        Some(None) => {
+            !matches!(VersionPattern::parse(text), Some(minor @ VersionPattern::Minor(_)) if history.find(minor).is_some())
+        }
+        Some(Some(_)) | None => false,
+    }
+}
+
+fn by_version(
+    text: &str,
+    carried: &Carried,
+    history: &EtcdHistory,
+) -> Result<Selection, String> {
+    let pattern = VersionPattern::parse(text).ok_or("this is no version of etcd")?;
+    let found = carried.find(pattern);
+    // If the scheduler cannot run the binary, the operator's word tells its version.
+    let unknown = match (&carried.default, pattern) {
+        (Some(default), VersionPattern::Exact(version)) if default.version.is_none() => {
+            Some(Release {
+                version: Some(version),
+                ..default.clone()
+            })
+        }
+        _ => None,
+    };
+    let release = found.or(unknown).or_else(|| history.find(pattern));
+    let release = release.ok_or_else(|| format!("etcd {text} is not carried"))?;
+    let Some(to) = release.version else {
+        return Ok(release.into());
+    };
+    if let Some(steps) = history.steps_in_progress(to) {
+        return Ok(Selection {
+            steps,
+            ..release.into()
+        });
+    }
+    let versions =
+        upgrade_path::steps_before(&history.running_versions(), to, &carried.versions())
+            .map_err(|missing| missing.to_string())?;
+    let steps = versions
+        .into_iter()
+        .filter_map(|version| carried.find(VersionPattern::Exact(version)));
+    Ok(Selection {
+        steps: steps.collect(),
+        ..release.into()
+    })
+}
+
+fn has_v2_release(history: &EtcdHistory) -> bool {
+    history
+        .current
+        .as_ref()
+        .is_some_and(|current| current.etcd_choice == Some(EtcdChoice::V2Release))
+}
+
+/// On plain Mesos, other binaries in `scheduler.etcd_dir` itself are an upgrade, and so is another directory without 3.5.
+fn v2_release(
+    options: &Options,
+    carried: &Carried,
+    history: &EtcdHistory,
+) -> Option<Release> {
+    let found = carried.find(WITH_V2_API);
+    if let Some(current) = history.current.as_ref().filter(|_| has_v2_release(history)) {
+        let has_same_source =
+            current.options.scheduler.etcd_dir == options.scheduler.etcd_dir;
+        return found.or_else(|| history.find(WITH_V2_API).filter(|_| has_same_source));
+    }
+    let default_version = carried.default.as_ref().and_then(|default| default.version);
+    let directory_has_v2 = !carried.is_package
+        && default_version.is_some_and(EtcdVersion::accepts_enable_v2);
+    if !options.etcd.enable_v2 || history.has_begun || directory_has_v2 {
+        return None;
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_config::GivenOptions;
+
+    use super::*;
+    use crate::samples;
+
+    fn programs(version: &str) -> Programs {
+        Programs {
+            version: EtcdVersion::parse(version),
+            ..samples::target().program
+        }
+    }
+
+    /// The first version is the default, unless it is `-`.
+    fn carried(is_package: bool, versions: &str) -> Carried {
+        let mut releases = versions.split(' ').map(|version| {
+            Some(Release {
+                version: Some(EtcdVersion::parse(version)?),
+                source: EtcdSource::Directory(version.into()),
+            })
+        });
+        Carried {
+            default: releases.next().flatten(),
+            others: releases.flatten().collect(),
+            is_package,
+        }
+    }
+
+    fn running(version: &str, etcd_choice: Option<EtcdChoice>) -> EtcdHistory {
+        let current = Configuration::new(
+            &Options::default(),
+            &GivenOptions::default(),
+            programs(version),
+        );
+        EtcdHistory {
+            current: Some(Configuration {
+                etcd_choice,
+                ..current
+            }),
+            running: vec![programs(version); 3],
+            previous: Vec::new(),
+            has_begun: true,
+        }
+    }
+
+    /// The versions of all steps, or the refusal.
+    fn chosen(
+        version: Option<&str>,
+        enable_v2: bool,
+        carried: &Carried,
+        history: &EtcdHistory,
+    ) -> (String, EtcdChoice) {
+        let mut options = Options::default();
+        (options.etcd.version, options.etcd.enable_v2) =
+            (version.map(str::to_owned), enable_v2);
+        let selection = choose(&options, carried, history).unwrap();
+        let releases = selection.steps.iter().chain([&selection.release]);
+        let versions =
+            Vec::from_iter(releases.map(|release| release.version.unwrap().to_string()));
+        (
+            selection
+                .refusal
+                .map_or(versions.join(" "), |refusal| refusal.reason),
+            selection.choice,
+        )
+    }
+
+    const ALL: &str = "3.7.5 3.5.37 3.6.18";
+    const BY_OPTIONS: Option<EtcdChoice> = Some(EtcdChoice::ByOptions);
+
+    #[test]
+    fn the_version_chooses_a_release_and_its_steps() {
+        let package = carried(true, ALL);
+        let old = running("3.5.30", BY_OPTIONS);
+        for (version, history, expected) in [
+            (None, &EtcdHistory::default(), "3.7.5"),
+            (Some("3.6"), &EtcdHistory::default(), "3.6.18"),
+            (Some("3.6.18"), &EtcdHistory::default(), "3.6.18"),
+            (
+                Some("3.6.17"),
+                &old,
+                "etcd 3.6.17 is not carried. The package carries etcd 3.5.37, 3.6.18, 3.7.5",
+            ),
+            (Some("3.5.30"), &old, "3.5.30"),
+            (Some("3.7"), &old, "3.5.37 3.6.18 3.7.5"),
+            (None, &old, "3.7.5"),
+        ] {
+            assert_eq!(
+                chosen(version, false, &package, history).0,
+                expected,
+                "{version:?}"
+            );
+        }
+        assert_eq!(
+            chosen(Some("3.5"), false, &carried(true, "3.7.5"), &old).0,
+            "3.5.30"
+        );
+        let (refusal, _) =
+            chosen(Some("3.7"), false, &carried(true, "3.7.5 3.5.37"), &old);
+        assert!(
+            refusal.contains("through etcd 3.6, which is not carried"),
+            "{refusal}"
+        );
+    }
+
+    #[test]
+    fn a_new_subdirectory_changes_no_minor_version() {
+        let directory = carried(false, "- 3.5.37 3.6.18 3.7.5");
+        assert_eq!(
+            chosen(None, false, &directory, &EtcdHistory::default()).0,
+            "3.7.5"
+        );
+        assert_eq!(
+            chosen(None, false, &directory, &running("3.6.14", BY_OPTIONS)).0,
+            "3.6.18"
+        );
+        assert_eq!(
+            chosen(None, false, &directory, &running("3.4.23", BY_OPTIONS)).0,
+            "3.4.23"
+        );
+    }
+
+    #[test]
+    fn the_v2_api_chooses_only_for_a_new_service_and_that_choice_lasts() {
+        let package = carried(true, ALL);
+        let with_v2 = ("3.5.37".to_owned(), EtcdChoice::V2Release);
+        assert_eq!(
+            chosen(None, true, &package, &EtcdHistory::default()),
+            with_v2
+        );
+        assert_eq!(
+            chosen(Some("3.6"), true, &package, &EtcdHistory::default()).0,
+            "3.6.18"
+        );
+        assert_eq!(
+            chosen(None, true, &package, &running("3.7.5", BY_OPTIONS)).0,
+            "3.7.5"
+        );
+
+        let service = running("3.5.37", Some(EtcdChoice::V2Release));
+        assert_eq!(chosen(None, false, &package, &service), with_v2);
+        assert_eq!(
+            chosen(None, false, &carried(true, "3.7.5"), &service),
+            with_v2
+        );
+        assert_eq!(
+            chosen(Some("3.6"), false, &package, &service),
+            ("3.6.18".to_owned(), EtcdChoice::ByOptions)
+        );
+        let own_binaries = chosen(
+            None,
+            true,
+            &carried(false, "3.5.37"),
+            &EtcdHistory::default(),
+        );
+        assert_eq!(own_binaries.1, EtcdChoice::ByOptions);
+    }
+
+    #[test]
+    fn a_value_that_an_earlier_package_has_ignored_chooses_nothing() {
+        let (package, earlier) = (carried(true, ALL), running("3.6.18", None));
+        for leftover in ["3.5", "3.5.30", "3.6.18"] {
+            let ignored = (
+                "3.7.5".to_owned(),
+                EtcdChoice::IgnoredVersion(leftover.to_owned()),
+            );
+            assert_eq!(chosen(Some(leftover), false, &package, &earlier), ignored);
+            let later = running("3.7.5", Some(ignored.1.clone()));
+            assert_eq!(chosen(Some(leftover), false, &package, &later), ignored);
+            assert_eq!(
+                chosen(Some("3.7"), false, &package, &later).1,
+                EtcdChoice::ByOptions
+            );
+        }
+        assert_eq!(chosen(Some("3.6"), false, &package, &earlier).0, "3.6.18");
+    }
+}

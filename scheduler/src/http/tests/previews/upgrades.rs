@@ -1,0 +1,118 @@
+//! An upgrade of several steps, from the request through the gate to the last member.
+
+use std::collections::BTreeSet;
+
+use etcd_planner::model::state::OperationResult;
+
+use super::compare;
+use super::installation::{Installation, Platform};
+
+/// On plain Mesos, the root has a subdirectory for each release.
+fn upgrade_line(platform: Platform) -> &'static str {
+    match platform {
+        Platform::Mesos => "scheduler.etcd_dir=ROOT etcd.version=3.7",
+        Platform::Dcos => "etcd.version=3.7",
+    }
+}
+
+/// The versions that the members are launched with, the oldest first.
+fn versions(installation: &Installation) -> Vec<String> {
+    let configs = installation.world.stored.launch_configs_in_use();
+    let mut versions =
+        Vec::from_iter(configs.map(|config| config.program.version.unwrap().to_string()));
+    versions.sort();
+    versions
+}
+
+/// Returns the versions that a backup has preceded meanwhile.
+fn run_until(installation: &mut Installation, expected: [&str; 3]) -> BTreeSet<String> {
+    let mut backups = BTreeSet::new();
+    for _ in 0..3000 {
+        if versions(installation) == expected {
+            return backups;
+        }
+        installation.world.step().unwrap();
+        let snapshot = installation.world.stored.snapshot();
+        backups.extend(
+            snapshot
+                .and_then(|snapshot| snapshot.precedes)
+                .map(|version| version.to_string()),
+        );
+    }
+    panic!(
+        "the members have {:?}, and not {expected:?}",
+        versions(installation)
+    );
+}
+
+#[tokio::test]
+async fn the_preview_has_the_path_and_all_restarts() {
+    for platform in Platform::ALL {
+        let mut installation = Installation::deploy(platform, "").await;
+        let preview = installation.preview(upgrade_line(platform)).await.unwrap();
+        assert_eq!(preview.upgrade_path, ["3.5.32", "3.6.17", "3.7.5"]);
+        assert_eq!(preview.restart_rounds, 2);
+        compare(&mut installation, upgrade_line(platform)).await;
+        assert_eq!(versions(&installation), ["3.7.5"; 3]);
+        let refusal = installation.preview("etcd.version=3.8").await.unwrap_err();
+        assert!(
+            refusal.contains("carries etcd 3.5.32, 3.6.17, 3.7.5"),
+            "{refusal}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the_scheduler()
+ {
+    for platform in Platform::ALL {
+        let mut installation = Installation::deploy(platform, "").await;
+        installation.apply(upgrade_line(platform)).await;
+        let mut backups = BTreeSet::new();
+        for stage in [
+            ["3.5.32", "3.5.32", "3.6.17"],
+            ["3.6.17"; 3],
+            ["3.6.17", "3.6.17", "3.7.5"],
+            ["3.7.5"; 3],
+        ] {
+            backups.extend(run_until(&mut installation, stage));
+            assert_eq!(
+                installation.world.stored.operations().running().count(),
+                1,
+                "{stage:?}"
+            );
+            installation.restart_scheduler().await;
+        }
+        installation.world.roll_out().unwrap();
+        assert_eq!(Vec::from_iter(backups), ["3.6.17", "3.7.5"]);
+        let update = installation.world.stored.operations().all().last().unwrap();
+        assert!(
+            matches!(update.end, Some((_, OperationResult::Succeeded))),
+            "{update:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_cancel_stays_at_the_oldest_etcd_that_a_member_has() {
+    for platform in Platform::ALL {
+        for stage in [
+            ["3.5.32", "3.5.32", "3.6.17"],
+            ["3.6.17"; 3],
+            ["3.6.17", "3.6.17", "3.7.5"],
+        ] {
+            let mut installation = Installation::deploy(platform, "").await;
+            installation.apply(upgrade_line(platform)).await;
+            run_until(&mut installation, stage);
+            installation.cancel().await;
+            installation.world.roll_out().unwrap();
+            installation.restart_scheduler().await;
+            installation.world.roll_out().unwrap();
+            assert_eq!(
+                versions(&installation),
+                [stage[0]; 3],
+                "{platform:?}: {stage:?}"
+            );
+        }
+    }
+}
