@@ -92,6 +92,7 @@ mod slow_disk;
 mod snapshot;
 mod standby;
 mod state_copies;
+mod stop_and_start;
 mod stores;
 mod strategies;
 mod strict_dcos;

@@ -1,6 +1,7 @@
 //! The package on stand-ins for Cosmos, Marathon and Admin Router that are as strict as the real ones,
 //! with a real Mesos, ZooKeeper and `dcos` client.
 
+mod chores;
 mod faults;
 mod refused_upgrade;
 mod sandboxes;
@@ -24,6 +25,11 @@ pub(crate) struct StrictDcos {
 
 impl StrictDcos {
     pub(crate) fn start(name: &str, agents: u8) -> Self {
+        Self::start_with(name, agents, &[])
+    }
+
+    /// `flags` are further flags of `etcd-local up`.
+    fn start_with(name: &str, agents: u8, flags: &[&str]) -> Self {
         let machine = Machine::new(name).unwrap();
         let data = tempfile::tempdir().unwrap();
         let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -35,15 +41,9 @@ impl StrictDcos {
         assert!(zookeeper.evaluate(restrict).unwrap());
         let url = zookeeper.url("");
         let address = url.trim_start_matches("zk://").trim_end_matches('/');
-        machine
-            .up(&[
-                "--no-install",
-                "--strict",
-                address,
-                "--agents",
-                &agents.to_string(),
-            ])
-            .unwrap();
+        let agents = agents.to_string();
+        let own_flags = ["--no-install", "--strict", address, "--agents", &agents];
+        machine.up(&[&own_flags, flags].concat()).unwrap();
         StrictDcos {
             machine,
             zookeeper,

@@ -100,6 +100,69 @@ async fn all_minor_versions_up_and_back_under_clients() {
     println!("longest gap {} ms", longest_gap.as_millis());
 }
 
+/// The members have TLS and authentication, and the scheduler is killed twice in each step.
+#[tokio::test]
+async fn one_command_goes_from_3_5_to_3_7() {
+    let releases = ["3.5", "3.6", "3.7"].map(|minor| programs::etcd_of(minor).unwrap());
+    let mut service = Service::on_agents(3).await.unwrap();
+    let directory = service.root().join("releases");
+    fs::create_dir(&directory).unwrap();
+    for release in &releases {
+        std::os::unix::fs::symlink(&release.dir, directory.join(&release.version))
+            .unwrap();
+    }
+    tls::switch_on(&mut service);
+    service.set_option("etcd", "auth_enabled", json!(true));
+    service.set_option("scheduler", "etcd_dir", json!(directory));
+    service.set_option("etcd", "version", json!("3.5"));
+    service
+        .start_scheduler(Some("after-take-snapshot"))
+        .unwrap();
+    let mut service = UnderClients::of(service).await.unwrap();
+    assert!(all_run(&service.before, &releases[0].version));
+    service
+        .dcos_etcd("plan watch update --for 120")
+        .await
+        .unwrap();
+
+    let said = service
+        .dcos_etcd("update start --set etcd.version=3.7")
+        .await
+        .unwrap();
+    assert!(
+        said.contains(
+            &releases
+                .each_ref()
+                .map(|release| &*release.version)
+                .join(" => ")
+        ),
+        "{said}"
+    );
+    service
+        .wait_until_crash("after-take-snapshot")
+        .await
+        .unwrap();
+    for failpoint in ["after-kill", "after-take-snapshot", "after-launch"] {
+        service.crash_at(failpoint).await.unwrap();
+    }
+    service.start_scheduler(None).unwrap();
+    let newest = &releases[2].version;
+    service
+        .wait_for("all run the newest etcd", |status| all_run(status, newest))
+        .await
+        .unwrap();
+    wait_until_update_is_complete(&service).await;
+    let (after, _) = service.wait_until_well().await.unwrap();
+    assert_eq!(member_ids(&after), member_ids(&service.before));
+    let backups = service.dcos_etcd("backup list --json").await.unwrap();
+    for release in &releases[..2] {
+        assert!(
+            backups.contains(&format!("\"etcd_version\": \"{}\"", release.version)),
+            "{backups}"
+        );
+    }
+}
+
 /// Brings the next minor version, whose first member may be touched only after the snapshot
 /// is taken, and noted.
 async fn upgrade(service: &mut UnderClients, to: &EtcdBinaries) {
