@@ -11,6 +11,7 @@ use crate::health::{answers, assess, defragmenting, member_status, planned, quor
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
 use crate::model::interruptions::Interruptions;
+use crate::model::member_status::Operation;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
 use crate::model::seen::Seen;
@@ -381,10 +382,16 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
         // On a lost agent, the task cannot be told to stop.
         let is_stopped = (slot.restart().is_some() || slot.is_told_to_stop())
             && draft.is_reachable(pod);
+        let is_started = draft.state.cluster().shutdown().is_some()
+            && model.status(pod)
+                == MemberStatus::OutOfService {
+                    operation: Operation::Start,
+                };
         let counts = (slot.is_deployed() || draft.state.cluster().is_formed())
             && slot.votes()
             && slot.paused().is_none()
             && !is_stopped
+            && !is_started
             && !model.finding(pod).is_up()
             && defragmenting::busy(model, &draft.state, now) != Some(pod);
         let is_down = model.health(pod).is_down && model.is_witnessed_down(pod);

@@ -66,6 +66,7 @@ impl World {
         let hosts = self.agents.iter().map(|agent| agent.host.clone());
         let mut actions: Vec<Action> =
             hosts.map(|host| Action::AgentGone { host }).collect();
+        actions.push(Action::StartCluster);
         for pod in self.model.state.slots().names().map(Pod) {
             actions.extend([
                 Action::CancelReplacement { pod },
