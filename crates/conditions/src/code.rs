@@ -191,7 +191,7 @@ codes! {
     Uninstalled = "uninstalled", Some(Info), Down, Waiting(Exceptional) => Operator, "The service was uninstalled", Is("uninstalled");
     Uninstalling = "uninstalling", Some(Info), Down, Waiting(Working("uninstalling")) => AfterGrace(180), "The service is being uninstalled", Is("being uninstalled");
     ClusterStopped = "cluster_stopped", Some(Info), Down, Waiting(Exceptional) => Operator, "An operator has stopped all members", Is("stopped");
-    ClusterStopping = "cluster_stopping", Some(Info), Down, Waiting(Working("stopping")) => AfterGrace(60), "An operator is stopping all members", Is("stopping");
+    ClusterStopping = "cluster_stopping", Some(Info), Down, Waiting(Working("stopping")) => AfterGrace(60), "An operator is stopping all members", Is("being stopped by an operator");
     NoStore = "no_store", Some(Serious), Attention, Waiting(Exceptional) => Operator, "The state store does not respond", Is("waiting for the state store");
     NotAdopted = "not_adopted", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The members of an earlier service have not been taken over yet", Is("waiting to take over an earlier service");
     NotConnected = "not_connected", Some(Warning), Attention, Waiting(Pending) => Operator, "The scheduler has no connection to a Mesos master", Is("disconnected from the Mesos master");

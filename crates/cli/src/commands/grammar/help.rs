@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Configure", "update describe config tls"),
     (
         "Operate",
-        "pod agent volume plan operation defragment uninstall",
+        "pod agent volume plan operation defragment stop start uninstall",
     ),
     (
         "Back up and recover",
