@@ -31,6 +31,15 @@ fn the_state_and_its_targets_open_whole() {
         store.upgrade().unwrap();
         let mut records = release::entries(moment, "records");
         records.get_mut("current").unwrap()["record"]["format"] = STATE_FORMAT.into();
+        let operations = &mut records.get_mut("current").unwrap()["record"]["operations"];
+        for operation in operations.as_array_mut().unwrap() {
+            let goal = &mut operation["goal"];
+            if goal == "PartialRestore" {
+                *goal = serde_json::json!({"PrefixRestore": {"begun_at_ms": null}});
+            } else if goal.get("Announcement").is_some() {
+                *goal = "Stored".into();
+            }
+        }
         let state = store.load().unwrap().unwrap().state;
         assert_whole(&records["current"]["record"], &state, moment);
         assert_whole(

@@ -73,7 +73,8 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
     );
     assert_eq!(ended.code, 0, "{}", ended.error);
     assert!(
-        asked[5].contains("/configurations/b/announcement ")
+        asked[5]
+            .contains("/configurations/b/announcement?options=etcd.heartbeat_interval ")
             && asked[6].starts_with("POST /cosmos/service/update"),
         "{asked:#?}"
     );
@@ -272,11 +273,12 @@ fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
             &ok(r#"{"options": {}}"#),
             &changed,
             &ok("{}"),
+            &ok("{}"),
         ],
     );
     assert_eq!(ended.code, 0, "{}", ended.error);
     assert!(ended.out.contains("etcd.reclaim_history"), "{}", ended.out);
-    let (preview, update) = (&asked[3], &asked[4]);
+    let (preview, update) = (&asked[3], &asked[5]);
     assert!(
         preview.contains("count") && !preview.contains("reclaim_history"),
         "{preview}"

@@ -11,13 +11,18 @@ use super::ticking::{ONE, Service, only, refused};
 fn a_dead_etcd_with_a_silent_executor_names_the_executor_at_once() {
     let mut service = Service::healthy(3);
     service.pass(30, only(ONE, |sources| sources.executor = None));
-    service.pass(
-        15,
-        only(ONE, |sources| {
+    let member = service.slot(ONE).membership().member_id().unwrap();
+    service.pass(15, |pod, sources| {
+        if pod == ONE {
             refused(sources);
             sources.executor = None;
-        }),
-    );
+        } else {
+            sources
+                .links
+                .outgoing
+                .insert(member, LinkState::Down("connection refused".to_owned()));
+        }
+    });
     service.assert_next_step(Code::Degraded, "its process etcd-executor runs");
 }
 

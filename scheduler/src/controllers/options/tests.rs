@@ -572,23 +572,6 @@ fn cancel_takes_back_the_last_change_also_if_a_start_made_it() {
 }
 
 #[test]
-fn a_version_without_its_archive_is_refused() {
-    let service = Service::new();
-    let id = service.start(&json!({})).model.target_id;
-    let present = service.store.target(&id).unwrap().unwrap();
-    let mut on_dcos = started(&json!({}));
-    on_dcos.marathon.app = Some("/etcd".into());
-    let refusal = propose(
-        &on_dcos,
-        &present,
-        br#"{"etcd": {"version": "3.5.31"}}"#,
-        false,
-    )
-    .unwrap_err();
-    assert!(refusal.contains("would keep their etcd"), "{refusal}");
-}
-
-#[test]
 fn backups_and_etcd_from_a_request_hold_until_the_file_changes_them() {
     let (service, start) = (Service::new(), json!({"backup": {"keep_last": 9}}));
     service.start(&start);

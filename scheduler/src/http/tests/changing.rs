@@ -554,7 +554,7 @@ async fn a_rollback_needs_no_approval_but_the_next_update_does() {
         assert_eq!(answer.status, 200, "{}", answer.body);
         let waits = answer.json()["waits_for"]
             .to_string()
-            .contains("update resume");
+            .contains("plan resume update");
         assert_eq!(
             service
                 .state

@@ -455,7 +455,9 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
     let fields = "shown=before&etcd.heartbeat_interval=150&backup.keep_last=9";
     let preview = writer.post("/page/options", fields).await.body;
     assert!(preview.contains("<h2>backup.keep_last</h2>"), "{preview}");
-    assert!(!preview.contains("heartbeat_interval"), "{preview}");
+    // The form for the way back has all that was typed.
+    let (confirmed, _) = preview.split_once("<form id=\"typed\"").unwrap();
+    assert!(!confirmed.contains("heartbeat_interval"), "{preview}");
 }
 
 #[tokio::test]

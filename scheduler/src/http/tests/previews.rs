@@ -100,7 +100,7 @@ async fn compare(installation: &mut Installation, line: &str) {
     for (wait, has_happened) in [
         ("a backup", state.snapshot() != snapshot.as_ref()),
         (
-            "`update resume`",
+            "`plan resume update`",
             state.overrides().update_approved == target,
         ),
         (

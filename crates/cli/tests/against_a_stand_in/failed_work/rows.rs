@@ -180,6 +180,7 @@ fn updates_on_dcos() -> Vec<Row> {
             "POST /v1/configurations/new/announcement",
             [operation("succeeded", "")],
         )
+        .on("GET /v1/configurations/targetId", [ok(&json!(["new"]))])
         .on("POST /cosmos/service/update", [ok(&json!({}))])
         .on(
             "GET /v1/configurations/target/options",

@@ -97,7 +97,7 @@ async fn an_outage_has_one_count_of_voters_and_each_remedy_once() {
     assert!(page.contains("No quorum: 1 of 3 voters are up"), "{page}");
     assert_eq!(page.matches(" of 3 voters").count(), 1, "{page}");
     assert_eq!(page.matches("Bring back 1 of").count(), 1, "{page}");
-    for command in ["agent gone ", "<code>dcos-etcd agent gone "] {
+    for command in ["agent gone ", r#"<code tabindex="0">dcos-etcd agent gone "#] {
         assert_eq!(
             page.matches(command).count(),
             2,

@@ -76,11 +76,9 @@ async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the
             ["3.7.5"; 3],
         ] {
             backups.extend(run_until(&mut installation, stage));
-            assert_eq!(
-                installation.world.stored.operations().running().count(),
-                1,
-                "{stage:?}"
-            );
+            let running =
+                Vec::from_iter(installation.world.stored.operations().running());
+            assert_eq!(running.len(), 1, "{platform:?} {stage:?}: {running:?}");
             installation.restart_scheduler().await;
         }
         installation.world.roll_out().unwrap();
