@@ -22,6 +22,7 @@ use crate::model::assessment::Assessment;
 pub use crate::model::command::Command;
 use crate::model::event::Event;
 use crate::model::offer::{Hostname, ReservationId};
+use crate::model::overrides::PlanName;
 use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
     MaintenanceRequest, NewPlace, PersistedState, ReplaceCause, ReplaceOptions,
@@ -90,6 +91,10 @@ impl Command {
 
 /// Whether a command has to wait until a stopped cluster has been started.
 fn needs_members(command: &Command) -> bool {
+    if let Command::TellPlan { part, .. } = command {
+        // These say how the options are rolled out after the start.
+        return part.plan != PlanName::Update;
+    }
     !matches!(
         command,
         Command::StopCluster { .. }
