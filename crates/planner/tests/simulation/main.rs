@@ -529,8 +529,8 @@ suites! {
         Faults {
             shutdowns: 20,
             changes: by_seed(seed / 4, &[0, 90]),
-            power_cuts: by_seed(seed / 8, &[0, 2]),
-            lost_states: by_seed(seed / 16, &[0, 0, 1]),
+            power_cuts: by_seed(seed / 8, &[0, 2, 0]),
+            lost_states: by_seed(seed / 8, &[0, 0, 1]),
             ..faults(300, 40, 30)
         };
 

@@ -3,6 +3,7 @@
 use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::WaitingReason;
 use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
+use etcd_planner::commands::judging::ClusterStopped;
 use etcd_planner::commands::judging::{Command, CommandRefusal};
 use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -481,7 +482,9 @@ impl World {
     }
 
     pub(super) fn restore_a_backup(&mut self) {
-        if restore::judge(&self.model, &[]).is_ok() {
+        if ClusterStopped::of(&self.model.state).is_none()
+            && restore::judge(&self.model, &[]).is_ok()
+        {
             self.note(|| "restore a backup".to_owned());
             let (backup, by) = ("1".into(), "alice");
             self.inbox.push(
