@@ -10,6 +10,7 @@ use crate::changes::{
     defragment, replacement, restore, shutdown, uninstall, verification,
 };
 use crate::commands::client_impact;
+use crate::commands::operations::in_the_way;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
@@ -280,7 +281,8 @@ impl Model {
         retries::record_outcome(self, &in_flight.effect, &outcome);
         defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
         if let Effect::BackUpBeforeStop { since } = in_flight.effect {
-            shutdown::record_backup(self, since, &outcome);
+            let is_other_running = in_the_way::of_shutdown(&self.state).is_some();
+            shutdown::record_backup(self, since, &outcome, is_other_running);
         }
         let Outcome::Failed { why } = outcome else {
             if in_flight.effect == Effect::TearDown {

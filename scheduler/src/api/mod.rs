@@ -212,8 +212,8 @@ impl ApiState {
     pub(crate) fn require_members(&self) -> Result<(), CommandRefusal> {
         let published = self.published.borrow();
         match ClusterStopped::of(&published.state) {
-            Some(stopped) if published.state.is_stopped() => Err(stopped.into()),
-            _ => Ok(()),
+            Some(stopped) => Err(stopped.into()),
+            None => Ok(()),
         }
     }
 

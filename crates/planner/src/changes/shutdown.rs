@@ -157,8 +157,14 @@ pub(crate) fn request_start(state: &mut PersistedState, now: Timestamp) {
     }
 }
 
-/// Lets the members stop, or ends the stop with its cause. A voter may have failed during the backup.
-pub(crate) fn record_backup(model: &mut Model, since: Timestamp, outcome: &Outcome) {
+/// Lets the members stop, or ends the stop with its cause. During the backup, a voter may have failed, and
+/// another operation may have been accepted.
+pub(crate) fn record_backup(
+    model: &mut Model,
+    since: Timestamp,
+    outcome: &Outcome,
+    is_other_running: bool,
+) {
     let shutdown = model.state.cluster().shutdown_at(ShutdownStage::BackingUp);
     let Some(is_forced) = shutdown
         .filter(|shutdown| shutdown.since == since)
@@ -170,6 +176,7 @@ pub(crate) fn record_backup(model: &mut Model, since: Timestamp, outcome: &Outco
         Outcome::Failed { why } if !is_forced => {
             Err(StopError::BackupFailed(why.clone()))
         }
+        _ if is_other_running => Err(StopError::OtherOperation),
         _ => validate_members(&assess(model), is_forced),
     };
     let now = model.clock;

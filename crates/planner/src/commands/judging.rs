@@ -25,8 +25,7 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::PlanName;
 use crate::model::plan_command::PlanCommand;
 use crate::model::state::{
-    MaintenanceRequest, NewPlace, PersistedState, ReplaceCause, ReplaceOptions,
-    ShutdownStage, TargetId,
+    MaintenanceRequest, NewPlace, PersistedState, ReplaceCause, ReplaceOptions, TargetId,
 };
 use crate::waiting::WouldLoseQuorum;
 
@@ -114,11 +113,11 @@ pub struct ClusterStopped {
 }
 
 impl ClusterStopped {
-    /// It is `None` unless the cluster is stopped, or about to be.
+    /// It is `None` unless the cluster is stopped.
     #[must_use]
     pub fn of(state: &PersistedState) -> Option<Self> {
-        let shutdown = state.cluster().shutdown()?;
-        (shutdown.stage != ShutdownStage::Starting).then(|| ClusterStopped {
+        let shutdown = state.cluster().stopped().filter(|_| state.is_stopped())?;
+        Some(ClusterStopped {
             by: shutdown.by.clone(),
         })
     }

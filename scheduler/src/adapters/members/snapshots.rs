@@ -121,9 +121,7 @@ pub(crate) fn why_no_source(published: &Published) -> String {
     {
         return restore.to_string();
     }
-    if let Some(stopped) =
-        ClusterStopped::of(&published.state).filter(|_| published.state.is_stopped())
-    {
+    if let Some(stopped) = ClusterStopped::of(&published.state) {
         return stopped.to_string();
     }
     let mut unknown = Vec::new();
