@@ -251,9 +251,15 @@ impl World {
     /// Whether each etcd that runs has the options of the current target.
     fn runs_target(&self, state: &PersistedState) -> bool {
         let wanted = &self.model.target.tuning;
+        // An adoption cannot know the options of a running member, so the manual asks for a rolling restart after it.
+        let launches = state.slots().values().filter_map(|slot| slot.running());
+        let adopted: Vec<&TaskId> = launches
+            .filter(|launch| Some(launch.issued) <= state.adopted())
+            .map(|launch| &launch.task_id)
+            .collect();
         let mut running = self
             .current_tasks(state)
-            .filter(|(_, task)| runs_etcd(task));
+            .filter(|(id, task)| runs_etcd(task) && !adopted.contains(id));
         running.all(|(_, task)| {
             let own = &task.spec.tuning;
             (own.heartbeat_interval_ms, own.snapshot_count)

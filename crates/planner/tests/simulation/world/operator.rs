@@ -3,12 +3,12 @@
 use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::WaitingReason;
 use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
-use etcd_planner::commands::judging::ClusterStopped;
 use etcd_planner::commands::judging::{Command, CommandRefusal};
 use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::programs::EtcdVersion;
+use etcd_planner::model::state::ShutdownStage;
 use etcd_planner::model::state::{
     EndKind, MaintenanceRequest, MembersPhase, Membership, NewPlace, Placement,
     ReplaceCause, ReplaceOptions, Slot,
@@ -482,7 +482,9 @@ impl World {
     }
 
     pub(super) fn restore_a_backup(&mut self) {
-        if ClusterStopped::of(&self.model.state).is_none()
+        // The command is applied later, and a stop may be complete by then.
+        let shutdown = self.model.state.cluster().shutdown();
+        if shutdown.is_none_or(|shutdown| shutdown.stage == ShutdownStage::Starting)
             && restore::judge(&self.model, &[]).is_ok()
         {
             self.note(|| "restore a backup".to_owned());
