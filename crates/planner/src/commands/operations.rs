@@ -115,10 +115,18 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             part,
         } => Goal::Stop(part.plan),
         Command::AgentGone { host } => {
-            let pods = agents::pods_on(before, host)
-                .into_iter()
-                .map(SlotName::current);
-            Goal::GoneHost(host.clone(), pods.collect())
+            let pods = agents::pods_on(before, host);
+            let placements = pods
+                .iter()
+                .filter_map(|pod| before.slots()[*pod].placement());
+            let reservations = placements
+                .map(|placement| placement.reservation_id.clone())
+                .collect();
+            Goal::GoneHost(
+                host.clone(),
+                pods.into_iter().map(SlotName::current).collect(),
+                reservations,
+            )
         }
         Command::Restore { .. } | Command::Reseed { .. } => Goal::Restore {
             number: before.cluster().restores() + 1,

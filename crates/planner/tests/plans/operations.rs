@@ -314,19 +314,15 @@ fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
     let id = send(&mut service, Command::AgentGone { host }, "alice");
     let goal = &service.model.state.operations().get(id).unwrap().goal;
     assert!(
-        matches!(goal, Goal::GoneHost(_, pods) if *pods == [ONE]),
+        matches!(goal, Goal::GoneHost(_, pods, _) if *pods == [ONE]),
         "{goal:?}"
     );
 
-    // The same goal, once the pod's new member serves on another host.
+    // The same goal, once the pod's new member serves on another host with the same name.
     let mut service = Service::healthy(5);
     service.pass(40, only(stuck, refused));
-    let gone = |pod| {
-        Goal::GoneHost(
-            etcd_planner::model::offer::Hostname("10.0.9.9".into()),
-            vec![pod],
-        )
-    };
+    let host = service.slot(ONE).placement().unwrap().hostname.clone();
+    let gone = |pod| Goal::GoneHost(host.clone(), vec![pod], Vec::new());
     let [moved, waiting] = [ONE, stuck].map(|pod| {
         operations::add(&mut service.model, String::new(), "alice", gone(pod))
     });

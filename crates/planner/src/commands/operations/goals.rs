@@ -13,6 +13,7 @@ use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::Hostname;
+use crate::model::offer::ReservationId;
 use crate::model::overrides::PlanName;
 use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
@@ -122,7 +123,9 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
         }
         Goal::Stop(PlanName::Restore) => of_rollback(model),
         Goal::Stop(_) => once_members_serve(model),
-        Goal::GoneHost(host, pods) => of_gone_host(model, host, pods),
+        Goal::GoneHost(host, pods, reservations) => {
+            of_gone_host(model, host, pods, reservations)
+        }
         Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
@@ -152,8 +155,14 @@ fn of_gone_host(
     model: &Assessment<'_>,
     host: &Hostname,
     pods: &[SlotName],
+    reservations: &[ReservationId],
 ) -> Evaluation {
-    let still_there = agents::pods_on(&model.state, host);
+    let mut still_there = agents::pods_on(&model.state, host);
+    still_there.retain(|pod| {
+        model.state.slots()[*pod]
+            .placement()
+            .is_some_and(|placement| reservations.contains(&placement.reservation_id))
+    });
     let mut undone = left_undone::steps(model, PlanName::Recovery).into_iter();
     if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
         return Break(Failed(step.cause_and_remedy().0));
@@ -272,7 +281,7 @@ fn superseded_restart(
     let mut later = model.state.operations().after(operation.id);
     let replacing = later.find(|other| match &other.goal {
         Goal::Pod(replaced, PodGoal::Replace { .. }) => *replaced == pod,
-        Goal::GoneHost(_, pods) => pods.contains(&pod),
+        Goal::GoneHost(_, pods, _) => pods.contains(&pod),
         Goal::Drain(_) | Goal::Restore { .. } => true,
         _ => false,
     })?;

@@ -89,7 +89,7 @@ fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operat
         .running()
         .filter(move |operation| match &operation.goal {
             Goal::Pod(subject, _) => *subject == pod,
-            Goal::GoneHost(_, pods) => pods.contains(&pod),
+            Goal::GoneHost(_, pods, _) => pods.contains(&pod),
             Goal::Drain(host) => agents::pods_on(state, host)
                 .iter()
                 .any(|there| there.current() == pod),

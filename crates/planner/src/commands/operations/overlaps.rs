@@ -238,7 +238,7 @@ impl Afterwards {
                 Goal::Pod(pod, PodGoal::Restart { .. }),
             ) => (Setback::NewMember, replaced == pod),
             (
-                Goal::Drain(host) | Goal::GoneHost(host, _),
+                Goal::Drain(host) | Goal::GoneHost(host, ..),
                 Goal::Pod(pod, PodGoal::Restart { .. }),
             ) => (Setback::NewMember, pods_on(host).contains(pod)),
             // A restore needs the same members and options from its check until it stops them, and then ends them all.

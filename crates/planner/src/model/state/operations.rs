@@ -8,6 +8,7 @@ use etcd_launch::{ClusterId, MemberId, SlotName};
 use serde::{Deserialize, Serialize};
 
 use super::TargetId;
+use crate::model::offer::ReservationId;
 use crate::model::offer::{Hostname, TaskId};
 use crate::model::overrides::PlanName;
 use crate::model::time::Timestamp;
@@ -76,8 +77,8 @@ pub enum Goal {
     },
     /// This plan is stopped, and the members that it had stopped serve again.
     Stop(PlanName),
-    /// These pods, which were on a host that is gone, have new members.
-    GoneHost(Hostname, Vec<SlotName>),
+    /// These pods, which had these reservations on a host that is gone, have new members. A new host may get the same name.
+    GoneHost(Hostname, Vec<SlotName>, Vec<ReservationId>),
     /// The retained volumes of this pod are saved.
     SaveVolumes(SlotName),
     /// No member serves, and each has kept its volume.

@@ -134,7 +134,7 @@ impl World {
             Goal::Stored => self.stored.operations().get(operation.id).is_none(),
             Goal::Pod(pod, goal) => self.is_pod_goal_reached(*pod, goal, state),
             Goal::Drain(host) => self.is_empty(host),
-            Goal::GoneHost(host, _) => {
+            Goal::GoneHost(host, ..) => {
                 let mut members = start
                     .members
                     .iter()
