@@ -152,8 +152,10 @@ fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition])
 /// If there is a fault but no next step, each member that has been failing or starting for long gets one. So does a
 /// condition whose first remedy would be refused.
 fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
-    if conditions.iter().any(Condition::has_next_step)
-        || Verdict::of(conditions) < Verdict::Attention
+    let mut relevant = conditions.to_vec();
+    relevant.retain(|condition| !overdue::is_side_issue(condition));
+    if relevant.iter().any(Condition::has_next_step)
+        || Verdict::of(&relevant) < Verdict::Attention
     {
         return;
     }

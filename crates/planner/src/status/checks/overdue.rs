@@ -7,11 +7,21 @@ use crate::model::assessment::Assessment;
 use crate::model::state::Slot;
 use crate::status::input::Input;
 
+/// Whether a fault's remedy helps no member to start, and ends no wait. It must not take the place of advice that does.
+pub(crate) fn is_side_issue(condition: &Condition) -> bool {
+    matches!(
+        condition.code,
+        Code::SlowDisk | Code::TaskCrashed | Code::StateDeleted | Code::SchedulerStalled
+    )
+}
+
 /// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
 pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Condition> {
     let model = input.model;
     let has_next_step = |subject: &Subject| {
-        let mut faults = known.iter().filter(|fault| fault.is_fault());
+        let mut faults = known
+            .iter()
+            .filter(|fault| fault.is_fault() && !is_side_issue(fault));
         faults.any(|fault| fault.subject == *subject && fault.has_next_step())
     };
     // Without a source for the next cluster, all pods wait for the operator.
