@@ -345,6 +345,13 @@ pub fn record_start(
                     reasons.join("; ")
                 )
             }
+            // Another package version need not bring other options or binaries.
+            (Goal::AnnouncedUpdate(options), StartedWith::SameOptions)
+                if options.is_empty() =>
+            {
+                operation.finish(OperationResult::Succeeded, now);
+                continue;
+            }
             _ => continue,
         };
         operation.finish(OperationResult::Failed(cause), now);
