@@ -246,9 +246,17 @@ pub(crate) fn still_running(model: &Assessment<'_>) -> Vec<SlotName> {
     }
 }
 
-/// Ends a start once there is a quorum, and each other member serves or has a fault.
+/// Ends a start once there is a quorum, and each other member serves or has a fault. A restore or reseed ends it too.
 pub(crate) fn finish_start(draft: &mut Draft<'_>) {
     let model = draft.model;
+    if model
+        .state
+        .cluster()
+        .shutdown_at(ShutdownStage::Starting)
+        .is_none()
+    {
+        return;
+    }
     let is_starting = |pod| {
         matches!(
             model.status(pod),
@@ -257,15 +265,11 @@ pub(crate) fn finish_start(draft: &mut Draft<'_>) {
             }
         )
     };
-    if model
-        .state
-        .cluster()
-        .shutdown_at(ShutdownStage::Starting)
-        .is_some()
-        && model.pods().any(|pod| {
-            model.status(pod).is_serving() && !model.state.slots()[pod].is_told_to_stop()
-        })
-        && !model.pods().any(is_starting)
+    let serves = |pod| {
+        model.status(pod).is_serving() && !model.state.slots()[pod].is_told_to_stop()
+    };
+    if model.state.is_restoring()
+        || model.pods().any(serves) && !model.pods().any(is_starting)
     {
         *draft.state.shutdown_mut() = None;
     }
