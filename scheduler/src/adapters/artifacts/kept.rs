@@ -40,6 +40,11 @@ impl KeptPrograms {
         Ok(KeptPrograms { directory })
     }
 
+    /// Whether a state directory has a copy with this checksum. Nothing is created or read.
+    pub(crate) fn exists(state: &Path, sha256: &Sha256) -> bool {
+        state.join(KEPT_DIRECTORY).join(sha256.as_str()).is_file()
+    }
+
     /// Where the copies are.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory

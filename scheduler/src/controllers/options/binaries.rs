@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use etcd_admin::program;
-use etcd_config::{Change, OptionRow, Options, Refusal, find_option};
+use etcd_config::{Change, OptionRow, Options, Refusal, Value, find_option};
 use etcd_launch::Sha256;
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{EtcdVersion, Programs};
@@ -13,6 +13,7 @@ use tracing::warn;
 use super::etcd_releases::{self, EtcdHistory, Release, Selection};
 use crate::adapters::artifacts::{
     ArtifactError, Artifacts, ETCD_FILES, EXECUTOR_FILE, EtcdSource, ExecutorSource,
+    KeptPrograms,
 };
 use crate::adapters::marathon::PackageEtcd;
 use crate::adapters::secrets::Unusable;
@@ -87,7 +88,10 @@ pub(crate) async fn at_source(
     history: &EtcdHistory,
 ) -> Result<Binaries, BinaryError> {
     let executor = executor_source(options)?;
-    let selection = etcd_releases::select(options, package, history).await?;
+    let mut selection = etcd_releases::select(options, package, history).await?;
+    selection.refusal = selection
+        .refusal
+        .or_else(|| missing_copy(options, &selection.release));
     let programs = Artifacts::preview(&executor, &selection.release.source)?;
     let steps = Artifacts::preview_etcds(&sources(&selection.steps))?;
     let etcd = etcd_to_ask(&selection);
@@ -165,6 +169,26 @@ fn sources(releases: &[Release]) -> Vec<EtcdSource> {
         .iter()
         .map(|release| release.source.clone())
         .collect()
+}
+
+/// The members' etcd need not be carried, as long as this host has copies of it. A standby may never have made them.
+fn missing_copy(options: &Options, release: &Release) -> Option<Refusal> {
+    let EtcdSource::Stored(programs) = &release.source else {
+        return None;
+    };
+    if programs
+        .checksums
+        .values()
+        .all(|sha256| KeptPrograms::exists(&options.scheduler.state_dir, sha256))
+    {
+        return None;
+    }
+    Some(Refusal {
+        option: "etcd.version",
+        from: None,
+        to: Value::Text(release.version?.to_string()),
+        reason: "the members run this etcd, and this host does not have it. Add it to scheduler.etcd_dir".to_owned(),
+    })
 }
 
 fn etcd_to_ask(selection: &Selection) -> Option<PathBuf> {

@@ -8,7 +8,7 @@
 //! | `etcd.version` | the newest one of that version, with the steps that lead there. If none is carried, the one that members run |
 //! | `etcd.enable_v2` when the service was new | the newest 3.5 |
 //! | none | the package's default, or the etcd in `scheduler.etcd_dir` itself |
-//! | none, and `scheduler.etcd_dir` has only subdirectories | the newest one of the members' minor version, or of all |
+//! | none, and `scheduler.etcd_dir` has only subdirectories | the newest one of the service's minor version. A new service has to name one, if there are several |
 
 use std::path::{Path, PathBuf};
 
@@ -163,9 +163,24 @@ impl EtcdHistory {
             .map(Release::stored)
     }
 
+    /// As `find`, unless the options name another `scheduler.etcd_dir`. An operator expects that directory's etcd.
+    fn find_in(&self, options: &Options, pattern: VersionPattern) -> Option<Release> {
+        let current = self.current.as_ref();
+        if current.is_some_and(|current| {
+            current.options.scheduler.etcd_dir != options.scheduler.etcd_dir
+        }) {
+            return None;
+        }
+        self.find(pattern)
+    }
+
     /// The steps of the running upgrade to this version. They are not planned again, since the members' versions do not
     /// tell whether the last step has proved healthy.
-    fn steps_in_progress(&self, to: EtcdVersion) -> Option<Vec<Release>> {
+    fn steps_in_progress(
+        &self,
+        to: EtcdVersion,
+        carried: &Carried,
+    ) -> Option<Vec<Release>> {
         let current = self.current.as_ref()?;
         let is_finished = self
             .running
@@ -177,7 +192,14 @@ impl EtcdHistory {
         {
             return None;
         }
-        Some(current.etcd_steps.iter().map(Release::stored).collect())
+        // A standby that takes over has no copies of the binaries yet.
+        let release = |step: &Programs| {
+            let on_this_host = step
+                .version
+                .and_then(|version| carried.find(VersionPattern::Exact(version)));
+            on_this_host.unwrap_or_else(|| Release::stored(step))
+        };
+        Some(current.etcd_steps.iter().map(release).collect())
     }
 }
 
@@ -308,48 +330,71 @@ fn choose(
     carried: &Carried,
     history: &EtcdHistory,
 ) -> Option<Selection> {
-    let default = default_release(carried, history)?;
-    if let Some(text) = &options.etcd.version {
-        if carried.is_package && was_ignored(text, history) {
-            return Some(Selection {
+    let any = carried.all().last()?.clone();
+    let default = || default_release(options, carried, history);
+    let version = &options.etcd.version;
+    let selection = match (version, v2_release(options, carried, history)) {
+        (Some(text), _) if carried.is_package && was_ignored(text, history) => default()
+            .map(|release| Selection {
                 choice: EtcdChoice::IgnoredVersion(text.clone()),
-                ..default.into()
-            });
-        }
-        return Some(by_version(text, carried, history).unwrap_or_else(|reason| {
-            let to = Value::Text(text.clone());
-            let reason = format!("{reason}. {}", carried.describe());
-            Selection {
-                refusal: Some(Refusal {
-                    option: "etcd.version",
-                    from: None,
-                    to,
-                    reason,
-                }),
-                ..default.into()
-            }
-        }));
-    }
-    Some(match v2_release(options, carried, history) {
-        Some(release) => Selection {
+                ..release.into()
+            }),
+        (Some(text), _) => by_version(text, options, carried, history),
+        (None, Some(release)) => Ok(Selection {
             choice: EtcdChoice::V2Release,
             ..release.into()
-        },
-        None => default.into(),
-    })
+        }),
+        (None, None) => default().map(Selection::from),
+    };
+    Some(selection.unwrap_or_else(|reason| {
+        let to = version.clone().map_or(Value::Unset, Value::Text);
+        let reason = format!("{reason}. {}", carried.describe());
+        Selection {
+            refusal: Some(Refusal {
+                option: "etcd.version",
+                from: None,
+                to,
+                reason,
+            }),
+            ..any.into()
+        }
+    }))
 }
 
-/// A new subdirectory must not begin an upgrade at the next start of the scheduler.
-fn default_release(carried: &Carried, history: &EtcdHistory) -> Option<Release> {
-    if carried.default.is_some() {
-        return carried.default.clone();
+/// A new subdirectory must not begin an upgrade at the next start of the scheduler. A scheduler without state may be about
+/// to adopt stopped members, whose version it cannot ask, so it does not guess.
+fn default_release(
+    options: &Options,
+    carried: &Carried,
+    history: &EtcdHistory,
+) -> Result<Release, String> {
+    if let Some(default) = &carried.default {
+        return Ok(default.clone());
     }
-    let newest = carried.all().max_by_key(|release| release.version)?.clone();
-    let Some(oldest_running) = history.running_versions().into_iter().min() else {
-        return Some(newest);
+    let versions = carried.versions();
+    let running = history.running_versions().into_iter().min();
+    let stored = history
+        .current
+        .as_ref()
+        .and_then(|current| current.programs.version);
+    let only = versions.first().filter(|first| {
+        versions
+            .iter()
+            .all(|version| version.has_same_minor(**first))
+    });
+    let Some(version) = running.or(stored).or(only.copied()) else {
+        return Err("set it to the version that the service is to run".to_owned());
     };
-    let minor = VersionPattern::Minor(oldest_running);
-    carried.find(minor).or_else(|| history.find(minor))
+    let minor = VersionPattern::Minor(version);
+    let found = carried
+        .find(minor)
+        .or_else(|| history.find_in(options, minor));
+    found.ok_or_else(|| {
+        format!(
+            "set it, since the service's etcd {} is not carried",
+            version.minor_version()
+        )
+    })
 }
 
 /// The packages before 2.1.0 ignored an `etcd.version` without `etcd.uri`. Such a leftover must not begin an upgrade or a
@@ -366,6 +411,7 @@ fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
 
 fn by_version(
     text: &str,
+    options: &Options,
     carried: &Carried,
     history: &EtcdHistory,
 ) -> Result<Selection, String> {
@@ -381,12 +427,14 @@ fn by_version(
         }
         _ => None,
     };
-    let release = found.or(unknown).or_else(|| history.find(pattern));
+    let release = found
+        .or(unknown)
+        .or_else(|| history.find_in(options, pattern));
     let release = release.ok_or_else(|| format!("etcd {text} is not carried"))?;
     let Some(to) = release.version else {
         return Ok(release.into());
     };
-    if let Some(steps) = history.steps_in_progress(to) {
+    if let Some(steps) = history.steps_in_progress(to, carried) {
         return Ok(Selection {
             steps,
             ..release.into()
@@ -418,10 +466,8 @@ fn v2_release(
     history: &EtcdHistory,
 ) -> Option<Release> {
     let found = carried.find(WITH_V2_API);
-    if let Some(current) = history.current.as_ref().filter(|_| has_v2_release(history)) {
-        let has_same_source =
-            current.options.scheduler.etcd_dir == options.scheduler.etcd_dir;
-        return found.or_else(|| history.find(WITH_V2_API).filter(|_| has_same_source));
+    if has_v2_release(history) {
+        return found.or_else(|| history.find_in(options, WITH_V2_API));
     }
     let default_version = carried.default.as_ref().and_then(|default| default.version);
     let directory_has_v2 = !carried.is_package
@@ -541,10 +587,8 @@ mod tests {
     #[test]
     fn a_new_subdirectory_changes_no_minor_version() {
         let directory = carried(false, "- 3.5.37 3.6.18 3.7.5");
-        assert_eq!(
-            chosen(None, false, &directory, &EtcdHistory::default()).0,
-            "3.7.5"
-        );
+        let (refusal, _) = chosen(None, false, &directory, &EtcdHistory::default());
+        assert!(refusal.starts_with("set it to the version"), "{refusal}");
         assert_eq!(
             chosen(None, false, &directory, &running("3.6.14", BY_OPTIONS)).0,
             "3.6.18"
@@ -608,5 +652,25 @@ mod tests {
             );
         }
         assert_eq!(chosen(Some("3.6"), false, &package, &earlier).0, "3.6.18");
+    }
+
+    #[test]
+    fn another_directory_has_to_carry_the_version() {
+        let mut options = Options::default();
+        (options.etcd.version, options.scheduler.etcd_dir) =
+            (Some("3.6".to_owned()), Some("/opt/etcd-3.7".into()));
+        let selection = choose(
+            &options,
+            &carried(false, "3.7.5"),
+            &running("3.6.18", BY_OPTIONS),
+        )
+        .unwrap();
+        assert!(
+            selection
+                .refusal
+                .unwrap()
+                .reason
+                .starts_with("etcd 3.6 is not carried")
+        );
     }
 }

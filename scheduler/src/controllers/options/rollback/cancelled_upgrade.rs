@@ -1,9 +1,9 @@
 //! Where `update cancel` leaves an upgrade that `etcd.version` has begun.
 //!
 //! The service stays at the oldest etcd that a member has. So the current step rolls back while etcd allows that, and
-//! finishes once the last member has begun it. No further step begins, and nothing is downgraded, since the options then
-//! name that version.
+//! finishes once the last member has begun it. No further step begins, since the options then name that version.
 
+use etcd_launch::EtcdVersion;
 use etcd_planner::PersistedState;
 
 use crate::adapters::store::StoredTarget;
@@ -53,6 +53,17 @@ pub(super) fn version(
     if Some(oldest) == new.version {
         let step_before = steps.last().unwrap_or(old).version.unwrap_or(oldest);
         return VersionAfterCancel::NeedsDowngrade(step_before.to_string());
+    }
+    let is_newer_patch =
+        |version: EtcdVersion| version.has_same_minor(oldest) && version != oldest;
+    if current
+        .target
+        .all_programs()
+        .filter_map(|programs| programs.version)
+        .any(is_newer_patch)
+    {
+        // A minor version, or no version, would choose that patch release again.
+        return VersionAfterCancel::Named(oldest.to_string());
     }
     let is_step = steps.iter().any(|step| step.version == Some(oldest));
     if is_step || previous.etcd_choice == Some(EtcdChoice::V2Release) {

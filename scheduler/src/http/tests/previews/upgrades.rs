@@ -76,14 +76,27 @@ async fn each_step_has_its_backup_and_one_operation_outlasts_all_restarts_of_the
             ["3.7.5"; 3],
         ] {
             backups.extend(run_until(&mut installation, stage));
-            let running =
-                Vec::from_iter(installation.world.stored.operations().running());
+            let running = Vec::from_iter(
+                installation
+                    .world
+                    .stored
+                    .operations()
+                    .running()
+                    .filter_map(|operation| operation.update()),
+            );
             assert_eq!(running.len(), 1, "{platform:?} {stage:?}: {running:?}");
             installation.restart_scheduler().await;
         }
         installation.world.roll_out().unwrap();
         assert_eq!(Vec::from_iter(backups), ["3.6.17", "3.7.5"]);
-        let update = installation.world.stored.operations().all().last().unwrap();
+        let update = installation
+            .world
+            .stored
+            .operations()
+            .all()
+            .iter()
+            .rfind(|operation| operation.update().is_some())
+            .unwrap();
         assert!(
             matches!(update.end, Some((_, OperationResult::Succeeded))),
             "{update:?}"
