@@ -272,11 +272,25 @@ impl Update<'_> {
             .any(|option| option == SCHEDULER_CONSTRAINTS);
         let constraints = remove_scheduler_constraints(&mut for_scheduler);
         // The running scheduler would refuse an option of the next version. Cosmos checks it against that version's schema.
-        let not_previewed = if keeps_version {
-            Vec::new()
-        } else {
-            present.remove_unknown(&mut for_scheduler)
-        };
+        let mut not_previewed = Vec::new();
+        if !keeps_version {
+            not_previewed = present.remove_unknown(&mut for_scheduler);
+        }
+        if !keeps_version
+            && present.ignores_etcd_version()
+            && let Some(version) = Description::remove_etcd_version(&mut for_scheduler)
+            && differences
+                .iter()
+                .flatten()
+                .any(|option| option == "etcd.version")
+        {
+            if let [major, minor, _] = version.split('.').collect::<Vec<_>>()[..] {
+                return Err(Failure::Usage(format!(
+                    "etcd.version={version} would choose nothing in this upgrade. Use {major}.{minor} to keep the members' etcd"
+                )));
+            }
+            not_previewed.push("etcd.version".to_owned());
+        }
         let mut preview = match self.preview(&for_scheduler).await {
             Ok(preview) => preview,
             // New options may be what a scheduler needs that does not start.

@@ -285,3 +285,29 @@ fn an_upgrade_can_set_an_option_that_only_the_next_version_knows() {
     );
     assert!(update.contains(r#""reclaim_history":false"#), "{update}");
 }
+
+#[test]
+fn an_upgrade_from_2_0_0_can_keep_the_minor_version_of_etcd() {
+    let described = ok(
+        &json!({"package": {"version": "2.0.0"}, "userProvidedOptions": {}}).to_string(),
+    );
+    let (app, (changed, _), taken) = (app(CURRENT, true), change(), ok("{}"));
+    let options = ok(r#"{"options": {}}"#);
+    let words = "update start --package-version=2.1.0 --set etcd.version=3.6";
+    let (ended, asked) = through_dcos(
+        words,
+        &[&app, &described, &options, &changed, &taken, &taken],
+    );
+    assert_eq!(ended.code, 0, "{}", ended.error);
+    assert!(
+        !asked[3].contains("3.6") && asked[5].contains(r#""version":"3.6""#),
+        "{asked:#?}"
+    );
+
+    let (ended, _) = through_dcos(&format!("{words}.17"), &[&app, &described, &options]);
+    assert!(
+        ended.code != 0 && ended.error.contains("Use 3.6 to keep"),
+        "{}",
+        ended.error
+    );
+}

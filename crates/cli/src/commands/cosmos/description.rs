@@ -77,6 +77,26 @@ impl Description {
         Some(names)
     }
 
+    /// Removes an `etcd.version` that has no `etcd.uri`, and returns it. Only the next package knows what it chooses.
+    pub(super) fn remove_etcd_version(options: &mut Value) -> Option<String> {
+        let text = |option| {
+            value_in(options, option)?
+                .as_str()
+                .filter(|text| !text.is_empty())
+        };
+        let version = text("etcd.version")?.to_owned();
+        if text("etcd.uri").is_some() {
+            return None;
+        }
+        options["etcd"].as_object_mut()?.remove("version");
+        Some(version)
+    }
+
+    /// Whether the next package will take a full `etcd.version` for a leftover that this one has ignored.
+    pub(super) fn ignores_etcd_version(&self) -> bool {
+        matches!(self.package.version.as_str(), "1.7.0" | "2.0.0")
+    }
+
     /// Removes the options that this version of the package does not have, and returns their names.
     pub(super) fn remove_unknown(&self, options: &mut Value) -> Vec<String> {
         let Some(sections) = self.package.config.get("properties") else {
