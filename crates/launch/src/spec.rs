@@ -85,6 +85,9 @@ pub struct LaunchSpec {
     pub stop_grace_ms: u64,
     /// Whether the pod is paused: the container and volume stay, and etcd does not run.
     pub paused: bool,
+    /// Whether all members start together after an operator's stop, so that none has a peer to compare its data with.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starts_with_peers: bool,
 }
 
 impl LaunchSpec {
@@ -462,6 +465,7 @@ pub(crate) mod tests {
             },
             stop_grace_ms: 30_000,
             paused: false,
+            starts_with_peers: false,
         }
     }
 

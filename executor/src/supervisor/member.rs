@@ -126,6 +126,7 @@ pub(crate) async fn run_with_findings(
         crashes: 0,
         damaged_starts: 0,
         reached: spec.history.reached,
+        starts_with_peers: spec.starts_with_peers,
         has_started: false,
         compares: true,
     };
@@ -199,6 +200,8 @@ struct Member<'a, R> {
     /// The last known position of the member's log, from the scheduler, from the volume
     /// and from etcd.
     reached: Option<LogPosition>,
+    /// See [`LaunchSpec::starts_with_peers`]. It holds only for the first run of etcd.
+    starts_with_peers: bool,
     /// Whether etcd was started in this container.
     has_started: bool,
     /// Whether etcd compares its data with its peers' at the next start.

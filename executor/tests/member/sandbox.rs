@@ -143,6 +143,7 @@ impl Sandbox {
             },
             stop_grace_ms: 10_000,
             paused: false,
+            starts_with_peers: false,
         }
     }
 

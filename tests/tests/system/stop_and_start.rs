@@ -293,6 +293,11 @@ async fn the_scheduler_renews_the_certificates_that_it_issues() {
     let said = stop(&service).await;
     assert!(said.contains("The CA expires at"), "{said}");
     service.dcos_etcd("start --wait").await.unwrap();
+    let events = service.dcos_etcd("events").await.unwrap();
+    assert!(
+        !events.contains("cannot connect"),
+        "the members have waited for each other: {events}"
+    );
     assert_same_cluster(&mut service).await;
     let new = serials(&service).await;
     assert!(

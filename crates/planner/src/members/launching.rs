@@ -316,7 +316,10 @@ fn launch_spec(
     let is_restored = restore_from.is_some() || reseed_from.is_some();
     let cluster = draft.state.cluster().incarnation().filter(|_| is_restored);
     let first_raft_index = cluster.and_then(|it| it.first_raft_index);
+    let starts_with_peers = draft.state.cluster().shutdown().is_some()
+        && !draft.model.pods().any(|pod| draft.status(pod).is_serving());
     Some(LaunchSpec {
+        starts_with_peers,
         format: FORMAT,
         pod: index,
         generation: slot.generation(),

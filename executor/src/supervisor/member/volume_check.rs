@@ -132,7 +132,8 @@ impl<R: Reporter> Member<'_, R> {
         let Some(compares) = self.unless_stopped(compares).await else {
             return Ok(false);
         };
-        self.compares = compares;
+        // With TLS, members that start together would each wait 14 s for the others' hashes.
+        self.compares = !std::mem::take(&mut self.starts_with_peers) && compares;
         self.write_guard(true)?;
         self.reporter.report(Phase::EtcdStarted);
         Ok(true)

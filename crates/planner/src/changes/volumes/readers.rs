@@ -152,6 +152,7 @@ fn launch_order(
         tuning: target.tuning.clone(),
         stop_grace_ms: STOP_GRACE.as_millis() as u64,
         paused: true,
+        starts_with_peers: false,
     };
     LaunchOrder {
         task_id: TaskId(name.clone()),
