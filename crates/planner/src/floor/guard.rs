@@ -5,6 +5,7 @@ use etcd_launch::{MemberId, SlotName};
 
 use super::relaunch;
 use super::stopping::runs_no_etcd;
+use crate::health::certificates;
 use crate::health::quorum::VoterCount;
 use crate::health::{
     defragmenting, links, member_list, member_status, other_clusters, planned, quorum,
@@ -132,7 +133,7 @@ pub(crate) fn request_removal_permit(
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Witnesses {
     Scheduler,
-    /// For `pod restart --force`.
+    /// For `pod restart --force`, and for an update that replaces expired certificates.
     AlsoExecutors,
 }
 
@@ -227,7 +228,9 @@ pub(super) fn request_permit(
     if let Some(reason) = relaunch::obstacle(model, pod, cause, unresponsive.is_some()) {
         return Err(reason);
     }
-    let ground = if cause != StopCause::Restart {
+    let ground = if cause == StopCause::Roll && replaces_expired_certificate(draft, pod) {
+        quorum_ground(draft, pod, Witnesses::AlsoExecutors)?
+    } else if cause != StopCause::Restart {
         quorum_ground(draft, pod, Witnesses::Scheduler)?
     } else if let Some(ground) = unresponsive {
         ground
@@ -239,6 +242,17 @@ pub(super) fn request_permit(
         quorum_ground(draft, pod, Witnesses::Scheduler)?
     };
     StopPermit::for_pod(draft, pod, ground).ok_or(WaitingReason::Reconciling)
+}
+
+/// Whether the target has other certificate files in place of the member's expired ones. The scheduler cannot see such
+/// members serve, so an update that waited for that would never begin.
+fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
+    let wanted = &draft.model.target.tuning.certificate;
+    let has_other_files = draft
+        .slot(pod)
+        .launch_config()
+        .is_some_and(|config| config.tuning.certificate != *wanted);
+    has_other_files && certificates::has_expired(draft.model, pod)
 }
 
 /// Why a member may not be kept from serving now, as by a defragmentation.
