@@ -10,8 +10,8 @@ use rcgen::{CertificateParams, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// The value of both policies. A test keeps the cluster stopped for longer.
-const POLICY_SECONDS: u64 = 30;
+/// The least value of `service.replace_after`. A test keeps the cluster stopped for longer.
+const REPLACE_AFTER_SECONDS: u64 = 60;
 
 fn is_stopped(status: &ServiceStatus) -> bool {
     status
@@ -141,8 +141,8 @@ async fn the_scheduler_is_killed_at_each_step() {
 #[tokio::test]
 async fn everything_reboots_meanwhile_and_no_policy_acts() {
     let mut service = Service::on_agents(4).await.unwrap();
-    service.set_option("service", "replace_after", json!(POLICY_SECONDS));
-    service.set_option("service", "reseed_after", json!(POLICY_SECONDS));
+    service.set_option("service", "replace_after", json!(REPLACE_AFTER_SECONDS));
+    service.set_option("service", "reseed_after", json!(600));
     service.start_scheduler(None).unwrap();
     let mut service = UnderClients::of(service).await.unwrap();
     let before = service.before.clone();
@@ -174,10 +174,10 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
     }
     service.start_scheduler(None).unwrap();
     let is_overdue = |_: &ServiceStatus| {
-        stopped_at.elapsed() > Duration::from_secs(POLICY_SECONDS + 10)
+        stopped_at.elapsed() > Duration::from_secs(REPLACE_AFTER_SECONDS + 10)
     };
     let status = service
-        .wait_for("both policies would have acted", is_overdue)
+        .wait_for("a member would have been replaced", is_overdue)
         .await
         .unwrap();
     assert!(is_stopped(&status));
@@ -224,7 +224,7 @@ fn issue(
 }
 
 #[tokio::test]
-async fn members_whose_certificates_have_expired_get_the_new_ones_at_once() {
+async fn members_whose_certificates_have_expired_get_the_new_ones() {
     let mut service = Service::on_agents(3).await.unwrap();
     let (key, expires) = (
         KeyPair::generate().unwrap(),
