@@ -210,7 +210,9 @@ impl BackupSchedule {
         {
             let request = BackupRequest {
                 trigger: Trigger::DefaultSchedule,
-                ..BackupRequest::regular("an unreadable sandbox")
+                ..BackupRequest::regular(
+                    "the scheduler, as earlier backups are not fetched",
+                )
             };
             self.full.submit(request)?.result().await?;
             self.repository.forget_backup_after_sandbox();
