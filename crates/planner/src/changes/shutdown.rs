@@ -99,9 +99,7 @@ pub(crate) fn describe_start(model: &Model) -> String {
     }
     let mut text = "The same members start on their own volumes.".to_owned();
     let voters = quorum::voters(state);
-    let away = voters
-        .iter()
-        .filter(|pod| quorum_loss::is_host_away(model, **pod));
+    let away = voters.iter().filter(|pod| is_host_missing(model, **pod));
     let missing: Vec<Hostname> = away
         .filter_map(|pod| state.slots()[*pod].hostname())
         .collect();
@@ -114,6 +112,14 @@ pub(crate) fn describe_start(model: &Model) -> String {
         );
     }
     text
+}
+
+/// A master that has restarted lists each agent that it remembers, but without an address until that agent registers again.
+fn is_host_missing(model: &Model, pod: SlotName) -> bool {
+    let agents = model.observed.agents.as_ref().zip(model.placement(pod));
+    let listed = agents.and_then(|(agents, placement)| agents.get(&placement.agent_id));
+    listed.is_some_and(|agent| agent.address.is_empty())
+        || quorum_loss::is_host_away(model, pod)
 }
 
 pub(crate) fn request_stop(
