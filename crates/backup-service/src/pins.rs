@@ -220,8 +220,13 @@ impl HeldPins {
             let is_extended = !seen.insert((&pin.backup, pin.reason, pin.revision));
             let is_replaced = match pin.reason {
                 PinReason::RestoreSource | PinReason::BeforeKeyLoss => is_extended,
-                // An update that has to wait repeats its backup, and only the last one precedes the change.
-                PinReason::BeforeUpgrade => !upgrades.insert(&pin.target_id),
+                // An update that has to wait repeats its backup, and only the last one precedes the change. Each step of
+                // an upgrade has a backup of another etcd version.
+                PinReason::BeforeUpgrade => {
+                    catalog.get(&pin.backup).is_some_and(|backup| {
+                        !upgrades.insert((&pin.target_id, &backup.manifest.etcd_version))
+                    })
+                }
                 PinReason::RetainedVolume => {
                     self.volume_backups.contains(&pin.backup)
                         && !facts.volume_backups.contains(&pin.backup)

@@ -154,12 +154,13 @@ async fn one_command_goes_from_3_5_to_3_7() {
     wait_until_update_is_complete(&service).await;
     let (after, _) = service.wait_until_well().await.unwrap();
     assert_eq!(member_ids(&after), member_ids(&service.before));
-    let backups = service.dcos_etcd("backup list --json").await.unwrap();
+    let backups = service.dcos_etcd("backup list").await.unwrap();
     for release in &releases[..2] {
-        assert!(
-            backups.contains(&format!("\"etcd_version\": \"{}\"", release.version)),
-            "{backups}"
+        let pin = format!(
+            "it is from etcd {}, before a version change",
+            release.version
         );
+        assert!(backups.contains(&pin), "{backups}");
     }
 }
 
