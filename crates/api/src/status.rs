@@ -154,6 +154,9 @@ pub struct ClusterStatus {
     pub stopped: Option<Stopped>,
 }
 
+/// The code of a refusal that lasts until an operator starts the cluster.
+pub const STOPPED: &str = "stopped";
+
 /// An operator's stop of all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Stopped {

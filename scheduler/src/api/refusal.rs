@@ -260,6 +260,9 @@ impl Refusal {
             Self::Command(CommandRefusal::HostNeeded(why)) if why.may_pass() => {
                 (StatusCode::CONFLICT, MAY_PASS)
             }
+            Self::Command(CommandRefusal::Stopped(_)) => {
+                (StatusCode::CONFLICT, etcd_api::status::STOPPED)
+            }
             Self::Command(_) | Self::TargetContested | Self::NotNow(_) => {
                 (StatusCode::CONFLICT, "not_now")
             }

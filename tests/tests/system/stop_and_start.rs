@@ -59,6 +59,13 @@ async fn the_same_members_return_and_then_get_what_has_changed() {
         let refusal = service.refused(command).await.unwrap();
         assert!(refusal.contains("Run `start`"), "{command}: {refusal}");
     }
+    let asked_at = Instant::now();
+    service.refused("backup create").await.unwrap();
+    assert!(
+        asked_at.elapsed() < Duration::from_secs(20),
+        "the CLI has tried again"
+    );
+    service.dcos_etcd("backup verify latest").await.unwrap();
     let backups = service.dcos_etcd("backup list --json").await.unwrap();
     assert!(backups.contains("the stop of the cluster"), "{backups}");
     service

@@ -348,7 +348,9 @@ async fn start_when_free(client: &Client, request: &Request) -> Result<Backup, F
     loop {
         match client.read(request).await {
             Err(Failure::Refused(busy))
-                if busy.status == 409 && attempts.next().is_some() =>
+                if busy.status == 409
+                    && busy.code.as_deref() != Some(etcd_api::status::STOPPED)
+                    && attempts.next().is_some() =>
             {
                 progress(&busy.text);
                 tokio::time::sleep(LOOK_EVERY).await;

@@ -116,6 +116,9 @@ fn why_not(status: &ServiceStatus, pod: &PodStatus) -> String {
     if pod.healthy {
         return format!("alarm {}", pod.alarms.join(", "));
     }
+    if status.describe_stop().is_some() {
+        return "an operator has stopped the cluster".to_owned();
+    }
     // These codes say less than the probe's error or the role.
     let is_specific = |code| ![Code::NotHealthy, Code::MemberChanging].contains(&code);
     let condition = status

@@ -10,9 +10,6 @@ use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::terminal;
 
-/// The plan that shows how the members start.
-const PLAN: &str = "recovery";
-
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
     #[command(flatten)]
@@ -69,5 +66,6 @@ async fn submit(
             format!("{message}\nSee the progress with `status`.")
         }
     })?;
-    operations::wait_if(wait, &answer, PLAN, context).await
+    // No plan stands for a stop or a start.
+    operations::wait_if(wait, &answer, "", context).await
 }

@@ -23,7 +23,7 @@ pub(crate) fn launch(draft: &mut Draft<'_>) {
     let is_looking = |index| {
         placing::wants_place(draft, index) || launching::is_to_be_launched(draft, index)
     };
-    if pods.into_iter().any(is_looking) {
+    if !draft.state.is_stopped() && pods.into_iter().any(is_looking) {
         return;
     }
     let (task, executor) = needs(&draft.model.target, verification);

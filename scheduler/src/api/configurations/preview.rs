@@ -175,6 +175,9 @@ fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
 fn waits(published: &Published, rollout: &Rollout) -> Vec<String> {
     let changes_members =
         !rollout.members.is_empty() || !rollout.prerequisites.is_empty();
+    if changes_members && published.state.is_stopped() {
+        return vec!["`start`, since the cluster is stopped".to_owned()];
+    }
     let slots = published.state.slots().iter();
     let unhealthy = slots.filter(|(pod, _)| {
         changes_members && !published.status.health.healthy.contains(pod)

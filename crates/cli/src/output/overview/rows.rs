@@ -81,6 +81,9 @@ fn state(status: &ServiceStatus, pod: &PodStatus, condition: Option<&Condition>)
     }
     match reported {
         Some(MemberState::Serving) => Cell::toned(Tone::Good, "serving"),
+        Some(MemberState::OutOfService) if status.describe_stop().is_some() => {
+            Cell::toned(Tone::Busy, "stopped")
+        }
         Some(MemberState::OutOfService) => Cell::toned(Tone::Busy, "changing"),
         Some(MemberState::Failing) => Cell::toned(Tone::Bad, "failing"),
         Some(MemberState::Unobserved | MemberState::Unknown) => {
