@@ -309,16 +309,16 @@ pub struct ChangePreview {
     /// For a cancel after the update has completed, which change it undoes. Absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoes: Option<String>,
-    /// For an upgrade of several steps, the etcd version that the members have, and that of each step. Absent otherwise.
+    /// The etcd version that the members have, and that of each step. Absent if the version stays.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upgrade_path: Vec<String>,
 }
 
-/// Describes an upgrade from the first of these etcd versions through each of the others.
+/// Describes the way from the first of these etcd versions through each of the others.
 #[must_use]
 pub fn describe_upgrade_path(path: &[String]) -> String {
     format!(
-        "etcd is upgraded step by step, with a backup before each: {}",
+        "The version of etcd changes, with a backup before each step: {}",
         path.join(" => ")
     )
 }

@@ -82,7 +82,8 @@ fn told(preview: &Preview) -> String {
     let mut lines: Vec<String> =
         preview.changes.iter().map(ToString::to_string).collect();
     lines.extend(other_programs(&preview.present, &preview.wanted));
-    if !preview.upgrade_path.is_empty() {
+    // A single step has its line already.
+    if preview.upgrade_path.len() > 2 {
         let path: Vec<String> = preview
             .upgrade_path
             .iter()

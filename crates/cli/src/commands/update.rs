@@ -117,6 +117,10 @@ pub(crate) fn options(args: &UpdateArgs) -> Result<Option<(String, Value)>, Fail
         // Numbers and switches are JSON. All else is a text.
         let value = match text.as_str() {
             "" => cleared(name),
+            // As a number, 3.10 would be 3.1.
+            _ if name == "etcd.version" && !text.starts_with('"') && text != "null" => {
+                json!(text)
+            }
             _ => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         };
         let all = options.as_object_mut();

@@ -110,11 +110,8 @@ impl PersistedState {
 }
 
 impl Model {
-    /// The version of the oldest member, and that of each step that is left. It is empty unless several steps are left.
+    /// The version of the oldest member, and that of each step that is left. It is empty if the version stays.
     pub fn upgrade_path(&self) -> Vec<EtcdVersion> {
-        if self.target.later_programs.is_empty() {
-            return Vec::new();
-        }
         let steps = self
             .target
             .all_programs()
@@ -122,6 +119,9 @@ impl Model {
         let mut path: Vec<EtcdVersion> =
             self.state.oldest_etcd().into_iter().chain(steps).collect();
         path.dedup();
+        if path.len() < 2 {
+            path.clear();
+        }
         path
     }
 

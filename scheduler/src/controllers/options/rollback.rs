@@ -161,9 +161,11 @@ pub(crate) fn options_before_update(
         .operations()
         .running()
         .any(|operation| operation.update().is_some());
+    let rollout = rollout::predict(model);
     let has_work = !state.cluster().is_formed()
         || state.slots().values().any(is_trying_new_options)
-        || !rollout::predict(model).members.is_empty();
+        || !rollout.members.is_empty()
+        || !rollout.added.is_empty();
     if !has_failed_update(model) && !(is_running && has_work) {
         return Ok(None);
     }
