@@ -8,6 +8,7 @@ use etcd_planner::commands::operations::{Setback, StartedWith, progress, record_
 use etcd_planner::model::offer::{Hostname, TaskId};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
+use etcd_planner::model::state::Stage;
 use etcd_planner::model::state::{
     Goal, Membership, Operation, OperationId, OperationResult, PersistedState, PodGoal,
     TargetId, UpdateGoal,
@@ -94,11 +95,31 @@ impl World {
             Some((pod, (slot.membership().member_id()?, host)))
         });
         let running = self.tasks.iter().filter(|(_, task)| runs_etcd(task));
+        // A defragmentation that has begun and not ended counts for an operation that starts now.
+        let mut steps = self
+            .stored
+            .maintenance()
+            .open()
+            .into_iter()
+            .flat_map(|round| round.steps.values());
+        let is_defragmenting = steps.any(|step| {
+            !matches!(
+                step.stage,
+                Stage::Pending
+                    | Stage::Done {
+                        size_after: Some(_),
+                        ..
+                    }
+            )
+        });
         Snapshot {
             cluster: self.stored.cluster().id(),
             members: members.collect(),
             tasks: running.map(|(id, _)| id.clone()).collect(),
-            defragmentations: self.evidence.defragmentations,
+            defragmentations: self
+                .evidence
+                .defragmentations
+                .saturating_sub(is_defragmenting.into()),
         }
     }
 
@@ -229,21 +250,25 @@ impl World {
                 let mut tasks = self.current_tasks(state);
                 tasks.all(|(id, task)| !runs_etcd(task) || !start.tasks.contains(id))
             }
-            PlanName::Update | PlanName::SwitchTls => self.runs_target(state),
+            PlanName::Update => self.runs_target(state),
+            PlanName::SwitchTls => {
+                let mut tasks = self.current_tasks(state);
+                tasks.all(|(_, task)| {
+                    !runs_etcd(task) || task.spec.tls == self.model.target.tls
+                })
+            }
             PlanName::Decommission => state
                 .slots()
                 .names()
                 .all(|pod| self.model.target.wants(pod.current())),
-            PlanName::Deploy
-            | PlanName::Recovery
-            | PlanName::Restore
-            | PlanName::RollingRestart
-            | PlanName::RotateCa =>
-            // A cluster that has not formed has no member to recover.
-            {
+            PlanName::Deploy | PlanName::Restore => {
+                self.cluster_of(state).is_some() || self.torn_down
+            }
+            // A cluster that has not formed has no member to recover or restart.
+            PlanName::Recovery | PlanName::RollingRestart | PlanName::RotateCa => {
                 self.cluster_of(state).is_some()
                     || self.torn_down
-                    || plan == PlanName::Recovery && !state.cluster().is_formed()
+                    || !state.cluster().is_formed()
             }
         }
     }
