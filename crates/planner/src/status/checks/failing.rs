@@ -198,12 +198,13 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
             operation: Operation::Defragmentation,
         }
         && model.clock.since(model.finding(pod).since) >= ADVISED_AFTER;
+    let is_long_unobserved = matches!(status, MemberStatus::Unobserved { since, .. } if model.clock.since(since) >= ADVISED_AFTER);
     let logs = Action::logs(pod);
     let text = if is_slow_start {
         format!("Read {logs} to see how far {pod} has started")
     } else if is_slow_defragmentation {
         format!("Read {logs} to see whether etcd still defragments {pod}")
-    } else if status.has_failed_for(ADVISED_AFTER, model.clock) {
+    } else if status.has_failed_for(ADVISED_AFTER, model.clock) || is_long_unobserved {
         format!(
             "Follow the recovery of {pod} in `events`, and read {logs} if it does not advance"
         )
