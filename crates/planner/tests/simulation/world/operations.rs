@@ -165,8 +165,8 @@ impl World {
                 })
             }
             Goal::Plan(plan) => self.is_plan_done(*plan, operation, state),
-            Goal::Rollout(_, target) => {
-                state.target() == target && self.runs_target(state)
+            Goal::Rollout(plan, target) => {
+                state.target() == target && self.is_plan_done(*plan, operation, state)
             }
             Goal::Update(update) => {
                 let is_taken_back =
