@@ -52,9 +52,18 @@ fn is_executor_silent(model: &Model, pod: SlotName) -> bool {
 
 fn check_silent_executor(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots()[pod].hostname()?;
-    (model.status(pod).symptom() == Some(Symptom::NoAnswer)
-        && is_executor_silent(model, pod))
-    .then(|| {
+    // Without its executor's word, a member that does not answer counts as unobserved.
+    let has_no_answer = matches!(
+        model.status(pod),
+        MemberStatus::Unobserved {
+            gap: Gap::NoAnswer,
+            ..
+        } | MemberStatus::Failing {
+            symptom: Symptom::NoAnswer,
+            ..
+        }
+    );
+    (has_no_answer && is_executor_silent(model, pod)).then(|| {
         Remedy::manual(format!(
             "Check that agent {host} is up, and that its process etcd-executor runs"
         ))
