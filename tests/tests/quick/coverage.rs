@@ -13,8 +13,8 @@ use etcd_config::ChangeClass;
 use self::aged::CHANGES;
 use self::update_wait::{MEMBERSHIP, RESOURCES, SECURITY, TUNING, VERSIONS};
 
-/// Changes that cannot be undone, that need a running plan or TLS, or that are steps of the history.
-const NOT_REPEATED: [&str; 19] = [
+/// Changes that cannot be undone, that stop the clients, that need a running plan or TLS, or that are steps of the history.
+const NOT_REPEATED: [&str; 21] = [
     "backup save",
     "debug reservations",
     "state",
@@ -29,6 +29,8 @@ const NOT_REPEATED: [&str; 19] = [
     "pod reset",
     "reseed",
     "restore",
+    "start",
+    "stop",
     "tls issue",
     "uninstall",
     "update force",

@@ -304,7 +304,7 @@ fn an_upgrade_from_2_0_0_can_keep_the_minor_version_of_etcd() {
         "{asked:#?}"
     );
 
-    let (ended, _) = through_dcos(&format!("{words}.17"), &[&app, &described, &options]);
+    let (ended, _) = through_dcos(&format!("{words}.17"), &[&app, &described]);
     assert!(
         ended.code != 0 && ended.error.contains("Use 3.6 to keep"),
         "{}",

@@ -74,6 +74,8 @@ fn operations() -> Vec<Row> {
         ("defragment", "", "POST /v1/plans/maintenance/start"),
         ("reseed", "etcd-0 --yes", "POST /v1/plans/restore/start"),
         ("restore", "b1 --yes", "POST /v1/plans/restore/start"),
+        ("stop", "--yes", "POST /v1/cluster/stop"),
+        ("start", "", "POST /v1/cluster/start"),
         ("uninstall", "etcd --yes", "POST /v1/uninstall"),
         (
             "update start",
