@@ -26,7 +26,16 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
             .contains(r#""value":"world""#)
     );
 
-    shell.run("dcos-etcd stop --yes --wait");
+    // The writer goes on until the members stop, and notes each write that was acknowledged.
+    let etcdctl = format!(
+        "env -u ETCDCTL_ENDPOINTS etcdctl --command-timeout=3s --endpoints={}",
+        before.pods[0].client_url.as_ref().unwrap()
+    );
+    shell.run(&format!(
+        "{etcdctl} put written/0 x; echo written/0 >acknowledged
+         for i in $(seq 5000); do {etcdctl} put written/$i x || break; echo written/$i >>acknowledged; done &
+         dcos-etcd stop --yes --wait; wait"
+    ));
     // Marathon leaves the scheduler running, and restarts it for other options.
     shell.run("echo '{}' >options.json; dcos-etcd update start --replace --options=options.json");
     shell.wait_for("dcos-etcd describe --all", |text| {
@@ -39,6 +48,11 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
     shell.run("dcos-etcd plan watch update --for 180");
     let after = shell.healthy(3);
     assert_eq!(member_ids(&after), member_ids(&before));
+    assert_eq!(after.cluster.cluster_id, before.cluster.cluster_id);
+    let keys = shell.run(&format!("{etcdctl} get --prefix --keys-only written/"));
+    for key in shell.run("cat acknowledged").lines() {
+        assert!(keys.lines().any(|line| line == key), "{key} is lost");
+    }
     assert!(all_run(&after, with_v2), "{after:?}");
 
     let refused = shell.output("dcos-etcd update start --set etcd.version=3.4");
