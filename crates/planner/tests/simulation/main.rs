@@ -133,7 +133,8 @@ fn seeds(usually: u64) -> u64 {
 }
 
 /// Seeds beyond the usual ones that have found a loss of data, a deadlock, or a wrong statement.
-const REGRESSIONS: [(&str, u64); 24] = [
+const REGRESSIONS: [(&str, u64); 25] = [
+    ("each_command_is_previewed_beside_each_other", 717),
     ("faults_without_a_name", 139),
     ("the_cluster_is_stopped_and_started", 351),
     ("a_service_with_a_past_recovers", 43),

@@ -247,8 +247,18 @@ impl World {
                 self.evidence.defragmentations > start.defragmentations
             }
             PlanName::RollingRestart | PlanName::RotateCa if is_whole_plan => {
+                // The world's clock cannot tell a launch just before the command from one just after it.
+                let launches = state.slots().values().filter_map(|slot| slot.running());
+                let earlier: Vec<&TaskId> = launches
+                    .filter(|launch| launch.issued < operation.started_at)
+                    .map(|launch| &launch.task_id)
+                    .collect();
                 let mut tasks = self.current_tasks(state);
-                tasks.all(|(id, task)| !runs_etcd(task) || !start.tasks.contains(id))
+                tasks.all(|(id, task)| {
+                    !runs_etcd(task)
+                        || !start.tasks.contains(id)
+                        || !earlier.contains(&id)
+                })
             }
             PlanName::Update => self.runs_target(state),
             PlanName::SwitchTls => {
