@@ -111,7 +111,8 @@ fn questions(
         .collect();
     let mut faults = faults.iter();
     let is_degraded = faults.clone().any(Condition::fails_health_check);
-    let waits_for_user = published.state.is_stopped()
+    let is_stopped = published.state.is_stopped();
+    let waits_for_user = is_stopped
         || faults.any(|fault| {
             fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code)
         })
@@ -135,9 +136,10 @@ fn questions(
         (HealthCode::Delayed, deploy.is_delayed(), deploy.to_string()),
         (
             HealthCode::Deploying,
-            deploy.is_under_way()
-                || update.is_under_way()
-                || super::deploy_plan::is_switching_tls(published),
+            !is_stopped
+                && (deploy.is_under_way()
+                    || update.is_under_way()
+                    || super::deploy_plan::is_switching_tls(published)),
             if deploy.is_under_way() {
                 deploy.to_string()
             } else {
@@ -147,7 +149,11 @@ fn questions(
         (
             HealthCode::WaitingForUser,
             waits_for_user,
-            "A plan or a full database is waiting for an operator".to_owned(),
+            if is_stopped {
+                "An operator has stopped the cluster".to_owned()
+            } else {
+                "A plan or a full database is waiting for an operator".to_owned()
+            },
         ),
         (
             HealthCode::Recovering,
