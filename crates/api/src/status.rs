@@ -149,7 +149,7 @@ pub struct ClusterStatus {
     pub since_ms: Option<u64>,
     /// Why its bootstrap was abandoned, if it was.
     pub why: Option<String>,
-    /// It is set from an operator's `stop` until the next `start`.
+    /// The operator's stop of the cluster. Absent unless the cluster is stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<Stopped>,
 }

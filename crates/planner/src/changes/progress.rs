@@ -17,9 +17,9 @@ use crate::model::state::{Slot, Stage, UpdateFailure};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     Remains,
-    /// It has finished, or nobody has started it.
+    /// The procedure has finished, or nobody has started it.
     Done,
-    /// It has ended, or waits for an operator, with these errors.
+    /// The procedure has ended with these errors, or waits for an operator because of them.
     Failed(Vec<String>),
 }
 

@@ -25,7 +25,7 @@ use crate::waiting::{WaitingReason, listed};
 /// Why the cluster is not stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopError {
-    /// It is being deployed, restored or adopted.
+    /// The cluster is being deployed, restored or adopted.
     #[error("the cluster has not formed yet")]
     NotFormed,
     /// A member that is half added or removed would have to be sorted out without a quorum.

@@ -113,7 +113,7 @@ pub struct ClusterStopped {
 }
 
 impl ClusterStopped {
-    /// It is `None` unless the cluster is stopped.
+    /// Returns the refusal if an operator has stopped the cluster.
     #[must_use]
     pub fn of(state: &PersistedState) -> Option<Self> {
         let shutdown = state.cluster().stopped().filter(|_| state.is_stopped())?;

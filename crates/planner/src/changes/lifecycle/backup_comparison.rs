@@ -74,7 +74,7 @@ fn reading(model: &Model) -> Uncertainty<'static> {
 /// The clusters whose newest backups have to be read, so that they can be ranked with the volumes. Returns `None` while
 /// the cluster has a quorum, or may have one.
 ///
-/// These are the cluster of the newest volume, and those of all readable volumes if an operator has to choose.
+/// The result has the cluster of the newest volume. If an operator has to choose, it has the clusters of all readable volumes.
 #[must_use]
 pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
     let model = &assess(model);
