@@ -16,6 +16,7 @@ use etcd_planner::model::state::{
     EndKind, Enrolled, Incarnation, Initiator, LaunchEnd, MemberData, MembersPhase,
     Membership, RestoreSource, RestoreStage, VolumeFault,
 };
+use etcd_planner::model::state::{Shutdown, ShutdownStage};
 
 use super::resizing::Run;
 use super::*;
@@ -617,6 +618,18 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
             may_return: None,
         };
     }
+    // After an operator's stop, a disk that is mounted late looks like this loss.
+    for stage in [ShutdownStage::Starting, ShutdownStage::Stopped] {
+        let shutdown = Shutdown {
+            by: "alice".into(),
+            is_forced: false,
+            stage,
+            since: run.now,
+        };
+        *run.model.state.edit_cluster().edit_shutdown() = Some(shutdown);
+        assert_eq!(by(&mut run, 1), None, "{stage:?}");
+    }
+    *run.model.state.edit_cluster().edit_shutdown() = None;
     assert_eq!(by(&mut run, 1), Some(Initiator::ReseedPolicy));
     run.model.observed.without_quorum_since = Some(run.now);
     assert_eq!(by(&mut run, 599), None);

@@ -13,6 +13,10 @@ macro_rules! editable {
     };
 }
 
+editable!(Cluster {
+edit_shutdown => shutdown: Option<Shutdown>,
+});
+
 editable!(PersistedState {
 edit_framework_id => framework_id: Option<FrameworkId>,
 edit_framework_user => framework_user: Option<String>,
