@@ -12,3 +12,4 @@ pub(crate) mod messages;
 mod peer_links;
 pub(crate) mod pipeline;
 pub(crate) mod refused_connections;
+pub(crate) mod snapshot_progress;

@@ -9,6 +9,7 @@ use etcd_launch::MemberId;
 
 use super::entry::{Entry, Level, truncate};
 use super::messages::Finding;
+use super::snapshot_progress::SnapshotProgress;
 
 /// An error that was not logged for this long has ended.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
@@ -39,6 +40,7 @@ struct Findings {
     /// By `msg`.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
+    snapshot: SnapshotProgress,
 }
 
 /// A line that was logged once or more often, without a long pause.
@@ -82,6 +84,9 @@ impl LogFindings {
         let is = |finding| entry.finding == Some(finding);
         let mut findings = self.current(now);
         findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
+        if let Some(finding) = entry.finding {
+            findings.snapshot = findings.snapshot.after(finding, now);
+        }
         if let Some(peer) = entry.peer.filter(|_| is(Finding::StreamUp)) {
             findings.failed_probes.remove(&peer);
         }
@@ -121,6 +126,10 @@ impl LogFindings {
     /// Whether the last line of the running etcd says that it waits for the lock of its database.
     pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
         self.current(now).lock_wait.is_some()
+    }
+
+    pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {
+        self.current(Instant::now()).snapshot
     }
 
     /// The error that has been repeating for the longest time.

@@ -22,6 +22,13 @@ pub(crate) enum Finding {
     /// The content of the database is wrong, wherever it is read.
     WrongDatabase,
     Damaged,
+
+    SnapshotArriving,
+    SnapshotSaved,
+    SnapshotApplying,
+    SnapshotApplied,
+    /// The member has applied its own announcement, and opens its client port next.
+    Ready,
 }
 
 /// The first row that matches counts, so an error of the host explains the message that wraps it.
@@ -40,6 +47,14 @@ const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::Differs, &["found data inconsistency with peers"]),
     (Finding::WrongDatabase, WRONG_DATABASE),
     (Finding::Damaged, DAMAGED),
+    (Finding::SnapshotArriving, &["receiving database snapshot"]),
+    (
+        Finding::SnapshotSaved,
+        &["received and saved database snapshot"],
+    ),
+    (Finding::SnapshotApplying, &["applying snapshot"]),
+    (Finding::SnapshotApplied, &["applied snapshot"]),
+    (Finding::Ready, &["ready to serve client requests"]),
 ];
 
 const HOST_ERRORS: &[&str] = &[
@@ -147,7 +162,11 @@ mod tests {
                     Behind | Damaged | Differs | HostError | MemberRemoved
                     | WrongDatabase,
                 ) => entry.is_fatal,
-                Some(Serving | DatabaseLocked) | None => !entry.is_fatal,
+                Some(
+                    Serving | DatabaseLocked | SnapshotArriving | SnapshotSaved
+                    | SnapshotApplying | SnapshotApplied | Ready,
+                )
+                | None => !entry.is_fatal,
             };
             assert!(has_its_fields, "{entry:?}");
         }

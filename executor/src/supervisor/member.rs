@@ -32,6 +32,7 @@ use crate::volume::{self, aside_removal, data_gate, files, kept_data, wal_reserv
 
 mod error;
 mod fewer_entries;
+mod late_learner;
 mod volume_check;
 
 /// Delay between two checks of a starting etcd: whether it has a log, and whether it
@@ -126,7 +127,8 @@ pub(crate) async fn run_with_findings(
         crashes: 0,
         damaged_starts: 0,
         reached: spec.history.reached,
-        starts_with_peers: spec.starts_with_peers,
+        skips_comparison: spec.starts_with_peers,
+        is_new_learner: false,
         has_started: false,
         compares: true,
     };
@@ -200,8 +202,11 @@ struct Member<'a, R> {
     /// The last known position of the member's log, from the scheduler, from the volume
     /// and from etcd.
     reached: Option<LogPosition>,
-    /// See [`LaunchSpec::starts_with_peers`]. It holds only for the first run of etcd.
-    starts_with_peers: bool,
+    /// Whether the next start of etcd skips the comparison with its peers: that of members that
+    /// start together ([`LaunchSpec::starts_with_peers`]), or the restart of a late learner.
+    skips_comparison: bool,
+    /// Whether the next run of etcd joins a cluster, and is the first one of this member.
+    is_new_learner: bool,
     /// Whether etcd was started in this container.
     has_started: bool,
     /// Whether etcd compares its data with its peers' at the next start.
@@ -217,7 +222,7 @@ enum LifeEnd {
     Stopped {
         end: EtcdEnd,
     },
-    /// It has to start again at once, with other arguments.
+    /// The executor has ended it, and starts it again at once. That is no crash.
     Renewed,
 }
 
@@ -349,6 +354,7 @@ impl<R: Reporter> Member<'_, R> {
             let path = program.display().to_string();
             return Err(Refusal::ProgramMissing { path }.into());
         }
+        let is_new_learner = std::mem::take(&mut self.is_new_learner);
         let (kept, arguments) = self.arguments();
         let mut etcd = EtcdProcess::start_with_links(
             &program,
@@ -367,6 +373,15 @@ impl<R: Reporter> Member<'_, R> {
         let first_answer = tokio::select! {
             // Boxed, since its large state would be part of every outer future.
             answer = Box::pin(self.first_answer()) => answer,
+            () = Box::pin(self.wait_until_late()), if is_new_learner => {
+                // etcd handles no signal before it is ready, so SIGTERM would end it just as abruptly.
+                etcd.kill();
+                tracing::info!("the snapshot is applied, and etcd waits for an entry inside it; restarting the learner, which is quicker than etcd's timeout");
+                etcd.ended().await;
+                // The leader has just sent this data, so a comparison would only cost time.
+                self.skips_comparison = true;
+                return Ok(LifeEnd::Renewed);
+            }
             end = etcd.ended() => {
                 self.judge_data(&etcd, Duration::ZERO)?;
                 return Ok(LifeEnd::Crashed { end, served: Duration::ZERO });

@@ -4,6 +4,7 @@
 //! | subject | file |
 //! |---|---|
 //! | start, stop, crash, death of the executor | `life.rs` |
+//! | a learner that waits for etcd's timeout | `late_learner.rs`, `snapshot_proxy.rs` |
 //! | whose data may be started | `data.rs` |
 //! | when data that was set aside goes | `set_aside.rs` |
 //! | paused, and what an operator did meanwhile | `paused.rs` |
@@ -27,11 +28,13 @@ mod etcd_program;
 mod executor;
 mod foreign_files;
 mod in_place;
+mod late_learner;
 mod life;
 mod paused;
 mod refusals;
 mod restoring;
 mod sandbox;
 mod set_aside;
+mod snapshot_proxy;
 mod snapshots;
 mod trial;

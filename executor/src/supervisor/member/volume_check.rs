@@ -7,7 +7,8 @@ use std::time::Duration;
 use etcd_admin::data_dir;
 use etcd_launch::volume_jobs::{NEW_WAL_BYTES, restore_bytes};
 use etcd_launch::{
-    DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal, SupersededIdentity,
+    ClusterStart, DataHistory, FORMAT, Guard, LogPosition, Phase, Refusal,
+    SupersededIdentity,
 };
 
 use super::{Member, MemberError};
@@ -128,12 +129,15 @@ impl<R: Reporter> Member<'_, R> {
             return self.start_fresh(history).await;
         };
         self.reached = Some(reached);
-        let compares = peer_comparison::is_possible(self.spec, self.data());
-        let Some(compares) = self.unless_stopped(compares).await else {
-            return Ok(false);
-        };
+        self.compares = false;
         // With TLS, members that start together would each wait 14 s for the others' hashes.
-        self.compares = !std::mem::take(&mut self.starts_with_peers) && compares;
+        if !std::mem::take(&mut self.skips_comparison) {
+            let is_possible = peer_comparison::is_possible(self.spec, self.data());
+            let Some(is_possible) = self.unless_stopped(is_possible).await else {
+                return Ok(false);
+            };
+            self.compares = is_possible;
+        }
         self.write_guard(true)?;
         self.reporter.report(Phase::EtcdStarted);
         Ok(true)
@@ -168,6 +172,7 @@ impl<R: Reporter> Member<'_, R> {
         }
         // All have the same data, and none answers before the others.
         self.compares &= !is_restored;
+        self.is_new_learner = self.spec.start == ClusterStart::Existing && !is_restored;
         self.reporter.report(Phase::EtcdStarted);
         // From now on, the loss of this volume must be noticed. So the agent has to store this
         // report before etcd can confirm any write.
