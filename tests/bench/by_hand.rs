@@ -16,6 +16,7 @@ use tokio::task::block_in_place;
 
 use crate::bare_etcd::{self, ClusterStart, HEARTBEAT_MS, Running};
 use crate::birth::LOOK_AGAIN;
+use crate::data::write_slowly;
 use crate::gaps::REST;
 use crate::replacement::{DOWN_FOR, Way};
 
@@ -279,6 +280,7 @@ impl ByHand {
             tokio::time::sleep(DOWN_FOR).await;
         }
 
+        let _writer = write_slowly(&self.url(members[1])).await?;
         let started = Instant::now();
         let remove = ["member", "remove", &format!("{old_id:x}")];
         until_taken(&self.binaries, endpoint, &remove).await?;

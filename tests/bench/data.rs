@@ -1,9 +1,10 @@
-//! The contents of large databases.
+//! The contents of the databases.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use etcd_client::{Client, ConnectOptions};
+use futures_util::future::try_join_all;
 use tokio::task::JoinSet;
 
 const VALUE_BYTES: u64 = 16 * 1024;
@@ -99,4 +100,36 @@ pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Res
         "a database of {bytes} bytes is too small"
     );
     Ok(())
+}
+
+/// Writes 12,000 small keys. After more than 10,000 entries the leader takes a Raft snapshot and trims its log, as in
+/// every cluster in real use, so a learner needs the database as a whole.
+pub(crate) async fn trim_log(url: &str) -> Result<()> {
+    let client = Client::connect([url], None).await?;
+    let write = async |writer| {
+        let mut client = client.clone();
+        for number in 0..12_000 / WRITERS {
+            client
+                .put(format!("small/{writer}/{number}"), "1", None)
+                .await?;
+        }
+        anyhow::Ok(())
+    };
+    try_join_all((0..WRITERS).map(write)).await?;
+    Ok(())
+}
+
+/// Writes one key each second until the result is dropped. In a cluster that commits nothing, a learner that has missed
+/// its announcement would never serve.
+pub(crate) async fn write_slowly(url: &str) -> Result<JoinSet<()>> {
+    let mut client = Client::connect([url], None).await?;
+    let mut writer = JoinSet::new();
+    writer.spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            // Only the entry matters, and the next attempt follows a failed one.
+            let _ = client.put("slow", "1", None).await;
+        }
+    });
+    Ok(writer)
 }

@@ -114,13 +114,14 @@ const GROUPS: [&str; 23] = [
 ];
 
 /// The groups of `docs/reference/benchmarks.md`, which run if none is named.
-const DOCUMENTED: [&str; 14] = [
+const DOCUMENTED: [&str; 15] = [
     "start",
     "handover",
     "memory",
     "scale",
     "readers",
     "sizes",
+    "replacement-small",
     "replacement-large",
     "rolling-update",
     "backups",

@@ -41,8 +41,11 @@ impl Unit {
     }
 
     /// The median, and for several samples their number and range.
-    fn summary(self, samples: &[f64]) -> String {
-        let middle = format!("{}{}", self.number(median(samples)), self.suffix());
+    fn summary(self, samples: &[f64], shows_mean: bool) -> String {
+        let mut middle = format!("{}{}", self.number(median(samples)), self.suffix());
+        if shows_mean {
+            middle += &format!(", mean {}{}", self.number(mean(samples)), self.suffix());
+        }
         if samples.len() == 1 {
             return middle;
         }
@@ -71,6 +74,9 @@ pub(crate) struct Measurement {
     samples: Vec<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     baseline: Option<Baseline>,
+    /// Whether the mean stands beside the median, which says little about samples with two modes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    shows_means: bool,
     /// The page shows no limits.
     #[serde(skip)]
     goal: Option<Goal>,
@@ -87,6 +93,7 @@ impl Measurement {
             unit,
             samples: rounded(samples),
             baseline: None,
+            shows_means: false,
             goal: None,
         }
     }
@@ -105,6 +112,11 @@ impl Measurement {
             name: name.to_owned(),
             samples: rounded(samples),
         });
+        self
+    }
+
+    pub(crate) fn with_means(mut self) -> Self {
+        self.shows_means = true;
         self
     }
 
@@ -134,14 +146,23 @@ impl Measurement {
             format!(
                 "{}: {}",
                 baseline.name,
-                self.unit.summary(&baseline.samples)
+                self.unit.summary(&baseline.samples, self.shows_means)
             )
         });
         let ratio = self.ratio().filter(|ratio| ratio.is_finite());
+        let mut ratio = ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default();
+        if self.shows_means
+            && let Some(baseline) = &self.baseline
+        {
+            ratio += &format!(
+                ", means {:.2}",
+                mean(&self.samples) / mean(&baseline.samples)
+            );
+        }
         [
-            self.unit.summary(&self.samples),
+            self.unit.summary(&self.samples, self.shows_means),
             baseline.unwrap_or_default(),
-            ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
+            ratio,
         ]
     }
 
@@ -169,6 +190,10 @@ fn rounded(samples: impl IntoIterator<Item = f64>) -> Vec<f64> {
         .into_iter()
         .map(|sample| (sample * 1000.0).round() / 1000.0)
         .collect()
+}
+
+fn mean(samples: &[f64]) -> f64 {
+    samples.iter().sum::<f64>() / samples.len() as f64
 }
 
 /// Of an even number of samples, the mean of the middle two. Without any it is NaN, which meets no limit.
@@ -199,5 +224,20 @@ mod tests {
             let row = measurement.near(2.0).row();
             assert_eq!(row.goal.unwrap().met, is_met, "{row}");
         }
+    }
+
+    #[test]
+    fn samples_with_two_modes_show_their_means() {
+        let measurement = Measurement::new("", Unit::Seconds, [1.0, 1.0, 4.0])
+            .against("by hand", [1.0, 7.0, 7.0])
+            .with_means();
+        assert_eq!(
+            measurement.cells(),
+            [
+                "1.0 s, mean 2.0 s (1.0 to 4.0, n = 3)",
+                "by hand: 7.0 s, mean 5.0 s (1.0 to 7.0, n = 3)",
+                "0.14, means 0.40"
+            ]
+        );
     }
 }

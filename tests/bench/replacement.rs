@@ -24,7 +24,7 @@ use crate::backups::wait_until_idle;
 use crate::bare_etcd::SMALL_QUOTA_MB;
 use crate::birth::LOOK_AGAIN;
 use crate::by_hand::{self, ByHand, Replaced};
-use crate::data::{Values, fill};
+use crate::data::{Values, fill, trim_log, write_slowly};
 use crate::gaps::{REST, post};
 use crate::measurement::{Measurement, seconds};
 use crate::median;
@@ -38,7 +38,8 @@ pub(crate) enum Way {
     InPlace,
 }
 
-const ROUNDS: u8 = 5;
+/// The times have two modes, since a learner either misses its announcement or does not.
+const ROUNDS: u8 = 10;
 
 /// Without those that are to spare.
 const MEMBERS: u8 = 3;
@@ -53,17 +54,8 @@ type Allowed = (&'static str, fn(Duration) -> Duration);
 const SMALL_ALLOWED: Allowed = ("at most by hand + 2 s", |by_hand| {
     by_hand + Duration::from_secs(2)
 });
-const LARGE_ALLOWED: Allowed = (
-    "at most 1.7 times by hand, or etcd's publish timeout + 1.5 s",
-    |by_hand| {
-        let after_retry = PUBLISH_TIMEOUT + Duration::from_millis(1500);
-        by_hand.mul_f64(1.7).max(after_retry)
-    },
-);
-
-/// A new member serves once it has applied its own proposal (`publishV3` in etcd's `server.go`). If the leader's
-/// snapshot already contains that, the member proposes again after this time, however fast the machine is.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(7);
+const LARGE_ALLOWED: Allowed =
+    ("at most 1.7 times by hand", |by_hand| by_hand.mul_f64(1.7));
 
 const LARGE_MB: u64 = 1024;
 pub(crate) const LARGE_QUOTA_MB: u64 = 2048;
@@ -79,12 +71,15 @@ pub(crate) async fn rows() -> Result<Vec<Measurement>> {
     Ok(rows)
 }
 
-/// A small database.
+/// A small database, whose leader has trimmed its log.
 pub(crate) async fn small(way: Way) -> Result<Vec<Measurement>> {
     let mut service = Service::on_agents(way.hosts(ROUNDS)).await?;
     service.start_scheduler(None)?;
-    service.wait_until_healthy().await?;
+    let status = service.wait_until_healthy().await?;
     let mut bare = ByHand::founded(&service, SMALL_QUOTA_MB).await?;
+    for urls in [client_urls(&status), bare.urls()] {
+        trim_log(&urls[0]).await?;
+    }
     let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         by_hand.push(bare.replace_a_follower(way).await?);
@@ -158,6 +153,7 @@ fn rows_of(
             [&ours, &by_hand].map(|all| median(all.iter().copied()));
         Measurement::times(format!("{what}, until the new member {until}"), &ours)
             .against("by hand", seconds(&by_hand))
+            .with_means()
             .with_goal(text, our_median <= allowed(median_by_hand))
     };
     vec![
@@ -192,9 +188,10 @@ async fn replace_by_service(service: &mut Service, way: Way) -> Result<Replaced>
     }
     let survivor = before.pods.iter().find(|pod| pod.name != *name);
     let survivor = survivor.and_then(|pod| pod.client_url.clone());
+    let survivor = survivor.context("no client URL")?;
     let options = ConnectOptions::new().with_timeout(Duration::from_secs(5));
-    let mut client =
-        Client::connect([survivor.context("no client URL")?], Some(options)).await?;
+    let mut client = Client::connect([&survivor], Some(options)).await?;
+    let _writer = write_slowly(&survivor).await?;
     let list = client.member_list().await?;
     let old: Vec<u64> = list.members().iter().map(|member| member.id()).collect();
 
