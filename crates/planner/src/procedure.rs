@@ -1,5 +1,5 @@
-//! What a procedure says of its plan, in its own file: when it is due, what is done, what
-//! waits for an operator, and which commands it knows.
+//! The `Procedure` trait, through which each procedure defines its plan: when a pod is due, what is
+//! done to it, what waits for an operator, and which plan commands it handles.
 
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
@@ -12,21 +12,23 @@ use crate::model::target::{LaunchConfig, Target};
 use crate::turn::draft::Draft;
 use crate::waiting::WaitingReason;
 
-/// A procedure that operators see as a plan. What it does not say is as in most plans.
+/// A procedure that operators see as a plan. The default methods give the behaviour that most plans
+/// share.
 pub(crate) trait Procedure {
-    // When it is due.
+    // When the procedure is due.
 
-    /// Whether an operator has to start it, and none has.
+    /// Whether the plan runs only when an operator starts it, and no operator has.
     fn is_idle(&self, _: &PersistedState) -> bool {
         false
     }
 
-    /// Whether a pod has to be restarted for it now.
+    /// Whether the procedure needs the pod to be restarted now.
     fn is_due(&self, _: &Model, _: &PersistedState, _: &Slot) -> bool {
         false
     }
 
-    /// Whether a pod is not through yet. `None` if that only depends on its restart.
+    /// Whether the procedure still has work to do on the pod. `None` if that depends only on
+    /// whether the pod has been restarted.
     fn is_left(
         &self,
         _: &Assessment<'_>,
@@ -38,7 +40,8 @@ pub(crate) trait Procedure {
 
     // What is done with a pod that is due.
 
-    /// The other launch configuration that the pod gets, if it gets one.
+    /// Returns the new launch configuration for the pod, or `None` if the pod keeps its current
+    /// one.
     fn launch_config(
         &self,
         _: &Model,
@@ -48,7 +51,8 @@ pub(crate) trait Procedure {
         None
     }
 
-    /// The last step before the restart.
+    /// Runs the last step before a pod's restart, and decides whether the pod restarts, moves or
+    /// waits.
     fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
         let launch_config =
             self.launch_config(draft.model, &draft.state, draft.slot(index));
@@ -57,37 +61,41 @@ pub(crate) trait Procedure {
 
     // What waits for an operator.
 
-    /// Why a pod is not restarted before an operator has acted.
+    /// Returns why the pod may not be restarted until an operator has acted, if anything holds it
+    /// back.
     fn held_back(&self, _: &Draft<'_>, _: SlotName) -> Option<WaitingReason> {
         None
     }
 
-    /// What an operator has to approve before the plan goes on.
+    /// Returns the approval that the plan is waiting for from an operator, if any.
     fn awaits(&self, _: &Assessment<'_>, _: &PersistedState) -> Option<WaitingReason> {
         None
     }
 
-    /// An operator has approved it.
+    /// Records that an operator has given the approval that the plan was waiting for.
     fn approve(&self, _: &mut Model) {}
 
-    // Which commands it knows.
+    // How the procedure handles plan commands.
 
-    /// Whether no member can be left out, because the others could not call it.
+    /// Whether the plan must be applied to every member, because the other members could not
+    /// connect to a skipped one. The steps of such a plan cannot be forced to complete.
     fn needs_all(&self) -> bool {
         false
     }
 
-    /// Judges a command that means something else to this plan than to the others.
+    /// Validates a plan command that has a special meaning for this plan. Returns `None` for
+    /// commands that follow the general rules.
     fn judge(&self, _: &Model, _: &PlanCommand) -> Option<Result<(), PlanRefusal>> {
         None
     }
 
-    /// Carries out such a command. Returns false if it is no such command.
+    /// Executes a plan command that has a special meaning for this plan. Returns `false` for
+    /// commands that follow the general rules.
     fn carry_out(&self, _: &mut Model, _: &PlanCommand) -> bool {
         false
     }
 
-    /// Does the step of a pod again.
+    /// Resets a pod's step, so that the plan runs it again.
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         if let Some(slot) = slots.get_mut(step) {
             slot.clear_failures();
@@ -97,28 +105,28 @@ pub(crate) trait Procedure {
 
     // What operators see.
 
-    /// The order in which it goes through the pods.
+    /// The order in which the plan processes the pods.
     fn strategy(&self, _: &Target) -> DeployStrategy {
         DeployStrategy::Serial
     }
 
-    /// What it does before its first step, or after its last.
+    /// Describes the work that the plan is doing before its first step or after its last, if any.
     fn preparing(&self, _: &Model) -> Option<WaitingReason> {
         None
     }
 
-    /// What has gone wrong.
+    /// The error messages that are shown with the plan.
     fn errors(&self, _: &Model) -> Vec<String> {
         Vec::new()
     }
 }
 
-/// What becomes of a pod whose turn it is.
+/// What a procedure does with the pod that is next in its order.
 pub(crate) enum Next {
-    /// It is restarted, with another launch configuration if there is one.
+    /// The pod is restarted, with the new launch configuration if one is given.
     Restart(Option<Box<LaunchConfig>>),
-    /// Its member is replaced by one on a new volume.
+    /// The pod's member is replaced by a new member on a new volume.
     Move,
-    /// It runs on for now.
+    /// The pod keeps running for now.
     Wait,
 }

@@ -1,15 +1,15 @@
-//! What operators see of the service.
+//! Computes the status of the service that operators see.
 //!
 //! [`status`] is pure. The API, the web UI, the metrics, the events and the simulation all show its result, so the
-//! simulation tests the advice that operators get. No decision reads that result.
+//! simulation tests the advice that operators get. No planner decision reads that result.
 //!
 //! | file | job |
 //! |---|---|
 //! | `facts.rs` | the typed facts that the scheduler adds to the model |
 //! | `checks.rs` | the list of all checks, each of which finds conditions |
 //! | `explanations.rs` | the table of which condition explains which |
-//! | `advice.rs` | validates the remedies, and gives each fault a next step |
-//! | `health.rs` | the members' health, which expires |
+//! | `advice.rs` | validates the remedies, and makes sure that faults have one that can be followed |
+//! | `health.rs` | the members' health, without probe responses that have expired |
 
 mod advice;
 mod candidates;
@@ -40,35 +40,36 @@ use crate::model::assessment::Assessment;
 use crate::plans::{self, PlanView};
 use crate::waiting::WaitingReason;
 
-/// The state of the service, as every interface shows it.
+/// The status of the service, as the API, the CLI and the web UI show it.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// The worst impact of all conditions.
     pub verdict: Verdict,
     /// Every condition that holds, the most urgent first.
     pub conditions: Vec<Condition>,
-    /// Why the service as a whole waits.
+    /// Why the service as a whole is waiting, if it is.
     pub service_wait: Option<ServiceWait>,
-    /// Why each pod waits, with the operation that is in its way.
+    /// Why each pod is waiting, including the operation that blocks it, if any.
     pub waiting: BTreeMap<SlotName, WaitingReason>,
     /// The plans, `deploy` first.
     pub plans: Vec<PlanView>,
-    /// The health of the members and of their quorum.
     pub health: Health,
-    /// For each waiting pod, the commands that would be refused now, each with the reason.
+    /// For each waiting pod, the commands that would be refused now, mapped to the reason for the
+    /// refusal.
     pub refused_commands: BTreeMap<SlotName, BTreeMap<String, String>>,
 }
 
-/// The service's waiting reason, with the cause and the advice of its condition if a check has those.
+/// Why the service as a whole is waiting. If a check describes the same fault, the text is that
+/// condition's cause and advice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceWait {
-    /// The code of the waiting reason.
     pub code: Code,
-    /// The sentences for operators.
+    /// The explanation for operators.
     pub text: String,
 }
 
-/// Computes all that operators see, from the model after a pass and from what only the scheduler knows.
+/// Computes the status that operators see, from the model after a planner pass and the facts that
+/// only the scheduler knows.
 #[must_use]
 pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
     let model = &assess(model);
@@ -111,7 +112,6 @@ fn with_operations(
 }
 
 impl Status {
-    /// The faults of a pod.
     pub fn faults_of(&self, pod: SlotName) -> impl Iterator<Item = &Condition> {
         let conditions = self.conditions.iter();
         conditions

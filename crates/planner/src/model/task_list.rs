@@ -1,4 +1,5 @@
-//! The clusters that the service's tasks name in their labels. No task status has a label, so the master is asked.
+//! The Mesos master's list of the service's tasks, whose labels name each task's etcd cluster. Task
+//! status updates carry no labels, so the scheduler has to query the master.
 
 use etcd_launch::{ClusterId, SlotName};
 
@@ -10,28 +11,27 @@ use super::time::Timestamp;
 /// A member's task that has not ended, and whose label names its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelledTask {
-    /// The task.
     pub task_id: TaskId,
-    /// Its executor, which names the address of its etcd.
+    /// The ID of the task's executor, which encodes the address of its etcd.
     pub executor_id: ExecutorId,
-    /// Its pod.
     pub pod: SlotName,
-    /// Its agent.
     pub agent_id: AgentId,
-    /// The reservation with its volume.
+    /// The reservation that holds the task's volume.
     pub reservation_id: ReservationId,
-    /// The cluster in its label.
+    /// The cluster ID in the task's label.
     pub cluster_id: ClusterId,
-    /// The time of its first status in milliseconds of Unix time, by its agent's clock.
+    /// The time of the task's first status, in Unix milliseconds by its agent's clock.
     pub started_ms: u64,
-    /// Whether the master reaches its agent.
+    /// Whether the Mesos master can reach the task's agent.
     pub is_reachable: bool,
-    /// What its etcd has answered. Only a task that the state does not know is asked.
+    /// The response of the task's etcd. Only tasks that the persisted state does not know are
+    /// queried.
     pub answer: Option<MemberAnswer>,
 }
 
 impl LabelledTask {
-    /// A task that has been found in the master's list, with the label and the pod of its name.
+    /// Converts a task from the master's list. `pod` comes from the task's name, and `cluster_id`
+    /// from its label.
     #[must_use]
     pub fn new(task: &TaskFound, pod: SlotName, cluster_id: ClusterId) -> Self {
         LabelledTask {
@@ -48,24 +48,25 @@ impl LabelledTask {
     }
 }
 
-/// What the master has said about the service's tasks.
+/// The result of querying the Mesos master for the service's tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum TaskList {
-    /// Nobody asks the master, or the master refuses the question. Nothing waits for a list then.
+    /// The scheduler does not query the master, or the master refuses the query. The planner does
+    /// not wait for a task list in this case.
     #[default]
     Unavailable,
     /// The master has not been asked yet.
     Pending,
-    /// The labelled tasks.
     Listed(Vec<LabelledTask>),
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Labels {
     list: TaskList,
-    /// When the master was asked for that list.
+    /// When the query that returned `list` was sent.
     pub(crate) listed_at: Timestamp,
-    /// The first and the last time since then at which a task may have become known that the list lacks.
+    /// The first and the last time since `listed_at` at which a task that is missing from `list`
+    /// may have appeared. `None` if the list is up to date.
     outdated: Option<(Timestamp, Timestamp)>,
 }
 
@@ -77,7 +78,7 @@ impl Labels {
         }
     }
 
-    /// Since when a newer list has been needed.
+    /// Since when the task list has been outdated, or `None` if it is up to date.
     pub(crate) fn outdated_since(&self) -> Option<Timestamp> {
         self.outdated.map(|(first, _)| first)
     }
@@ -88,13 +89,14 @@ impl Labels {
         }
     }
 
-    /// Begins the wait for a list again. No master could be asked before a subscription.
+    /// Restarts the wait for a task list. Called after a subscription, because no master could be
+    /// queried before it.
     pub(crate) fn restart_wait(&mut self, now: Timestamp) {
         self.outdated = None;
         self.mark_outdated(now);
     }
 
-    /// Takes in the answer to a question that was sent at this time.
+    /// Stores the result of a task list query that was sent at `asked_at`.
     pub(crate) fn record(&mut self, list: TaskList, asked_at: Timestamp) {
         self.outdated
             .take_if(|(_, last)| *last <= asked_at || list == TaskList::Unavailable);

@@ -1,7 +1,8 @@
-//! An upgrade that needs several etcd releases, one after the other.
+//! Upgrades that have to pass through several etcd releases in turn.
 //!
-//! The stored target lists all steps. The model's copy of it drops those that are finished, so each procedure sees an
-//! ordinary update to one etcd. The members' launch configurations tell which steps are finished, so nothing else is stored.
+//! The stored target lists all steps. The model's copy of the target drops the finished steps, so
+//! each procedure sees an ordinary update to a single etcd release. The members' launch
+//! configurations show which steps are finished, so no progress is stored separately.
 
 use crate::model::Model;
 use crate::model::programs::{EtcdVersion, Programs};
@@ -9,24 +10,27 @@ use crate::model::state::PersistedState;
 use crate::model::target::Target;
 use crate::model::versions::{self, VersionRefusal};
 
-/// An upgrade needs a release that the installation does not carry.
+/// The error for an upgrade that needs an intermediate etcd release which the installation does not
+/// bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MissingStep {
     /// etcd cannot skip this minor version.
     #[error("the upgrade has to go through etcd {}, which is not carried", .0.minor_version())]
     Minor(EtcdVersion),
-    /// etcd cannot leave a minor version before this patch release.
+    /// Members need at least this patch release before they can upgrade to the next minor version.
     #[error("the upgrade has to go through etcd {0} or a later {minor}, which is not carried", minor = .0.minor_version())]
     Patch(EtcdVersion),
 }
 
-/// The `carried` releases that members of the `running` versions need before they can get `to`, in their order.
+/// Returns the intermediate releases, in order, through which members on the `running` versions
+/// have to pass to reach `to`. The releases are chosen from those that the installation bundles.
 ///
-/// The result is empty if `to` can follow at once, or if no step would help, as for a downgrade.
+/// The result is empty if the members can upgrade directly, or if no intermediate release would
+/// help, as for a downgrade.
 ///
 /// # Errors
 ///
-/// If a step is not carried.
+/// Returns an error if a required release is not bundled.
 pub fn steps_before(
     running: &[EtcdVersion],
     to: EtcdVersion,
@@ -58,7 +62,8 @@ pub fn steps_before(
 }
 
 impl Target {
-    /// This target, which the members reach through the etcds of these `steps`. Each has this target's executor.
+    /// Returns this target with the etcd binaries of `steps` as intermediate upgrade steps. Each
+    /// step uses this target's executor.
     #[must_use]
     pub fn through(mut self, steps: &[Programs]) -> Target {
         for step in steps.iter().rev() {
@@ -72,17 +77,17 @@ impl Target {
         self
     }
 
-    /// The programs of each step, in their order.
+    /// The binaries of each upgrade step, in order.
     pub fn all_programs(&self) -> impl Iterator<Item = &Programs> {
         [&self.program].into_iter().chain(&self.later_programs)
     }
 
-    /// The programs that the members have in the end.
+    /// The binaries that the members run after the last upgrade step.
     pub fn final_programs(&self) -> &Programs {
         self.later_programs.last().unwrap_or(&self.program)
     }
 
-    /// The programs of all steps but the last.
+    /// The binaries of all upgrade steps except the last.
     pub fn intermediate_programs(&self) -> Vec<Programs> {
         self.all_programs()
             .take(self.later_programs.len())
@@ -90,7 +95,7 @@ impl Target {
             .collect()
     }
 
-    /// Goes on to the next step. Returns whether there is one.
+    /// Advances the target to its next upgrade step. Returns `false` if there is none.
     pub(crate) fn begin_next_step(&mut self) -> bool {
         if self.later_programs.is_empty() {
             return false;
@@ -110,7 +115,8 @@ impl PersistedState {
 }
 
 impl Model {
-    /// The version of the oldest member, and that of each step that is left. It is empty if the version stays.
+    /// Returns the etcd version of the oldest member, followed by the version of each remaining
+    /// upgrade step. Empty if the version does not change.
     pub fn upgrade_path(&self) -> Vec<EtcdVersion> {
         let steps = self
             .target
@@ -131,7 +137,7 @@ impl Model {
                 self.target.begin_next_step();
             } else if self.has_finished_step() {
                 self.target.begin_next_step();
-                // The next etcd gets a canary and a trial of its own.
+                // Each etcd release needs its own canary approval and its own trial run.
                 self.state.overrides_mut().update_approved = None;
                 self.inventory.waived_trials = None;
             } else {
@@ -140,7 +146,8 @@ impl Model {
         }
     }
 
-    /// Whether a member has the etcd of a later step already, or no member is left whose data would need this step.
+    /// Whether the current upgrade step can be skipped: a member already runs the etcd of a later
+    /// step, or no member is left whose data would need this step.
     fn needs_no_earlier_step(&self) -> bool {
         let is_later = |programs: &Programs| {
             self.target
@@ -152,7 +159,8 @@ impl Model {
         configs.peek().is_none() || configs.any(|config| is_later(&config.program))
     }
 
-    /// Whether each member has proved healthy with the etcd of this step. After a failure, no further step begins.
+    /// Whether every member has proved healthy with the etcd of the current upgrade step. Returns
+    /// `false` after a failed update, so that no further step begins.
     fn has_finished_step(&self) -> bool {
         let state = &self.state;
         state.cluster().is_formed()

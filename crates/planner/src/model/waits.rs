@@ -12,26 +12,29 @@ pub(crate) type Waits = BTreeMap<Subject, Wait>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wait {
-    /// The time for each reason. Reasons that alternate therefore reach their deadlines too.
+    /// The time spent waiting for each reason. It accumulates, so reasons that alternate still
+    /// reach their deadlines.
     pub(crate) elapsed: BTreeMap<Code, Duration>,
-    /// The reason whose time runs since the last pass. `None` while it pauses behind other work.
+    /// The reason whose timer has been running since the last planner pass. `None` while the wait
+    /// is paused behind other work.
     pub(crate) running: Option<Code>,
-    /// The last pass with a reason.
+    /// The time of the last planner pass that reported a waiting reason.
     pub(crate) seen_at: Timestamp,
     pub(crate) progress: ProgressMark,
     /// The first reason that has passed its deadline.
     pub(crate) overdue: Option<Overdue>,
 }
 
-/// Any change of these restarts the deadlines.
+/// The values that indicate progress. A change in any of them restarts the deadlines of a wait.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProgressMark {
     /// The number of restores so far.
     pub(crate) restores: u32,
     pub(crate) served_in: Option<PodGeneration>,
-    /// The applied index of a member that catches up, or else the bytes that it has received.
+    /// The applied index of a member that is catching up or, if it does not respond yet, the bytes
+    /// of data that it has received.
     pub(crate) copied: u64,
-    /// The sum over all transfers for a restore.
+    /// The sum of the completion percentages of all transfers for a restore.
     pub(crate) transferred_percent: u64,
 }
 
@@ -40,6 +43,6 @@ pub(crate) struct Overdue {
     pub(crate) code: Code,
     pub(crate) cause: String,
     pub(crate) deadline: Duration,
-    /// The last pass with this reason.
+    /// The time of the last planner pass that reported the overdue reason.
     pub(crate) seen_at: Timestamp,
 }

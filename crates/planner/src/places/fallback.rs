@@ -1,7 +1,8 @@
-//! With which settings a pod's next reservation is made, while the members do not all have the target's.
+//! Chooses the settings for a pod's next reservation while an update has not reached all members.
 //!
-//! An update may fail, or wait for days for capacity. A pod that needs a new member meanwhile must not wait with it,
-//! so it can get the resources, ports, disk, user and network that have worked before.
+//! An update may fail, or wait days for capacity. A pod that needs a new member in the meantime
+//! must not be blocked by the update, so it can fall back to the resources, ports, disk, user and
+//! network that have worked before.
 
 use std::borrow::Cow;
 
@@ -12,7 +13,8 @@ use crate::model::offer::DiskKind;
 use crate::model::state::{PersistedState, Placement};
 use crate::model::target::{DiskRequirement, Target};
 
-/// The settings that the pod may be placed with, the preferred ones first. The list is never empty.
+/// Returns the settings that the pod may be placed with, in order of preference. The list is never
+/// empty.
 pub(super) fn candidates<'m>(
     model: &'m Model,
     state: &PersistedState,
@@ -42,7 +44,8 @@ pub(super) fn candidates<'m>(
     } else if slot.update_failure().is_some() || slot.failures().in_a_row > 0 {
         vec![previous]
     } else {
-        // The target has failed for another pod, but the free agents may fit nothing else.
+        // The target has failed on another pod. It stays as the second choice, because the free
+        // agents may fit no other settings.
         vec![previous, target]
     }
 }
@@ -54,7 +57,8 @@ pub(crate) fn accepts(
     pod: SlotName,
     placement: &Placement,
 ) -> bool {
-    // The target's settings have worked here, whatever has failed elsewhere.
+    // A used reservation with the target's settings has proved that they work there, even if they
+    // have failed on another pod.
     let is_proven = placement.notes.was_used && model.suits_place(placement);
     is_proven
         || candidates(model, state, pod)
@@ -62,7 +66,8 @@ pub(crate) fn accepts(
             .any(|target| model.suits_target(placement, target))
 }
 
-/// A reservation from before the update. If the last member has failed, only that pod's own former one is left.
+/// Returns a reservation that has the settings from before the update. If the update has failed on
+/// the last member, the only one left is that pod's own former reservation.
 fn previous_placement<'r>(
     model: &Model,
     state: &'r PersistedState,
@@ -92,7 +97,8 @@ fn previous_placement<'r>(
 }
 
 impl Target {
-    /// This target with the resources, ports, disk, user and network of a reservation.
+    /// Returns a copy of this target with the resources, ports, disk, user and network of
+    /// `placement`.
     #[must_use]
     pub fn with_settings_of(&self, placement: &Placement) -> Target {
         let source = placement.disk.as_ref().map(|disk| &disk.source);

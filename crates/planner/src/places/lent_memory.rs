@@ -1,8 +1,8 @@
-//! Memory for one start, beyond what a place has.
+//! Lends a member extra memory, beyond its reservation, for one launch.
 //!
-//! etcd reads its newest log entries into memory when it starts. If they do not fit, every start ends
-//! alike. So the member gets what it lacks from its agent. Once a later launch runs without that, it is
-//! given back like any surplus.
+//! etcd reads its newest WAL entries into memory when it starts. If they do not fit, every start
+//! fails in the same way. The scheduler therefore reserves the missing memory on the member's
+//! agent. Once a later launch runs without the extra memory, it is released like any other surplus.
 
 use std::time::Duration;
 
@@ -16,11 +16,12 @@ use crate::places::{reserving, surplus};
 use crate::turn::draft::Draft;
 use crate::waiting::{MemoryShortage, WaitingReason};
 
-/// Time between two requests for the same memory.
+/// The delay between two attempts to reserve the same extra memory.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// What the next launch gets from this offer beyond its usual memory. `None` while that is being
-/// reserved. If the agent has too little, the launch is tried without, and says again what it needs.
+/// Returns the extra memory that the next launch gets from this offer, or `None` while that memory
+/// is still being reserved. Returns zero if the agent has too little free memory: the launch is
+/// then tried without extra memory, and reports again how much it needs.
 pub(crate) fn lend(
     draft: &mut Draft<'_>,
     index: SlotName,
@@ -33,7 +34,8 @@ pub(crate) fn lend(
     };
     let placement = slot.placement().cloned()?;
     let usual = placement.needs_of_next_launch();
-    // A larger node.mem counts at once. An update goes on only beside healthy members.
+    // A larger `node.mem` in the target applies at once. The update itself cannot apply it, because
+    // an update proceeds only while the members are healthy.
     let wanted = needed.unwrap_or_default().max(draft.model.target.needs.mem);
     let lent = Megabytes(wanted.0.saturating_sub(usual.mem.0));
     let offer = draft.model.observed.offers.get(offer_id)?;
@@ -57,14 +59,15 @@ pub(crate) fn lend(
     reserving::reserve_more(draft, index, offer, placement, lacking);
     let now = draft.now();
     surplus::set_over(draft, index, Some(now));
-    // Mesos may drop the reservation, and offer the same again at once.
+    // Delay the next attempt, because Mesos may drop the reservation request and immediately offer
+    // the same resources again.
     draft
         .slot_mut(index)
         .delay_launch(now.plus(ASK_AGAIN_AFTER));
     None
 }
 
-/// Why a pod does not run, if its last launch had too little memory.
+/// Returns the details of the memory shortage if the slot's last launch failed for lack of memory.
 pub(crate) fn shortage(slot: &Slot) -> Option<MemoryShortage> {
     let EndKind::TooLittleMemory { needed } = slot.last_end()?.kind else {
         return None;

@@ -1,4 +1,5 @@
-//! Finds the deletions that lack nothing but a proof of their backup, so that the backup store gets listed for them.
+//! Finds the deletions of volumes and data copies that only await proof that their backup still
+//! exists, and requests a listing of the backup store as that proof.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +11,14 @@ use crate::model::backup_proof::ProofRequest;
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::state::{DataCopy, Owner, Volume};
 
-/// A request outlasts the gap between two offers of its volume, since those are declined until the proof arrives. This is
-/// longer than the time between two REVIVE calls.
+/// How long a proof request stays open after the last offer of its volume. The request has to
+/// outlast the gap between two offers, because offers are declined until the proof arrives. This is
+/// longer than the interval between two REVIVE calls.
 const OFFERED_WITHIN: Duration = Duration::from_secs(150);
 
-/// Begins, renews and ends the requests after a pass.
+/// Creates, renews and drops the requests for backup proofs after a planner pass.
 pub(crate) fn record_pass(model: &mut Model) {
-    // Mesos has not destroyed a volume that it offers again.
+    // If Mesos offers a volume again, the volume was not destroyed after all.
     let offered = model
         .state
         .left_volumes()
@@ -59,7 +61,8 @@ fn request(
         ),
         _ => (Subject::Volume(volume), is_offered(model, volume)),
     };
-    // The guard looks at the quorum when it is asked for the permit. It may return at any moment.
+    // Assume a quorum here, because a lost quorum may return at any moment. The release guard
+    // checks the real quorum at the time of the deletion.
     let voters = Voters::of(&model.state, true);
     let permit = release_guard::permit(subject, &Backups::of(model, now), &voters);
     if !matches!(permit, Ok(_) | Err(Hold::Unproved | Hold::SlowStore)) {
@@ -81,7 +84,7 @@ fn request(
     expects_offer.then_some(earlier)
 }
 
-/// Whether one of the offers at hand has the volume itself, and not only its reservation.
+/// Whether a current offer contains the volume itself, and not only its reservation.
 pub(super) fn is_offered(model: &Model, volume: &Volume) -> bool {
     let has_volume = |offer: &Offer| {
         let reserved = offer.reserved.get(volume.id());
@@ -92,7 +95,8 @@ pub(super) fn is_offered(model: &Model, volume: &Volume) -> bool {
     model.observed.offers.values().any(has_volume)
 }
 
-/// Whether the executor on a slot's volume has reported the copy to this scheduler, and can be told to delete it.
+/// Whether the executor on a slot's volume has reported `copy` to this scheduler, and can be asked
+/// to delete it.
 pub(crate) fn is_reported(model: &Model, volume: &Volume, copy: &DataCopy) -> bool {
     let Some(pod) = model.state.slot_with(volume.id()) else {
         return false;

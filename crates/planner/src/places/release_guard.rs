@@ -1,23 +1,25 @@
 //! The release guard: the one function that decides whether a volume, or a copy of the data on it, may be destroyed.
 //!
-//! An agent may offer a volume long after its pod has left it. Meanwhile a backup may have been deleted, or the cluster may
-//! have lost its data. So the state has only facts and operators' decisions, and [`permit`] compares them with the backup
-//! catalog and the voters at the moment of the deletion. The first row that applies decides.
+//! An agent may offer a volume long after its pod has left it. Meanwhile a backup may have been
+//! deleted, or the cluster may have lost its data. So the persisted state records only facts and
+//! operators' decisions, and [`permit`] compares them with the backup catalog and the voters at the
+//! time of the deletion. In each table below, the first row that applies decides.
 //!
-//! A backup stands in for data only with a [proof](crate::model::backup_proof): a listing that shows it as restorable, that
-//! began after the agent had offered the volume or reported the copy, and that is less than 60 s old.
+//! A backup stands in for data only with a [proof](crate::model::backup_proof): a listing of the
+//! backup store that shows the backup as restorable, that began after the agent had offered the
+//! volume or reported the copy, and that is less than 60 s old.
 //!
 //! | The volume | May be destroyed |
 //! |---|---|
 //! | has an owner | no |
-//! | is of a pod whose lost member etcd still lists | no |
+//! | belongs to a pod whose lost member etcd still lists | no |
 //! | is being saved | no |
 //! | has a copy that a safety backup still waits for | no |
 //! | is not in the offer of its reservation | yes: only the reservation is left |
 //! | is unwritable | no: its agent would exit |
 //! | was discarded by an operator | yes |
 //! | is unread, or has a copy that may not be destroyed | no |
-//! | was released by an operator, to be deleted once saved | if a reader has listed it |
+//! | was released by an operator, to be deleted once saved | if a reader task has listed its data |
 //! | has had no voter, or no cluster has ever formed | yes |
 //! | has had a voter | while the voters have a quorum, and no safety backup of its cluster is outstanding |
 //!
@@ -48,23 +50,24 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 
-/// What is to be destroyed.
+/// The volume, reservation or data copy that is to be destroyed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject<'a> {
     /// A volume with its reservation.
     Volume(&'a Volume),
     /// A reservation that Mesos offers without its volume.
     Reservation(&'a Volume),
-    /// One copy on a volume, which its executor deletes.
+    /// One data copy on a volume, which the volume's executor deletes.
     Copy(&'a Volume, &'a DataCopy),
 }
 
-/// What is known of the backups now.
+/// What the scheduler knows about the backups at the time of a deletion.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backups<'a> {
     known: &'a KnownBackups,
     now: Timestamp,
-    /// The copy that stays because its backup is only in a sandbox, with its volume.
+    /// The spare copy and its volume. That copy is kept because its backup exists only in the
+    /// scheduler's sandbox.
     spare: Option<(&'a ReservationId, KeptData)>,
 }
 
@@ -78,11 +81,12 @@ impl<'a> Backups<'a> {
     }
 }
 
-/// What the cluster is now.
+/// The state of the cluster and its voters at the time of a deletion.
 #[derive(Clone, Debug)]
 pub(crate) struct Voters {
     service: Service,
-    /// The pods with a member that must never start again. It may even become a voter until it is removed.
+    /// The pods that have a lost member, which must never start again. Until that member is removed
+    /// from etcd, it may even become a voter.
     with_lost_member: BTreeSet<PodIndex>,
     /// The replaced clusters whose safety backup is outstanding.
     unsaved: Vec<ClusterId>,
@@ -90,9 +94,9 @@ pub(crate) struct Voters {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Service {
-    /// No client can have written anything.
+    /// No cluster has ever formed, so no client can have written anything.
     NeverFormed,
-    /// A cluster is bootstrapped, adopted or replaced.
+    /// A cluster is being bootstrapped, adopted or replaced, so its ID is not settled.
     Unknown,
     WithoutQuorum(ClusterId),
     Serving(ClusterId),
@@ -120,8 +124,9 @@ impl Voters {
         }
     }
 
-    /// Checks that the voters have every acknowledged write of former members of these clusters. A quorum does, unless a
-    /// restore has replaced such a cluster: then only its safety backup will.
+    /// Checks that the current voters have every write that former members of `clusters` have
+    /// acknowledged. A quorum has them all, unless a restore has replaced one of these clusters.
+    /// The writes of a replaced cluster are safe only once its safety backup is stored.
     pub(crate) fn cover(
         &self,
         mut clusters: impl Iterator<Item = ClusterId>,
@@ -143,19 +148,19 @@ impl Voters {
     }
 }
 
-/// Why a deletion loses no write.
+/// Why destroying a volume loses no write that is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReleaseGround {
-    /// An operator removes the service.
+    /// An operator is uninstalling the service.
     Uninstall,
-    /// No member has been on the volume.
+    /// No member has ever used the volume.
     NeverUsed,
-    /// The voters or a backup have its data, or an operator has discarded it.
+    /// The voters or a backup have the volume's data, or an operator has discarded it.
     Superseded,
 }
 
 impl ReleaseGround {
-    /// The ground on which a volume that was released has gone, for the event that reports it.
+    /// Returns why a released volume could be destroyed, for the event that reports its release.
     #[must_use]
     pub fn of(state: &PersistedState, volume: &Volume) -> Self {
         if state.uninstall().is_some() {
@@ -178,35 +183,37 @@ impl fmt::Display for ReleaseGround {
     }
 }
 
-/// Why a volume or a copy stays.
+/// Why the release guard refuses to destroy a volume or a data copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     InUse,
-    /// Its pod has left it, and keeps it.
+    /// The pod has left the volume, but still retains it.
     Retained(Retention),
     StillMember,
     BeingSaved,
     SafetyBackup,
     NoQuorum,
-    /// The catalog has not been asked for its backup yet.
+    /// The backup catalog has not been checked for the copy's backup yet.
     BackupUnchecked,
-    /// It is not known whether its backup still exists, for example because the store cannot be listed.
+    /// It is not known whether the copy's backup still exists, for example because the backup store
+    /// cannot be listed.
     BackupUnconfirmed,
-    /// Only a proof of its backup is missing.
+    /// The deletion only awaits a fresh listing of the backup store that shows the copy's backup.
     Unproved,
-    /// Only a proof of its backup is missing, and the store takes too long to list.
+    /// The deletion only awaits a fresh listing of the backup store, but the store takes too long
+    /// to list.
     SlowStore,
-    /// It is the spare copy of a backup that is only in a sandbox.
+    /// The copy is kept as a spare, because its backup exists only in the scheduler's sandbox.
     Spare,
     Unwritable,
     Unread,
     Unsaved,
-    /// The backup or the cluster that had its data is gone.
+    /// The backup or the cluster that had the copy's writes is gone.
     SuccessorLost,
 }
 
 impl Hold {
-    /// Whether the hold on a volume ends only by an operator's command.
+    /// Whether only an operator's command can lift this hold on a volume.
     pub(crate) fn needs_operator(self) -> bool {
         matches!(
             self,
@@ -215,12 +222,14 @@ impl Hold {
     }
 }
 
-/// The permission to destroy something in this pass. Only [`permit`] can create one.
+/// The permission to destroy a volume, reservation or data copy in the current planner pass. Only
+/// [`permit`] can create one.
 #[must_use]
 pub(crate) struct ReleasePermit<'a>(Subject<'a>);
 
 impl ReleasePermit<'_> {
-    /// The only way to an [`Effect::Release`]. `None` for a copy.
+    /// Converts the permit into an [`Effect::Release`], which no other code may create. Returns
+    /// `None` if the permit is for a data copy.
     pub(super) fn into_effect(
         self,
         offer_id: OfferId,
@@ -238,7 +247,8 @@ impl ReleasePermit<'_> {
         })
     }
 
-    /// What tells an executor to delete a copy. `None` for a volume, and for a copy that was not reported.
+    /// Converts the permit into the request that makes an executor delete a data copy. Returns
+    /// `None` if the permit is for a volume, or for a copy that no executor has reported.
     pub(crate) fn into_release(self) -> Option<Release> {
         match self.0 {
             Subject::Copy(_, copy) => copy.found.map(Release::Copy),
@@ -247,13 +257,15 @@ impl ReleasePermit<'_> {
     }
 }
 
-/// Applies the rules at the top of this file.
+/// Decides whether `subject` may be destroyed now, by the rules in the module documentation.
+/// Returns the permit, or the reason to keep the data.
 pub(crate) fn permit<'a>(
     subject: Subject<'a>,
     backups: &Backups<'_>,
     voters: &Voters,
 ) -> Result<ReleasePermit<'a>, Hold> {
-    // The proof comes last, so that the store is listed only for a deletion that nothing else prevents.
+    // The backup proof is checked last, so that the backup store is listed only for a deletion that
+    // nothing else prevents.
     match subject {
         Subject::Volume(volume) => {
             let (departure, decision) = check_claims(volume, voters)?;
@@ -336,7 +348,8 @@ fn check_data(
     }
 }
 
-/// Checks that nothing is known against the custody of a copy. That alone permits no deletion.
+/// Checks that, as far as is known, the backup, cluster or voters that are recorded as having the
+/// copy's writes still have them. Passing this check alone does not permit a deletion.
 pub(crate) fn check_custody(
     copy: &DataCopy,
     catalog: &KnownBackups,

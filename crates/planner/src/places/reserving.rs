@@ -1,4 +1,5 @@
-//! Reserves more for a place, and finds out from offers whether that has worked.
+//! Adds resources to an existing reservation, and checks later offers to see whether Mesos has
+//! granted them.
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
-/// The same for an agent that makes no offers at all.
+/// How long the scheduler waits for an offer that settles a reservation request before it treats
+/// the request as refused. This covers an agent that makes no offers at all.
 const SILENT_AFTER: Duration = Duration::from_secs(60);
 
-/// Reserves more for a place, from an offer of its agent.
+/// Adds `amount` to a slot's reservation, using an offer from its agent.
 pub(crate) fn reserve_more(
     draft: &mut Draft<'_>,
     index: SlotName,
@@ -36,8 +38,9 @@ pub(crate) fn reserve_more(
     draft.accept(index, offer, vec![more]);
 }
 
-/// Reserves again what a place has lost beside its volume, for example because somebody has
-/// unreserved it. An executor that ends gives back its part later, so this must have lasted.
+/// Reserves again the resources, other than the volume, that a slot's reservation has lost, for
+/// example because somebody has unreserved them. The shortfall has to last for a while first,
+/// because a terminating executor returns its share with a delay.
 pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();
     let lasts = draft.volume_seen(index).is_some_and(|seen| {
@@ -59,18 +62,20 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
         return;
     };
     reserve_more(draft, index, offer, placement, amount);
-    // If it is refused, there is another attempt after the same time.
+    // Reset the observation of the volume, so that a refused request is retried only after the same
+    // wait.
     draft.see_volume(index, None);
 }
 
-/// Whether a launch has to wait for the result of a reservation.
+/// Whether the slot has a pending request for more resources, whose result a launch has to wait
+/// for.
 pub(crate) fn is_asked(slot: &Slot) -> bool {
     let resize = slot.placement().and_then(|at| at.resize.as_ref());
     resize.is_some_and(|resize| matches!(resize.stage, ResizeStage::Asked(_)))
 }
 
-/// Notes in offers whether requested amounts were reserved. Drops requests that are no
-/// longer wanted.
+/// Checks the offers to see whether requested resources have been reserved, and drops the requests
+/// that are no longer wanted.
 pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot(index);
@@ -116,7 +121,7 @@ fn look_for_one(
             set_resize(draft, index, Some(resize));
             return;
         }
-        // While a task is ending, offers show only a part of its place.
+        // While a task is terminating, offers show only a part of its reservation.
         let says_all = slot.runs() || seen.has_volume;
         if says_all && offer.received > asked {
             newest = newest.max(Some(offer.received));

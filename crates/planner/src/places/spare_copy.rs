@@ -1,11 +1,14 @@
-//! The spare copy: one volume keeps the replaced data of the newest restore while its safety backup is only in a sandbox.
+//! The spare copy: while the safety backup of the newest restore exists only in the scheduler's
+//! sandbox, one volume keeps the data that the restore has replaced.
 //!
-//! Mesos collects the sandbox of an ended scheduler within a minute if the agent's disk is 90 % full, and loses it with the
-//! host. Such a backup alone is too little for the only copy of clients' writes. So one copy stays until the backup's pin
-//! ends or a durable store has it. If the backup is lost before, the exporter saves that copy again.
+//! Mesos garbage-collects the sandbox of a terminated scheduler within a minute if the agent's disk
+//! is 90 % full, and the sandbox is lost with its host. That is too fragile for the only copy of
+//! clients' writes. So one copy stays on a volume until the backup's pin expires or the backup is
+//! in a durable store. If the backup is lost before that, the exporter saves the spare copy again.
 //!
-//! The spare copy is a precaution, and must never be in the way. It goes when its member or the next restore needs the
-//! space, when that restore has replaced newer data, and with its volume when the pod leaves that.
+//! The spare copy is a precaution, and must never block other work. It is deleted when its member
+//! or the next restore needs the space, when the next restore has replaced newer data, or together
+//! with its volume when the pod leaves the volume.
 
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{RoomReport, SlotName};
@@ -22,7 +25,7 @@ use crate::model::state::{
 /// database between two of the executor's reports.
 const MARGIN_BYTES: u64 = 512 << 20;
 
-/// The copy that stays, with its volume.
+/// Returns the spare copy and the ID of its volume, or `None` if no copy needs to be kept.
 pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
     let state = &model.state;
     let newest = state.replaced().last()?;
@@ -42,7 +45,8 @@ pub(super) fn find(model: &Model) -> Option<(&ReservationId, KeptData)> {
             }
         }
     }
-    // The best copy is never told to go, so no two copies are deleted on the strength of each other.
+    // The best copy is always the one that is kept, so two copies can never both be deleted because
+    // each relies on the other.
     let (_, volume, best) = candidates.into_iter().max_by_key(|(pod, _, copy)| {
         (
             model.runs(*pod) && !model.is_unreachable(*pod),
@@ -65,7 +69,8 @@ fn has_pinned_backup_in_sandbox(model: &Model, copy: &DataCopy) -> bool {
         }))
 }
 
-/// Whether a slot's member, or the restore that is being prepared, needs the space of the data that is set aside there.
+/// Whether a slot's member, or the restore that is being prepared, needs the disk space that
+/// set-aside data occupies on the slot's volume.
 pub(crate) fn needs_space(model: &Model, pod: SlotName) -> bool {
     let Some(slot) = model.state.slots().get(pod) else {
         return false;
@@ -79,11 +84,11 @@ pub(crate) fn needs_space(model: &Model, pod: SlotName) -> bool {
     let free = disk.free_bytes.min(unused_bytes(model, volume, &disk));
     // A defragmentation, a snapshot from the leader and a reseed each write a second copy of the database.
     let for_member = disk.data_bytes + MARGIN_BYTES;
-    // A restore may have to copy its download.
+    // A restore may have to copy the backup that it has downloaded, so its size counts twice.
     free < for_member + 2 * next_backup_bytes(model)
 }
 
-/// The size of a volume, or the smaller one to which an update is going to shrink it.
+/// Returns the current size of a volume or, if an update is going to shrink it, its future size.
 fn smallest_size(model: &Model, placement: &Placement) -> Megabytes {
     if model.resizes_volume(placement) {
         placement.volume_size().min(model.target.needs.volume)
@@ -92,18 +97,22 @@ fn smallest_size(model: &Model, placement: &Placement) -> Megabytes {
     }
 }
 
-/// What the member's data and the data that is set aside leave of a volume at its smallest size.
+/// Returns the bytes that remain on a volume after the member's data and the set-aside data,
+/// allowing for a pending shrink.
 fn unused_bytes(model: &Model, volume: &Volume, disk: &DiskRoom) -> u64 {
     let set_aside = model.inventory.set_aside_bytes.get(volume.id());
-    // An executor of an earlier release does not report it.
+    // Executors of earlier releases do not report the size of set-aside data, so assume that it
+    // equals the member's data.
     let used = disk.data_bytes + set_aside.copied().unwrap_or(disk.data_bytes);
     (smallest_size(model, volume.placement()).0 << 20).saturating_sub(used)
 }
 
-/// Whether a volume that is to shrink still has a copy with a backup, which may not fit into the new size.
+/// Whether shrinking the pod's volume has to wait, because the volume still holds a backed-up data
+/// copy that may not fit into the new size.
 ///
-/// Mesos shrinks a volume whatever is on it, and may then kill the member for exceeding its disk quota. That would fail the
-/// update, so the member keeps running until its executor has deleted the copy.
+/// Mesos shrinks a volume regardless of its contents, and may then kill the member for exceeding
+/// its disk quota. That would fail the update, so the member keeps running until its executor has
+/// deleted the copy.
 pub(crate) fn delays_shrinking(model: &Model, pod: SlotName) -> bool {
     let Some(volume) = model.state.volume_of(pod) else {
         return false;
@@ -118,7 +127,8 @@ pub(crate) fn delays_shrinking(model: &Model, pod: SlotName) -> bool {
     shrinks && has_copy && !fits
 }
 
-/// With `--delete-old-data`, a member that lacks space does not start before the replaced data is deleted.
+/// Whether the slot's member may be waiting for the replaced data to be deleted. During a restore
+/// with `--delete-old-data`, a member that lacks disk space does not start before that deletion.
 fn may_wait_for_deletion(state: &PersistedState, slot: &Slot) -> bool {
     let deletes_old = state.restore().is_some_and(|restore| restore.deletes_old);
     let has_started = slot
@@ -147,7 +157,7 @@ fn next_backup_bytes(model: &Model) -> u64 {
     }
 }
 
-/// Notes how much data the executor of a slot has set aside.
+/// Records the size of the set-aside data that a slot's executor has reported.
 pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
     let (state, sizes) = (&model.state, &mut model.inventory.set_aside_bytes);
     let pod = state.slot_of_executor(report.pod, report.generation);
@@ -159,10 +169,12 @@ pub(crate) fn record_size(model: &mut Model, report: &RoomReport) {
     sizes.retain(|volume, _| state.slot_with(volume).is_some());
 }
 
-/// Persists what follows from the deliberate deletion of a backup, which the next scheduler would take for a loss.
+/// Updates the persisted state after a backup was deleted on purpose. Otherwise the next scheduler
+/// would mistake the missing backup for a loss.
 ///
-/// The copies in slots are given up if their backup was in a sandbox. The deletion has ended its pin, and a new backup would
-/// take the space that the deletion was to free. The volumes of former voters no longer rely on the backup.
+/// If the backup was in a sandbox, the copies that rely on it on the slots' volumes are discarded:
+/// the deletion has ended the backup's pin, and saving them again would use the space that the
+/// deletion was meant to free. The volumes of former voters stop relying on the backup.
 pub(crate) fn follow_deletions(model: &mut Model, checks: &BackupChecks) {
     for (id, check) in checks {
         if *check != BackupCheck::Deleted {

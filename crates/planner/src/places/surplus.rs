@@ -1,4 +1,4 @@
-//! Gives back what is reserved for a place and not used.
+//! Releases resources that are reserved for a slot but not used by its member.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::model::time::Timestamp;
 use crate::places::amounts::has_ended;
 use crate::turn::draft::Draft;
 
-/// How long to look for a surplus in offers before giving up.
+/// How long the scheduler watches offers for an expected surplus before it gives up.
 const LOOK_FOR_SURPLUS: Duration = Duration::from_secs(300);
 
-/// Gives back resources that are reserved for members but not used. While a task runs,
-/// offers show exactly those.
+/// Unreserves resources that are reserved for members but not used. While a member's task runs,
+/// offers contain exactly the unused part of its reservation.
 pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let Some(since) = runs_as_recorded_since(draft, index) else {
@@ -57,7 +57,8 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
             draft.accept(index, offer, vec![less]);
             set_over(draft, index, Some(now));
         } else if let Some(over_since) = placement.over_since {
-            // While etcd crashes, offers do not show it.
+            // Offers do not show the surplus while etcd is crashing, so only the time since the
+            // task has been running counts.
             let looked_since = over_since.max(since);
             let newest = could_show.iter().map(|offer| offer.received).max();
             let is_gone = newest.is_some_and(|newest| newest > looked_since);
@@ -76,8 +77,9 @@ pub(crate) fn set_over(draft: &mut Draft<'_>, index: SlotName, since: Option<Tim
     }
 }
 
-/// Since when a member's task is known to run with the recorded amounts, while nothing
-/// else changes its place.
+/// Returns since when a member's task is known to run with the resources recorded in the persisted
+/// state. Returns `None` if the task is not running, or while other work may change its
+/// reservation.
 fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestamp> {
     let slot = draft.slot(index);
     let launch = slot.running()?;
@@ -93,7 +95,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
     (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
 }
 
-/// Whether offers are needed to give back a surplus.
+/// Whether the scheduler needs offers in order to release a surplus of the slot's reservation.
 pub(crate) fn looks_for_surplus(draft: &Draft<'_>, index: SlotName) -> bool {
     let placement = draft.slot(index).placement();
     placement.is_some_and(|placement| placement.over_since.is_some())

@@ -41,7 +41,8 @@ pub(crate) fn resize_volume(
     });
     let was_tried = placement.resize.as_ref().and_then(|it| it.missing_since);
     if !placement.next_launch_resizes() {
-        // An earlier attempt was given up, but succeeded later.
+        // The volume has an unexpected size, because a resize that was given up succeeded later.
+        // Record the actual size.
         if let Some(placement) = draft.slot_mut(index).placement_mut() {
             placement.needs.volume = size;
         }
@@ -64,7 +65,8 @@ pub(crate) fn resize_volume(
     if is_late || to.volume > size && !is_there {
         note_missing(draft, index, offer.received);
         if is_late {
-            // Another attempt would also stop the member without success.
+            // Record the resize as failed, because another attempt would only stop the member again
+            // without success.
             let why = Cause::VolumeNotResized {
                 size: to.volume,
                 refusal,

@@ -15,8 +15,9 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::command::Command;
 
-/// Returns the conditions as operators see them. Those of overdue waits are added here, since a subject that has a next
-/// step needs no second one.
+/// Returns the conditions as operators see them, with their final remedies. The conditions for
+/// overdue waits are added here and not by a check, because they are omitted for a subject that
+/// already has an actionable remedy.
 pub(super) fn complete(
     input: &Input<'_>,
     mut conditions: Vec<Condition>,
@@ -29,7 +30,8 @@ pub(super) fn complete(
         if let Some(remedies) = open_files::remedies(model, condition) {
             condition.remedies = remedies;
         }
-        // A finding of `doctor` says what has to come before its command, such as another agent.
+        // Setup findings, which `doctor` shows, are not marked as refused. Their text already
+        // states what their command needs first, such as another agent.
         if condition.code.category() != Category::Setup {
             mark_refused(model, &mut condition.remedies);
         }
@@ -53,7 +55,8 @@ fn mark_refused(model: &Assessment<'_>, remedies: &mut Vec<Remedy>) {
         remedy.refused.is_some()
             && matches!(remedy.actions.last(), Some(Action::RestartPod { .. }))
     });
-    // Without a quorum, the refusal would say that the restart loses it, and name the other members as the ones to repair.
+    // If no member serves, drop the refused restart and all remedies after it. The refusal would
+    // claim that the restart loses the quorum, and name the other members as the ones to repair.
     if let Some(first) = refused_restart
         && !model.pods().any(|pod| model.is_seen_serving(pod))
     {
@@ -61,7 +64,8 @@ fn mark_refused(model: &Assessment<'_>, remedies: &mut Vec<Remedy>) {
     }
 }
 
-/// The cause of a member's fault may be beyond repair. So its advice ends with a way to do without that host.
+/// Appends a last-resort remedy that does without the faulty member's host, because the cause of
+/// the fault may be beyond repair.
 fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let Some(pod) = faulty_member(model, condition) else {
         return;
@@ -83,11 +87,12 @@ fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     }
 }
 
-/// The member whose replacement would end this fault.
+/// Returns the member whose replacement would end the fault that `condition` describes.
 fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotName> {
     let pod = condition.pod().filter(|_| condition.needs_operator())?;
     match condition.code {
-        // A new member would not help if only the scheduler's view of this one is disturbed.
+        // Replacing the member would not help if only the scheduler's or Mesos' connection to it is
+        // at fault.
         Code::Degraded if model.finding(pod).is_only_cut_off() => None,
         Code::Flapping
             if model.status(pod).gap().is_some()
@@ -96,7 +101,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotNa
             None
         }
         Code::Degraded | Code::Flapping | Code::RepeatedCrashes => Some(pod),
-        // The fault may be at either end.
+        // The fault may be at either end of the peer link.
         Code::PeerLinkDown => {
             let sources = links::failed(model)
                 .filter(|link| link.to == pod)
@@ -126,7 +131,8 @@ fn way_out(model: &Model, pod: SlotName) -> Remedy {
     }
 }
 
-/// If a full database waits for a pod that has no voter to replace, that pod's next step ends the outage.
+/// Adds remedies to a `NoSpace` condition that has none. If freeing space is blocked by a pod that
+/// has no voter to replace, the remedies of that pod's own fault are what ends the outage.
 fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition]) {
     let is_unadvised = |condition: &Condition| {
         condition.code == Code::NoSpace && condition.remedies.is_empty()
@@ -149,8 +155,9 @@ fn advise_on_full_database(model: &Assessment<'_>, conditions: &mut [Condition])
     conditions[outage].remedies = remedies;
 }
 
-/// If there is a fault but no next step, each member that has been failing or starting for long gets one. So does a
-/// condition whose first remedy would be refused.
+/// Makes sure that a service with a fault shows at least one actionable remedy. If no condition has
+/// one, a remedy is added for each member that has been failing or starting for a long time, and
+/// for each condition whose first remedy would be refused.
 fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
     let mut relevant = conditions.to_vec();
     relevant.retain(|condition| !overdue::is_side_issue(condition));
@@ -173,7 +180,8 @@ fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
     }
 }
 
-/// What is left to do about a condition whose first remedy would be refused.
+/// Returns the fallback advice for a condition whose first remedy would be refused: to read the
+/// logs or the events.
 fn instead_of_refused(condition: &Condition) -> Remedy {
     let actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
     let log = actions
@@ -187,7 +195,8 @@ fn instead_of_refused(condition: &Condition) -> Remedy {
     }
 }
 
-/// `update cancel` is advised only where it can roll back.
+/// Replaces the remedy `update cancel` with a manual rollback if that command cannot undo the
+/// failed update.
 fn replace_cancel(input: &Input<'_>, conditions: &mut [Condition]) {
     let components = input.facts.components.as_ref();
     let Some(rollback) = components.and_then(|facts| facts.manual_rollback.as_ref())
@@ -208,7 +217,7 @@ fn replace_cancel(input: &Input<'_>, conditions: &mut [Condition]) {
 }
 
 impl ManualRollback {
-    /// What to do instead of `update cancel`.
+    /// Returns the remedy to show instead of `update cancel`.
     #[must_use]
     pub fn remedy(&self) -> Remedy {
         match self {
@@ -232,7 +241,8 @@ impl ManualRollback {
     }
 }
 
-/// Why the repair of a pod that a remedy ends with would be refused now.
+/// If the remedy ends with a command that repairs a pod, returns why the scheduler would refuse
+/// that command now.
 fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
     let command = command_for(remedy.actions.last()?)?;
     let is_repair = matches!(

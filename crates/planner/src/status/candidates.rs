@@ -1,4 +1,5 @@
-//! The [ranking](crate::copies) as operators see it: one row for each copy that matters, with its command.
+//! Shows operators the [ranking](crate::copies) of the data copies that a recovery could use: one
+//! row for each relevant copy, with the command that recovers from it.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +13,10 @@ use crate::copies::{self, Access, KnownCopy, Location, Ranking};
 use crate::model::Model;
 use crate::model::state::Lifecycle;
 
-/// Adds the ranking to the condition of an outage.
+/// Adds the ranked data copies to the condition of an outage.
 ///
-/// The rows have commands only if the operator has to choose. While members can simply come back, a command beside
-/// each copy would invite a recovery that loses writes.
+/// The rows have commands only if the operator has to choose a copy. While the members can simply
+/// come back, a command beside each copy would invite a recovery that loses writes.
 pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
     let ranking = copies::rank(model);
     let mut actions = outage.remedies.iter().flat_map(|remedy| &remedy.actions);
@@ -44,8 +45,10 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
     outage
 }
 
-/// First the copies that nobody has read, since they may be the newest. Then all copies of the newest readable
-/// cluster and of any later one, and the best one of each earlier cluster.
+/// Selects and orders the copies to show. Copies whose cluster is unknown come first, since they
+/// may be the newest. They are followed by all copies of the newest readable cluster and of any
+/// later cluster, and by the best copy of each earlier cluster. Copies of unknown clusters that
+/// nobody has tried to read come last.
 fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
     let newest = ranking.newest_readable().and_then(|copy| copy.cluster);
     let (mut unknown, mut known) = (Vec::new(), Vec::new());
@@ -68,7 +71,8 @@ fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
     rows
 }
 
-/// The backup store may have many, and `backup list` shows them all.
+/// How many earlier clusters are shown. The backup store may have many, and `backup list` shows
+/// them all.
 const MAX_EARLIER_CLUSTERS: usize = 3;
 
 fn describe(copy: &KnownCopy) -> Candidate {

@@ -39,18 +39,23 @@ use super::facts::ComponentFacts;
 use super::input::{Control, Input};
 use crate::model::assessment::Assessment;
 
-/// A check, and when it tells the truth.
+/// A status check. The variant determines when the check runs, so that it never reports from
+/// invalid premises.
 enum Check {
     Always(fn(&Input<'_>) -> Vec<Condition>),
-    /// It relies on the persisted state, which has to be current.
+    /// A check that relies on the persisted state, and runs only if that state is known to be
+    /// current.
     Trusted(fn(&Input<'_>) -> Vec<Condition>),
-    /// It also expects the members to run.
+    /// A check that runs only if the persisted state is current and the members are expected to
+    /// run.
     Managed(fn(&Input<'_>) -> Vec<Condition>),
-    /// Only operators' requests need it, which bring the facts of the scheduler's components.
+    /// A check that needs the facts of the scheduler's components. It runs only for operators'
+    /// requests, because only they collect those facts.
     Components(fn(&Assessment<'_>, &ComponentFacts) -> Vec<Condition>),
 }
 
-/// Conditions with the same code and subject keep this order.
+/// All checks, in the order in which they run. Conditions with the same code and subject are shown
+/// in this order.
 const CHECKS: &[Check] = &[
     Always(waiting::of_service),
     Always(control::conditions),

@@ -1,4 +1,5 @@
-//! The table of which condition explains which. An operator then reads the cause, and not a guess about its symptom.
+//! The table of which condition explains which other condition. It lets operators read the root
+//! cause instead of a guess about its symptom.
 
 use etcd_conditions::{Code, Condition};
 
@@ -6,31 +7,34 @@ use super::facts::PROBER_TASK;
 use super::input::Input;
 use crate::health::quorum;
 
-/// A disk whose WAL fsyncs take this long makes a member miss its probes.
+/// The WAL fsync duration, in milliseconds, from which a disk counts as stalled and makes its
+/// member miss probes.
 const STALLED_FSYNC_MS: u64 = 1000;
 
 struct Explanation {
     causes: &'static [Code],
     symptoms: &'static [Code],
-    /// Whether this very cause explains this very symptom.
+    /// Whether a particular `cause` explains a particular `symptom`, given that their codes match.
     applies: fn(&Input<'_>, cause: &Condition, symptom: &Condition) -> bool,
     effect: Effect,
 }
 
-/// What becomes of a symptom whose cause is known.
+/// How the condition of a symptom is changed once its cause is known.
 enum Effect {
     /// The symptom is not shown.
     Hide,
-    /// The symptom has the remedies of its cause in place of its own.
+    /// The symptom gets the remedies of its cause instead of its own.
     UseRemedies,
-    /// The symptom also names its cause, whose remedies come first.
+    /// The symptom's text also names the cause, and the cause's remedies are listed first.
     AddCause,
-    /// The symptom says this sentence and then its cause, and has the remedies of that cause.
+    /// The symptom's text is replaced by this sentence followed by the cause, and it gets the
+    /// remedies of the cause.
     Restate(&'static str),
 }
 
 const EXPLANATIONS: &[Explanation] = &[
-    // Whatever keeps the scheduler from all members also keeps it from each of them.
+    // A fault that blocks the scheduler from all members also explains why each single member seems
+    // to fail.
     Explanation {
         causes: &[
             Code::ShutOut,
@@ -57,7 +61,8 @@ const EXPLANATIONS: &[Explanation] = &[
         applies: |_, cause, symptom| cause.subject == symptom.subject,
         effect: Effect::UseRemedies,
     },
-    // The scheduler measures expiry by its own clock, which is the one that is wrong.
+    // Hide expiry warnings if the scheduler's clock is wrong, because expiry is measured with that
+    // clock.
     Explanation {
         causes: &[Code::ClockSkew],
         symptoms: &[
@@ -69,7 +74,8 @@ const EXPLANATIONS: &[Explanation] = &[
         applies: |_, cause, _| cause.pod().is_none(),
         effect: Effect::Hide,
     },
-    // Only the warning knows whose CA it is, so the fault takes over its remedies, and replaces it.
+    // Only the warning `CaExpires` knows who owns the CA. So the fault `CaExpired` takes over its
+    // remedies, and the next entry hides the warning.
     Explanation {
         causes: &[Code::CaExpires],
         symptoms: &[Code::CaExpired],
@@ -88,7 +94,8 @@ const EXPLANATIONS: &[Explanation] = &[
         applies: |input, cause, _| is_stalling_quorum(input, cause),
         effect: Effect::AddCause,
     },
-    // Without its prober, the scheduler has no answers whatever the network and the members do.
+    // If the prober task has crashed, the scheduler gets no responses regardless of the network and
+    // the members.
     Explanation {
         causes: &[Code::TaskCrashed],
         symptoms: &[Code::ShutOut],
@@ -101,7 +108,8 @@ const EXPLANATIONS: &[Explanation] = &[
     },
 ];
 
-/// Applies the table to each condition. Causes are looked up among all that were found, so a hidden one still explains.
+/// Applies `EXPLANATIONS` to each condition. Causes are looked up among all conditions that were
+/// found, so a hidden condition can still explain another.
 pub(super) fn apply(input: &Input<'_>, found: &[Condition]) -> Vec<Condition> {
     found
         .iter()
@@ -144,7 +152,8 @@ fn explain(
     Some(explained)
 }
 
-/// Whether the member's task runs, and only its answers are missing. One that is being updated may have a cause of its own.
+/// Whether the member's task runs, and only its responses are missing. A member that is being
+/// updated is excluded, because the update may be the cause of its fault.
 fn runs_unseen(input: &Input<'_>, symptom: &Condition) -> bool {
     symptom.pod().is_some_and(|pod| {
         let slot = &input.model.state.slots()[pod];
@@ -152,7 +161,8 @@ fn runs_unseen(input: &Input<'_>, symptom: &Condition) -> bool {
     })
 }
 
-/// Whether this disk is one of so many stalled ones that the other members have no quorum.
+/// Whether the disk in this condition is stalled, and enough disks are stalled that the remaining
+/// members have no quorum.
 fn is_stalling_quorum(input: &Input<'_>, disk: &Condition) -> bool {
     let Some(facts) = &input.facts.components else {
         return false;

@@ -1,4 +1,5 @@
-//! What only the scheduler knows, as typed facts. Its components fill these in, and the checks have the sentences.
+//! Typed facts that only the scheduler knows. The scheduler's components fill them in, and the
+//! status checks turn them into conditions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,25 +14,28 @@ use crate::waiting::WaitingReason;
 /// A certificate should have been renewed this many days before it expires.
 pub const RENEWAL_DAYS: u64 = 30;
 
-/// All that the status needs beside the model.
+/// Everything that the status needs in addition to the model.
 #[derive(Clone, Debug, Default)]
 pub struct SchedulerFacts {
-    /// Why pods wait, by the last pass.
+    /// Why each pod is waiting, according to the last planner pass.
     pub waiting: BTreeMap<SlotName, WaitingReason>,
-    /// Why the service waits, by the last pass or by the event loop itself.
+    /// Why the whole service is waiting, according to the last planner pass or to the event loop
+    /// itself.
     pub service_waiting: Option<WaitingReason>,
     /// The time since the members were last assessed.
     pub assessment_age: Duration,
-    /// The time since the event loop last published, which it also does while it waits for its store.
+    /// The time since the event loop last published its state, which it also does while it waits
+    /// for the state store.
     pub publication_age: Duration,
     /// Whether Mesos announces the maintenance of a member's agent, but hides its schedule.
     pub is_maintenance_hidden: bool,
-    /// The event loop leaves these out, since it must not wait for a component's lock or files.
+    /// `None` when the event loop computes the status, because it must not wait for a component's
+    /// lock or files.
     pub components: Option<ComponentFacts>,
 }
 
 impl SchedulerFacts {
-    /// The facts of a scheduler that has just made this decision.
+    /// Returns the facts of a scheduler that has just made `decision`.
     #[must_use]
     pub fn after(decision: &Decision) -> Self {
         SchedulerFacts {
@@ -42,87 +46,83 @@ impl SchedulerFacts {
     }
 }
 
-/// What the scheduler's components beside the event loop know.
+/// The facts that the scheduler's components outside the event loop provide.
 #[derive(Clone, Debug, Default)]
 pub struct ComponentFacts {
-    /// These are current for `backup`, and for what only a start changes. All else is read from the target.
+    /// The scheduler's options. Only the `backup` options and those that change only at a start are
+    /// up to date here. Read all other options from the target.
     pub options: Options,
-    /// The scheduler's own process.
     pub process: ProcessFacts,
-    /// Who can reach the API and the state.
     pub access: AccessFacts,
-    /// The credential files that cannot be used as they are.
+    /// The problems with credential files.
     pub credentials: Vec<CredentialProblem>,
-    /// The CAs, and the certificate of the API.
     pub certificates: CertificateFacts,
-    /// The schedulers that stand by.
     pub standbys: Vec<StandbyFacts>,
-    /// The backup service and its store.
     pub backups: BackupStoreFacts,
-    /// What a rebuild from the backup store would need.
     pub rebuild: RebuildFacts,
-    /// The service's Mesos role.
     pub role: RoleFacts,
-    /// The pods with slow disks, each with the milliseconds of a WAL fsync.
+    /// The pods with slow disks, each with its average WAL fsync duration in milliseconds.
     pub slow_disks: Vec<(SlotName, u64)>,
     /// The known data bugs of the etcd versions that members run.
     pub etcd_bugs: Vec<EtcdBugs>,
-    /// What undoes a failed update to the current target, if `update cancel` cannot.
+    /// How to undo a failed update to the current target. `None` if `update cancel` can do it.
     pub manual_rollback: Option<ManualRollback>,
 }
 
-/// The facts of the active scheduler's process.
+/// Facts about the active scheduler's process.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessFacts {
-    /// How messages name this scheduler, with its host.
+    /// The name of this scheduler in messages, which includes its host.
     pub name: String,
-    /// Its release.
+    /// The release version of this scheduler.
     pub version: &'static str,
-    /// Whether Marathon runs it.
+    /// Whether the scheduler runs on DC/OS, under Marathon.
     pub is_on_dcos: bool,
-    /// Whether the next scheduler starts without the files of this one.
+    /// Whether the scheduler's files are in a sandbox that the next scheduler will not have.
     pub has_temporary_sandbox: bool,
-    /// Its options file and its binary, if they have changed since its start.
+    /// The scheduler's options file and binary, if they have changed on disk since it started.
     pub changed_files: Vec<String>,
     /// The background tasks that have ended unexpectedly, and are being restarted.
     pub crashed_tasks: BTreeSet<&'static str>,
-    /// It is set while only this process still has the state.
+    /// Set while the state file is deleted or replaced, so that only this process still has the
+    /// state.
     pub deleted_state: Option<DeletedState>,
 }
 
-/// The name of the background task without which the scheduler sees no member.
+/// The name of the background task that probes the members. Without it, the scheduler sees no
+/// member.
 pub const PROBER_TASK: &str = "prober";
 
 /// A state file that was deleted or replaced while the scheduler has it open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedState {
-    /// Where the file was.
     pub path: PathBuf,
-    /// The shell command that copies the process's open files back.
+    /// The shell command that recovers the deleted files from the process's open file descriptors.
     pub rescue_command: String,
 }
 
-/// Who can reach the API and the state.
+/// Facts about who can access the scheduler's API and persisted state.
 #[derive(Clone, Debug, Default)]
 pub struct AccessFacts {
     /// Whether the API needs no token.
     pub is_api_open: bool,
-    /// Why tokens are not checked, if DC/OS lets every one pass.
+    /// If DC/OS accepts every API token, the warning that explains why tokens are not checked.
     pub unchecked_tokens: Option<String>,
     /// Whether the ACLs in ZooKeeper let anyone change the state.
     pub is_state_world_writable: bool,
     /// The other ZooKeeper users with rights on the state.
     pub other_state_users: BTreeSet<String>,
-    /// Whether `scheduler.client_ca` has a CA of etcd's clients, or the issuer of one.
+    /// Whether `scheduler.client_ca` contains a CA of etcd's clients, or the issuer of such a CA.
     pub shares_client_ca: bool,
     /// The etcd users whose names are the common names of members' certificates.
     pub users_of_members: BTreeSet<String>,
 }
 
-/// Why a credential file is not used as it is.
+/// A problem with one of the scheduler's credential files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CredentialProblem {
-    /// The previous content stays in force. The reason names the file and its option.
+    /// The file cannot be used, so its previous content stays in effect. The message names the file
+    /// and its option.
     Unusable(String),
     /// A standby lacks the newest secret of a file, so the old one is still needed.
     StandbyLacksSecret {
@@ -131,20 +131,17 @@ pub enum CredentialProblem {
         /// The option that names the file.
         option: String,
     },
-    /// The file of the active scheduler is older than one that was in use.
     Outdated(OutdatedFile),
 }
 
-/// A credential file of the active scheduler that is older than one that was in use.
+/// A credential file of the active scheduler that is older than a version which was already in use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutdatedFile {
     /// The option that names the file.
     pub option: String,
-    /// Where the file is.
     pub path: PathBuf,
-    /// How messages name the scheduler.
+    /// The name of the scheduler in messages.
     pub scheduler: String,
-    /// What is outdated in it.
     pub content: OutdatedContent,
 }
 
@@ -182,51 +179,50 @@ pub enum Expiry {
     Soon { name: String, days: u64 },
 }
 
-/// A CA that has to be replaced.
+/// A CA that has expired or expires soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringCa {
-    /// When it expires.
     pub expiry: Expiry,
-    /// Who can make its successor.
     pub owner: CaOwner,
 }
 
-/// Who has made a CA.
+/// Who has created a CA, and so has to provide its successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaOwner {
-    /// The scheduler has generated it.
+    /// The scheduler has generated the CA.
     Scheduler,
-    /// The options name its files.
+    /// An operator has provided the CA's files in the options.
     Operator,
-    /// It is the CA of DC/OS.
+    /// The CA is that of the DC/OS cluster.
     Dcos,
 }
 
-/// A certificate of the API that has to be replaced.
+/// A certificate of the scheduler's API that has expired or expires soon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiringApiCertificate {
-    /// When it expires.
     pub expiry: Expiry,
     /// The file that `scheduler.tls_certificate` names.
     pub file: String,
 }
 
-/// What a standby has reported of itself.
+/// What a standby scheduler has reported about itself.
 #[derive(Clone, Debug, Default)]
 pub struct StandbyFacts {
-    /// Its URL or name.
+    /// The standby's URL or name.
     pub label: String,
-    /// Its release. It is `None` until the standby has validated its setup.
+    /// The standby's release version. `None` until it has validated its setup.
     pub version: Option<String>,
-    /// Why it could not take over.
+    /// The reasons why the standby could not take over.
     pub problems: Vec<String>,
-    /// Whether one of its problems is a backup store that fails, perhaps for everyone.
+    /// Whether one of the standby's problems is a failing backup store, which may be failing for
+    /// all schedulers.
     pub is_store_failing: bool,
-    /// What its takeover would change.
+    /// What would change if the standby took over.
     pub differences: Vec<String>,
-    /// Its options file and its binary, if they have changed since its start.
+    /// The standby's options file and binary, if they have changed on disk since it started.
     pub changed_files: Vec<String>,
-    /// The options whose files differ from the active scheduler's, although it could take over.
+    /// The options whose secret files differ from the active scheduler's, without preventing a
+    /// takeover.
     pub other_secrets: Vec<String>,
 }
 
@@ -235,32 +231,32 @@ pub struct StandbyFacts {
 pub struct BackupStoreFacts {
     /// The age of the newest backup, if there is one.
     pub newest_age: Option<Duration>,
-    /// Whether backups are still arriving from the sandbox of an earlier scheduler.
+    /// Whether backups are still being copied from the sandbox of an earlier scheduler.
     pub is_fetching: bool,
-    /// Whether the backup that was verified last could be restored.
+    /// Whether the last verified backup could be restored. `None` if no backup has been verified.
     pub last_verification: Option<bool>,
-    /// The warnings of the catalog, which `backup list` shows too.
+    /// The warnings of the backup catalog, which `backup list` also shows.
     pub warnings: Vec<BackupWarning>,
-    /// Which backups are from a time without an encryption key.
+    /// A message about the backups that were taken before an encryption key was set, if there are
+    /// any.
     pub unencrypted: Option<String>,
-    /// The ID of a safety backup with writes that a recovery has left behind, until its keys have been restored.
+    /// The ID of a safety backup with writes that the recovered cluster lacks. `None` once its keys
+    /// have been restored.
     pub newer_safety_backup: Option<String>,
-    /// Whether `migrate` has begun to replace the data, and has not ended with an equal copy.
+    /// Whether `migrate` has begun to replace the data, and has not finished with a copy that
+    /// equals the source.
     pub is_migration_incomplete: bool,
     /// Why the members' data could not be compared.
     pub comparison_error: Option<String>,
-    /// The prefix restore that runs or has failed.
+    /// The prefix restore that is running or has failed.
     pub prefix_restore: Option<PrefixRestoreFacts>,
     /// The jobs that have passed their deadlines.
     pub overdue_jobs: Vec<OverdueBackupJob>,
 }
 
-/// A warning of the backup catalog.
 #[derive(Clone, Debug)]
 pub struct BackupWarning {
-    /// What it means for the operator.
     pub kind: BackupWarningKind,
-    /// The catalog's sentence.
     pub text: String,
 }
 
@@ -269,81 +265,83 @@ pub struct BackupWarning {
 pub enum BackupWarningKind {
     /// Backups fail, and a new one is needed once the cause is fixed.
     Failure,
-    /// Backups fail, and the catalog's sentence says what to do.
+    /// Backups fail, and the warning's text already says what to do.
     FailureWithAdvice,
-    /// Older backups are in an earlier store.
+    /// The backup store has changed, and older backups are still in the previous store.
     StoreChanged,
-    /// Backups are still taken.
+    /// There is a problem, but backups are still being taken.
     Trouble,
 }
 
-/// A prefix restore. It has no key or prefix, since everyone who may read the status sees it.
+/// The progress of a prefix restore. It contains no key or prefix, because everyone who may read
+/// the status sees it.
 #[derive(Clone, Debug)]
 pub struct PrefixRestoreFacts {
-    /// The ID of its backup.
+    /// The ID of the backup that is being restored.
     pub backup: String,
-    /// Its state, as `partial-restore status` says it.
+    /// The state of the restore, as `partial-restore status` shows it.
     pub state: String,
-    /// The numbers of its keys, as that command says them.
+    /// The key counts of the restore, as `partial-restore status` shows them.
     pub progress: String,
 }
 
-/// A job of the backup service that has made no progress since its deadline.
+/// A job of the backup service that has made no progress for longer than its deadline.
 #[derive(Clone, Debug)]
 pub struct OverdueBackupJob {
-    /// What the job does.
+    /// A description of the job, for operators.
     pub work: String,
-    /// What cancels it.
     pub cancellation: JobCancellation,
-    /// It has made no progress for at least this long.
+    /// The job has made no progress for at least this long.
     pub deadline: Duration,
-    /// It is abandoned after this time.
+    /// The time after which the backup service abandons the job.
     pub limit: Duration,
 }
 
-/// What cancels a job of the backup service.
+/// How an operator can cancel a job of the backup service.
 #[derive(Clone, Debug)]
 pub enum JobCancellation {
-    /// The deletion of the backup with this ID.
+    /// Delete the backup with this ID.
     DeleteBackup(String),
-    /// A stop of the plan `restore`.
+    /// Stop the plan `restore`.
     StopRestore,
-    /// A stop of the prefix restore.
     StopPrefixRestore,
-    /// A new backup, or a change of the backup options.
+    /// Create a new backup, or change a backup option.
     Reconfigure,
 }
 
-/// What a rebuild from the backup store would need.
+/// Facts about whether the service could be rebuilt from the backup store.
 #[derive(Clone, Debug, Default)]
 pub struct RebuildFacts {
-    /// Whether the operator has provided the key that encrypts the copies of the state.
+    /// Whether the operator has provided the key that encrypts the copies of the persisted state in
+    /// the backup store.
     pub has_key: bool,
     /// Why the backup store may lack the current CAs and options.
     pub copy_failure: Option<String>,
-    /// The options whose files have changed since the operator copied them.
+    /// The options whose files have changed since the operator copied them off the host.
     pub changed_files: Vec<String>,
-    /// Whether only the state knows where its copies are.
+    /// Whether the `backup.store` or `backup.credentials` in use differ from the options file, so
+    /// that only the persisted state knows where its copies are.
     pub is_store_overridden: bool,
 }
 
-/// The quota of the service's role, and who shares that role. Both are empty where Mesos does not show them.
+/// The quota of the service's Mesos role, and the frameworks that share the role. Each field is
+/// empty if Mesos does not show it.
 #[derive(Clone, Debug, Default)]
 pub struct RoleFacts {
-    /// What the quotas of the role and of those above it leave.
+    /// The unused quota of the role and of its ancestor roles.
     pub headroom: Vec<Headroom>,
-    /// The names of other frameworks, by their IDs.
+    /// The names of the other frameworks in the role, by framework ID.
     pub neighbours: BTreeMap<String, String>,
 }
 
-/// What a quota leaves of one resource.
+/// The unused part of a role's quota for one resource.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Headroom {
     /// The role that has the quota.
     pub role: String,
     /// The resource's name in Mesos.
     pub resource: String,
-    /// The amount, in CPUs or megabytes.
+    /// The unused amount, in CPUs or megabytes.
     pub left: f64,
 }
 
@@ -361,12 +359,14 @@ pub struct EtcdBugs {
 /// How an operator undoes a failed update that `update cancel` cannot undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ManualRollback {
-    /// The operator has to set these options, which name the previous etcd.
+    /// The operator has to set these options, which select the previous etcd release.
     SetEtcd(Vec<(String, String)>),
-    /// The binaries came with a package version of DC/OS, which no request can undo.
+    /// The new binaries came with a DC/OS package version, so the operator has to return to the
+    /// previous package.
     RestorePackage,
-    /// The binaries came with a scheduler's start, which no request can undo.
+    /// The new binaries came with a restart of the scheduler, so the operator has to put the
+    /// previous ones back on its host.
     RestoreBinaries,
-    /// No other options are known that the members ran.
+    /// No earlier options are known that the members have run with.
     Unknown,
 }

@@ -1,7 +1,8 @@
 //! The health of the members, as operators see it.
 //!
-//! The event loop makes no pass while it waits for its store or is suspended. Its last assessment would then call
-//! members healthy that may have failed long ago, so each answer expires when the status is computed.
+//! The event loop runs no planner pass while it waits for the state store or is suspended. Its last
+//! assessment would then show members as healthy that may have failed long ago. So the age of each
+//! probe response is checked again when the status is computed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,30 +16,29 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::member_status::{Gap, MemberStatus};
 
-/// What is said of a member whose last answer has expired since the last pass.
+/// The text shown for a member whose last probe response has expired since the last planner pass.
 pub(super) const NOT_CHECKED: &str = "has not been checked lately";
 
-/// What is known of the members now.
+/// The current health of the members and of their quorum.
 #[derive(Clone, Debug)]
 pub struct Health {
-    /// The status of each pod's member.
     pub members: BTreeMap<SlotName, MemberStatus>,
-    /// The committed entries that each answering member has not applied.
+    /// For each responding member, the number of committed entries that it has not applied yet.
     pub lag: BTreeMap<SlotName, u64>,
-    /// The pods whose members were just seen to be voters in good health.
+    /// The pods whose members were recently seen to be healthy voters.
     pub healthy: BTreeSet<SlotName>,
-    /// How well it is known whether each voter serves clients.
+    /// For each voter, what is known about whether it serves clients.
     pub serving: BTreeMap<SlotName, Serving>,
-    /// How many more voters may fail.
+    /// How many more voter failures the cluster tolerates.
     pub tolerated_failures: usize,
-    /// The member that leads, as far as members say.
+    /// The current leader, as the members report it.
     pub leader: Option<MemberId>,
-    /// The members without a pod that all healthy voters are connected to.
+    /// The manually added members (those without a pod) to which all healthy voters are connected.
     pub connected_unmanaged: BTreeSet<MemberId>,
 }
 
 impl Health {
-    /// `age` is the time since the model's last pass.
+    /// Computes the members' health. `age` is the time since the last planner pass.
     pub(super) fn of(model: &Assessment<'_>, age: Duration) -> Self {
         let unmanaged = model.state.unmanaged().iter();
         let connected = unmanaged.filter(|member| tolerance::is_connected(model, member));
@@ -86,7 +86,8 @@ impl Health {
     }
 }
 
-/// The pods whose answers counted in the model's last pass, and no longer do at this age of that pass.
+/// Returns the pods whose probe responses were still valid in the last planner pass, but have
+/// expired now that the pass is `age` old.
 pub fn expired(model: &Model, age: Duration) -> impl Iterator<Item = SlotName> {
     model.pods().filter(move |pod| {
         AnswerAge::of(model, *pod).is_some_and(|answer| answer.has_expired_after(age))

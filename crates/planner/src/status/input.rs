@@ -1,4 +1,4 @@
-//! What every check reads.
+//! The input that all status checks share.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,8 @@ use crate::waiting::WaitingReason;
 pub(super) struct Input<'a> {
     pub(super) model: &'a Assessment<'a>,
     pub(super) facts: &'a SchedulerFacts,
-    /// The pods' waiting reasons, as operators read them.
+    /// The pods' waiting reasons as operators see them, including any operation that blocks the
+    /// pod.
     pub(super) waiting: &'a BTreeMap<SlotName, WaitingReason>,
     pub(super) plans: &'a [PlanView],
     pub(super) control: Control,
@@ -23,12 +24,15 @@ pub(super) struct Input<'a> {
     pub(super) trouble: Option<HostTrouble>,
 }
 
-/// How far the scheduler is in control of the members. It decides which checks would tell the truth.
+/// To what extent the scheduler controls the members. This decides which status checks give valid
+/// results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Control {
-    /// The state may be an older copy. Advice that follows from it could destroy the current data.
+    /// The persisted state may be an outdated copy. Advice based on it could destroy the current
+    /// data.
     OutdatedState,
-    /// Members with a quorum are not adopted yet. The state lacks their IDs, so checks would take them for failed.
+    /// Members with a quorum were found, but are not adopted yet. The persisted state lacks their
+    /// IDs, so checks would mistake them for failed.
     AdoptionHeld,
     /// The scheduler has no state and has found an earlier service, whose members it does not probe.
     EarlierService,

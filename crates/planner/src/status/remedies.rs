@@ -1,4 +1,4 @@
-//! Remedies that several checks give, and the commands that their actions stand for.
+//! Remedies that several checks share, and the mapping from their actions to planner commands.
 
 pub(super) mod hosts;
 pub(super) mod recovery;
@@ -11,7 +11,8 @@ use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::plan_command::PlanVerb;
 use crate::model::state::NewPlace;
 
-/// The command that the planner gets for an action, if it is one of the planner's.
+/// Returns the planner command that carries out `action`, or `None` if the planner does not handle
+/// that action.
 #[must_use]
 pub fn command_for(action: &Action) -> Option<Command> {
     Some(match action {

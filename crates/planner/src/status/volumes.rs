@@ -1,4 +1,5 @@
-//! The table of volumes as operators see it: each row with the release guard's answer.
+//! The list of volumes that operators see: each volume with the release guard's decision on whether
+//! it may be destroyed.
 
 use std::collections::BTreeSet;
 
@@ -16,43 +17,46 @@ use crate::model::state::{
 };
 use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 
-/// One volume of the service.
+/// One volume of the service, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// What the state has of it.
+    /// The volume's record in the persisted state.
     pub volume: Volume,
-    /// The slot that has it. `None` if its pod has left it.
+    /// The slot that uses the volume. `None` if its pod has left it.
     pub slot: Option<SlotName>,
-    /// All data that is known to be on it, the newest last.
+    /// All data copies that are known to be on the volume, newest last.
     pub copies: Vec<ShownCopy>,
-    /// Whether it may have more.
+    /// Whether the volume may hold more data than `copies` lists.
     pub is_unread: bool,
-    /// How far `backup create --retained` is.
+    /// The progress of saving the volume with `backup create --retained`.
     pub state: VolumeState,
-    /// What that save waits for, or why it has failed.
+    /// What `backup create --retained` is waiting for, or why it has failed.
     pub detail: Option<String>,
-    /// Whether the release guard would let it go now, given a proof of its backups.
+    /// Whether the release guard would allow destroying the volume now, assuming that a listing of
+    /// the store confirms its backups.
     pub is_deletable: bool,
-    /// Whether Mesos has been told to destroy it. The row stays in the state until offers confirm that.
+    /// Whether the scheduler has asked Mesos to destroy the volume. The volume stays in the
+    /// persisted state until offers confirm the destruction.
     pub is_destroyed: bool,
-    /// Why it stays, or when it goes.
+    /// A sentence for operators that says why the volume is kept, or when it will be deleted.
     pub outlook: &'static str,
-    /// How an operator releases it.
+    /// The command with which an operator can release the volume, if one is needed and possible.
     pub release: Option<Remedy>,
 }
 
-/// The data of one member, with the custody that holds now.
+/// One member's data on a volume, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownCopy {
-    /// `None` if it is not known.
+    /// The cluster that the data belongs to, or `None` if that is not known.
     pub cluster_id: Option<ClusterId>,
-    /// Its last Raft entry, once an executor has reported that.
+    /// The last Raft entry of the data, once an executor has reported it.
     pub last_entry: Option<LogPosition>,
-    /// `None` for the data of the slot's current member.
+    /// What else currently has the writes of this data, such as a backup or the voters. `None` for
+    /// the data of the slot's current member.
     pub custody: Option<Custody>,
 }
 
-/// All volumes: those of the slots, and then those that pods have left, the oldest first.
+/// Returns all volumes: those of the slots, followed by those that pods have left, oldest first.
 #[must_use]
 pub fn rows(model: &Model) -> Vec<Row> {
     let row = |volume: &Volume| {
@@ -60,12 +64,14 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
         let is_deletable = matches!(hold(model, volume), None | Some(Hold::Unproved));
-        // The command also gives up a volume that its agent no longer offers.
+        // The release command is also shown for a volume that its agent no longer offers, because
+        // it gives up such a volume too.
         let is_absent = volume
             .departure()
             .is_some_and(|departure| departure.absent_since.is_some());
         let copies = copies(model, volume);
-        // A reader that has found nothing may have seen a disk that is not mounted.
+        // An empty result does not count as read, because the reader task may have seen an
+        // unmounted disk.
         let is_read = model.inventory.has_read(volume.id()) && !copies.is_empty();
         Row {
             volume: volume.clone(),
@@ -89,8 +95,8 @@ pub fn rows(model: &Model) -> Vec<Row> {
     model.state.volumes().map(row).collect()
 }
 
-/// Whether Mesos has been told to destroy a volume, and has not offered it since. An agent that is away may not have got
-/// that request.
+/// Whether the scheduler has asked Mesos to destroy the volume, and Mesos has not offered it since.
+/// Returns `false` while its agent is away, because the agent may not have received the request.
 pub(crate) fn is_destroyed(model: &Model, volume: &Volume) -> bool {
     model.inventory.destroyed.contains(volume.id())
         && save::is_agent_listed(model, volume)
@@ -119,7 +125,9 @@ fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
     copies
 }
 
-/// The table has no copy for the data directory of a member, until a restore stops that or a reader lists it.
+/// Returns an entry for the data directory of the volume's current or last member. The persisted
+/// state records no copy for that directory until a restore stops the member or a reader task lists
+/// the volume.
 fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
     let state = &model.state;
     if let Some(name) = state.slot_with(volume.id()) {
@@ -182,7 +190,8 @@ fn hold(model: &Model, volume: &Volume) -> Option<Hold> {
     release_guard::permit(Subject::Volume(volume), &backups, &voters).err()
 }
 
-/// Why the executor of a slot is not told to delete each copy on its volume. `None` stands for a copy that may go.
+/// Returns, for each data copy on a slot's volume, why the release guard keeps it. An entry is
+/// `None` if the copy may be deleted.
 fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<Hold>> {
     let hold = |copy| {
         let voters = Voters::of(&model.state, quorum::is_confirmed(model));
@@ -192,7 +201,8 @@ fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<Hold>> {
     volume.contents().copies.iter().map(hold).collect()
 }
 
-/// Why a slot's volume keeps replaced data, if the backup store is the cause.
+/// Returns a sentence that explains why a slot's volume keeps replaced data, if the backup store is
+/// the cause.
 pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static str> {
     let holds = holds_of_copies(model, volume);
     if holds.contains(&Some(Hold::BackupUnconfirmed)) {
@@ -221,7 +231,7 @@ fn outlook_in_slot(model: &Model, volume: &Volume) -> &'static str {
     }
 }
 
-/// Why a volume stays, or when it goes.
+/// Returns a sentence for operators that says why a volume is kept, or when it will be deleted.
 pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
     let Some(departure) = volume.departure() else {
         return outlook_in_slot(model, volume);

@@ -1,4 +1,5 @@
-//! Why an earlier service is not taken over, and what an operator can do about it.
+//! The messages that explain why an earlier service is not adopted, and what an operator can do
+//! about it.
 
 use std::fmt;
 
@@ -150,7 +151,8 @@ impl NotAdopted {
     }
 }
 
-/// What [`NotAdopted::NoAuthorities`] means once `state restore` has succeeded.
+/// Returns the cause and remedies that replace those of [`NotAdopted::NoAuthorities`] once `state
+/// restore` has restored the CAs and the members still do not respond.
 pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<Remedy>) {
     let cause = "the CAs are restored, but no member answers, although Mesos lists most of them as running. They \
                  may have lost their quorum, or use a CA from after the restored copy";
@@ -168,12 +170,13 @@ pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<
     (cause.to_owned(), remedies)
 }
 
-/// A state that seems lost may only be at another path, and setting that back costs nothing.
+/// Advises reverting `scheduler.zookeeper`. A persisted state that seems lost may only be at
+/// another path, and reverting the path costs nothing.
 fn restore_state_location() -> Remedy {
     Remedy::manual("If scheduler.zookeeper has changed, set it back")
 }
 
-/// The command that ends a framework with its tasks.
+/// Returns the shell command that tears down a Mesos framework and its tasks.
 fn teardown(id: &str) -> Action {
     Action::Shell {
         command: format!("curl -d frameworkId={id} http://MASTER:5050/master/teardown"),

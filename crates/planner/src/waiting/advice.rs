@@ -1,4 +1,4 @@
-//! The cause and the remedies of the waiting reasons whose text has both.
+//! The causes and remedies of those waiting reasons that come with advice.
 
 use etcd_conditions::{
     Action, PlanCommand, Pod, Precondition, Remedy, Report, explanation,
@@ -17,7 +17,8 @@ impl WaitingReason {
         let (cause, remedies) = self.cause_and_remedies();
         let text = explanation(&cause, &remedies);
         match self {
-            // Only the scheduler knows the previous options, and it corrects only the conditions.
+            // The advice to roll back may be wrong here. Only the scheduler knows the previous
+            // options, and it corrects the advice only in the conditions of `status`.
             WaitingReason::UpdateFailed { .. } => {
                 format!("{text}, or what `status` advises instead")
             }
@@ -25,12 +26,14 @@ impl WaitingReason {
         }
     }
 
-    /// A reason without advice of its own has its whole text as the cause.
+    /// Splits the waiting reason into its cause and its remedies. A reason without advice returns
+    /// its whole text as the cause.
     pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
         match self {
             WaitingReason::NotAdopted { why } => {
                 let (cause, remedies) = why.cause_and_remedies();
-                // What the master hides may be a service, or nothing.
+                // Omit the introduction if no earlier service is known to exist. What the master
+                // hides may be a service, or nothing at all.
                 let introduction = match why {
                     NotAdopted::Hidden { .. } | NotAdopted::StateCopyFound | NotAdopted::StateCopiesUnreadable(_) => "",
                     _ => "an earlier service of this name is not taken over yet: ",
@@ -149,7 +152,8 @@ impl WaitingReason {
     }
 }
 
-/// The first remedy adds every missing protection in one update.
+/// Returns the cause and remedies for a bootstrap that is refused because protections are missing.
+/// The first remedy adds all of them in one update.
 fn unprotected(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
     const OPEN: &str = "everyone who reaches the agents could read and delete all keys";
     let (mut causes, mut settings, mut alternative) = (Vec::new(), Vec::new(), None);
@@ -197,7 +201,8 @@ fn unprotected(missing: &[MissingProtection]) -> (String, Vec<Remedy>) {
     (cause, [protect].into_iter().chain(alternative).collect())
 }
 
-/// An executor's read proves a quorum. It does not prove that a client can connect.
+/// Returns the cause and remedies for members that do not respond to the scheduler. `has_quorum`
+/// comes from an executor's read, which proves a quorum but not that clients can connect.
 fn shut_out(has_quorum: bool, members: &str) -> (String, Vec<Remedy>) {
     let check = |introduction: &str| {
         let text = format!(
@@ -274,7 +279,8 @@ fn uninstalled(left_behind: &[Hostname]) -> (String, Vec<Remedy>) {
     ("the service was uninstalled".to_owned(), remedies)
 }
 
-/// A leaving member's task has the same name as its successor's, so the command names the task by its ID.
+/// Returns the cause and remedies for a paused pod. The command to enter the pod uses the task ID,
+/// because a leaving member's task has the same name as its successor's.
 fn paused(pod: SlotName, by: &Initiator, task: Option<&TaskId>) -> (String, Vec<Remedy>) {
     let enter = task.map(|task| {
         let command = format!("dcos task exec -it {} bash", task.0);
@@ -329,7 +335,8 @@ fn too_little_memory(shortage: MemoryShortage) -> (String, Vec<Remedy>) {
     (cause, vec![Remedy::command("Run", raise)])
 }
 
-/// Lists members with the errors of their probes. Neighbours with the same error share it.
+/// Formats a list of members with the errors of their probes. Consecutive members with the same
+/// error are grouped.
 pub(crate) fn group_by_error(silent: &[(SlotName, String)]) -> String {
     let groups = silent
         .chunk_by(|(_, one), (_, other)| one == other)

@@ -1,5 +1,5 @@
-//! What a procedure waits for, or why it has given up: the second half of many waiting reasons, and the text of
-//! failures that the state keeps.
+//! What a procedure is waiting for, or why it has given up. These texts complete many waiting
+//! reasons, and describe the failures that the persisted state records.
 
 use etcd_conditions::Action;
 use etcd_launch::{EtcdVersion, MemberId, SlotName};
@@ -10,11 +10,11 @@ use crate::model::alarm::Alarm;
 use crate::model::member_status::{MemberStatus, Symptom};
 use crate::model::offer::Megabytes;
 
-/// One cause. Where an operator can help, it names the command.
+/// The cause of a wait or a failure. If an operator can help, its message names the command.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum Cause {
-    // A member has to be somewhere first.
+    // A member has to reach a certain state first.
     #[error("waiting for {0} to be healthy")]
     NotHealthy(SlotName),
     #[error("waiting until {0} has been healthy for 10 s without a break")]
@@ -81,7 +81,7 @@ pub enum Cause {
     #[error("waiting until {busy} has been defragmented")]
     BeingDefragmented { busy: SlotName },
 
-    // The member list.
+    // Membership changes and the member list.
     #[error("waiting for the member list to show the last change")]
     ChangeNotShown,
     #[error("waiting for the current member list")]
@@ -149,7 +149,7 @@ pub enum Cause {
     #[error("{count} launches failed in a row: {last}")]
     LaunchesKeepFailing { count: u32, last: String },
 
-    // Another version of etcd.
+    // Upgrades and downgrades of etcd.
     #[error("taking a snapshot of all data")]
     TakingSnapshot,
     #[error("asking etcd to {0}")]
@@ -181,7 +181,7 @@ pub enum Cause {
     #[error("the snapshot of all data failed, and is tried again: {why}")]
     SnapshotFailed { why: String },
 
-    // Databases.
+    // Database maintenance and corruption.
     #[error("compacting old revisions")]
     Compacting,
     #[error(
@@ -230,7 +230,7 @@ pub enum Cause {
     #[error("etcd reports corrupt data of member {member_id}")]
     CorruptMember { member_id: MemberId },
 
-    // A reservation is lost, or was left.
+    // A reservation was lost or given up.
     #[error("the pod's reservation is gone")]
     PlaceGone,
     #[error("the pod keeps its old member")]
@@ -267,7 +267,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The pod that is waited for.
+    /// Returns the pod that this cause is waiting for, if any.
     pub(crate) fn awaited_pod(&self) -> Option<SlotName> {
         match *self {
             Cause::NotHealthy(pod)

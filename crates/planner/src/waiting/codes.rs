@@ -1,16 +1,15 @@
-//! The row that each waiting reason has in the table of conditions.
+//! Maps each waiting reason to its condition code.
 
 use etcd_conditions::Code;
 
 use super::WaitingReason;
 
 impl WaitingReason {
-    /// The name of its code, for metrics and JSON.
+    /// Returns the name of the reason's condition code, for metrics and JSON.
     pub fn code(&self) -> &'static str {
         self.condition_code().name()
     }
 
-    /// Its row in the table of conditions.
     pub fn condition_code(&self) -> Code {
         match self {
             Self::BehindOperation { reason, .. } => reason.condition_code(),

@@ -1,4 +1,5 @@
-//! The facts inside waiting reasons that have several forms, with their sentences.
+//! Types that waiting reasons embed to give details, such as the progress of a launch or a restore,
+//! with their messages.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use thiserror::Error;
 use super::listed;
 use crate::model::offer::Megabytes;
 
-/// How far a member's launch has come.
+/// The step that a member's launch has reached.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum LaunchStep {
@@ -28,7 +29,7 @@ pub enum LaunchStep {
     AwaitingService,
 }
 
-/// What a restore does while the members still serve.
+/// The preparation that a restore is doing while the members still serve.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum RestoreStep {
@@ -47,12 +48,12 @@ pub enum RestoreStep {
     CheckingMembers,
 }
 
-/// How far each executor is with preparing the data of a restore.
+/// The progress of each executor in preparing the data for a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StagingProgress {
-    /// The size of the backup.
+    /// The size of the backup that is being restored.
     pub megabytes: u64,
-    /// Each pod's job has no state until its executor has reported one.
+    /// The state of each pod's staging job. `None` until the pod's executor has reported a state.
     pub jobs: Vec<(SlotName, Option<JobState>)>,
 }
 
@@ -77,7 +78,7 @@ impl fmt::Display for StagingProgress {
     }
 }
 
-/// How far the safety backup of a restore has come.
+/// The progress of a restore's safety backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum SaveProgress {
@@ -91,17 +92,17 @@ pub enum SaveProgress {
     Storing,
 }
 
-/// How the scheduler's clock relates to that of a member's host. It reads as "70 days ahead of".
+/// The offset of the scheduler's clock from the clock of a member's host. It is displayed like "70
+/// days ahead of".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockSkew {
-    /// The difference between the two clocks.
     pub difference: Duration,
     /// Whether the scheduler's clock shows the later time.
     pub is_ahead: bool,
 }
 
 impl ClockSkew {
-    /// Whether two hosts differ from the scheduler by the same amount, at the precision of the sentence.
+    /// Whether two skews are equal after rounding to the precision with which they are displayed.
     pub(crate) fn is_like(self, other: ClockSkew) -> bool {
         self.is_ahead == other.is_ahead && self.rounded() == other.rounded()
     }
@@ -135,7 +136,7 @@ pub struct LinkFailure {
     pub peer_url: String,
     /// The error that the connecting etcd logs.
     pub error: String,
-    /// The last connection that the other etcd has rejected, from its log.
+    /// The last connection that the destination's etcd has rejected, according to its log.
     pub rejected: Option<String>,
 }
 
@@ -161,7 +162,7 @@ impl fmt::Display for LinkFailure {
 pub struct MemoryShortage {
     /// The memory that the replay of the WAL needs, if the executor has computed it.
     pub needed: Option<Megabytes>,
-    /// The limit of the container.
+    /// The memory limit of the container.
     pub limit: Megabytes,
     /// A value for `node.mem` with which the next launch should succeed.
     pub enough: Megabytes,

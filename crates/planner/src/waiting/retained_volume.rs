@@ -1,4 +1,5 @@
-//! A former volume that waits for a save or for an operator's release.
+//! The waiting reason for a retained volume, which waits to be backed up or to be released by an
+//! operator.
 
 use std::fmt;
 
@@ -12,32 +13,29 @@ use crate::model::state::VolumeBackup;
 /// A volume that its member has left, and what an operator can do with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainedVolume {
-    /// The pod that had the volume.
     pub pod: SlotName,
-    /// The agent that has the volume.
     pub host: Hostname,
-    /// What is known of its data.
     pub state: RetainedState,
-    /// It is `None` if no save is needed or possible.
+    /// How an operator can back up the volume. `None` if a backup is not needed or not possible.
     pub save: Option<SaveChoice>,
-    /// It is `None` if an operator cannot release the volume now.
+    /// How an operator can release the volume. `None` if that is not possible now.
     pub release: Option<ReleaseChoice>,
 }
 
 /// What is known of the data on a retained volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RetainedState {
-    /// A save runs, and has come this far.
+    /// The volume is being backed up. The string describes the progress.
     Saving(String),
-    /// A save has failed for this reason.
+    /// Backing up the volume has failed for the given reason.
     SaveFailed(String),
-    /// A save has succeeded.
+    /// The volume has been backed up.
     Saved(SaveResult),
     /// The agent cannot write to the volume, so it cannot delete it either.
     Unwritable,
     /// The volume may have data that is in no backup.
     Unsaved,
-    /// Its pod is wanted again, and has no place yet.
+    /// The volume's pod is part of the target again, but has no reservation yet.
     AwaitsPod,
     /// The member has left the cluster, which has all its writes.
     Redundant {
@@ -46,7 +44,8 @@ pub enum RetainedState {
     },
 }
 
-/// The result of a successful save. It reads as the predicate of a sentence about the volume.
+/// The result of successfully backing up a volume. It is displayed as the predicate of a sentence
+/// about the volume, such as "is empty".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaveResult {
     /// The volume has no data that a client could have written.
@@ -55,29 +54,29 @@ pub enum SaveResult {
     Backups(Vec<VolumeBackup>),
 }
 
-/// What an operator needs to save a volume.
+/// What an operator has to do to back up a retained volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaveChoice {
-    /// The command is enough.
+    /// Running `backup create --retained` is enough.
     Possible,
     /// The cause of the last failure has to be repaired first.
     AfterRepair,
-    /// The agent has to return first.
+    /// The volume's agent has to return first.
     AfterAgentReturns,
 }
 
-/// What the release of a pod's retained volumes would do. One command releases all of them.
+/// What releasing a pod's retained volumes would do. One command releases all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleaseChoice {
-    /// The pod that had the volumes.
     pub pod: SlotName,
-    /// The number of its retained volumes.
+    /// The number of the pod's retained volumes.
     pub volumes: usize,
     /// The agents on which a volume has to be repaired first.
     pub unwritable_on: Vec<Hostname>,
-    /// Whether a volume cannot be saved, so that only a discard deletes it.
+    /// Whether one of the volumes cannot be backed up, so that it can be deleted only by discarding
+    /// its data.
     pub is_unsavable: bool,
-    /// Whether the release saves a volume first.
+    /// Whether the release first backs up one of the volumes.
     pub needs_save: bool,
 }
 
@@ -93,7 +92,8 @@ impl RetainedVolume {
         }
     }
 
-    /// A volume that is only kept has no remedies, since nobody has to act. Its cause names the command instead.
+    /// Returns the cause and remedies for the retained volume. A volume that is already backed up
+    /// gets no remedies, since nobody has to act. Its cause names the release command instead.
     pub(crate) fn cause_and_remedies(&self) -> (String, Vec<Remedy>) {
         let RetainedVolume { pod, host, .. } = self;
         let release = self.release.as_ref().map(ReleaseChoice::remedy);

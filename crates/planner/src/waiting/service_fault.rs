@@ -1,10 +1,11 @@
-//! Faults of the whole service, for whose end all other work waits.
+//! Faults of the whole service, which block all other work until they end.
 
 use etcd_conditions::Code;
 use thiserror::Error;
 
-/// The planner only states the fault. Its cause and its remedies need the whole model, so a check in `status/` has them,
-/// and operators read that check's text in place of these sentences.
+/// A fault of the whole service, as the planner states it. Its cause and remedies depend on the
+/// whole model, so a check in `status/` produces them, and operators read that check's text instead
+/// of these messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the sentence says it")]
 pub enum ServiceFault {

@@ -10,7 +10,8 @@ use crate::model::overrides::PlanName;
 use crate::model::target::{LaunchConfig, Needs};
 use crate::model::time::Timestamp;
 
-/// How a member is being brought to the target. It lasts until the member has proved healthy.
+/// How a member is being updated to the target configuration. An update lasts until the member has
+/// proved healthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Update {
     /// No update is in progress.
@@ -18,40 +19,37 @@ pub enum Update {
     Idle,
     /// The member is restarted on its volume.
     Restarting(UpdateAttempt),
-    /// The pod gets a new member on another reservation. The old one keeps its configuration.
+    /// The pod gets a new member on another reservation. The old member keeps its configuration.
     Moving(UpdateAttempt),
 }
 
 /// When an update began, and what a rollback returns to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateAttempt {
-    /// The start of `service.update_timeout`.
+    /// When `service.update_timeout` began to count.
     pub since: Timestamp,
     /// The slot's generation before the update. Later launches have the new configuration.
     pub generation: PodGeneration,
     /// The last configuration that has proved healthy, if it is known.
     pub previous_config: Option<LaunchConfig>,
-    /// The previous resources, if they change in place.
+    /// The member's resources before the update. `None` unless the update resizes the reservation
+    /// in place.
     pub previous_needs: Option<Needs>,
 }
 
-/// A target that has failed on a pod, and is not tried there again.
+/// Records that a target configuration has failed on a pod, so that it is not tried there again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateFailure {
-    /// The target.
     pub target: TargetId,
-    /// What has failed.
     pub cause: FailureCause,
-    /// The details, for operators.
+    /// The details of the failure, as text for operators.
     pub why: String,
-    /// Which configuration the pod has now.
     pub outcome: FailureOutcome,
 }
 
-/// What has made an update fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureCause {
-    /// The new options or binaries.
+    /// The target's new options or binaries caused the failure.
     Configuration,
     /// No agent can hold the new member. The update continues once one can.
     NoAgent,
@@ -60,14 +58,13 @@ pub enum FailureCause {
 /// Which configuration a pod has after its update has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureOutcome {
-    /// The previous one: the pod returns to it, or has never left it.
+    /// The pod returns to its previous configuration, or has never left it.
     RolledBack,
-    /// The new one.
+    /// The pod stays on the new configuration.
     Halted,
 }
 
 impl UpdateFailure {
-    /// Whether the pod has its previous configuration.
     pub fn is_rolled_back(&self) -> bool {
         self.outcome == FailureOutcome::RolledBack
     }
@@ -86,10 +83,13 @@ impl Update {
     }
 }
 
-/// What an update waits for. A launch or a promotion leads to `Observing` without an input.
+/// The stage of a member's update, derived from its slot. The stage changes to `Observing` without
+/// an `UpdateInput` when the member is launched or promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UpdateStage {
-    /// The member is untouched. If it differs from the target, it waits for its turn, its trial and its resources.
+    /// The update has not touched the member. A member that differs from the target waits until it
+    /// is next in order, the trial run of the new configuration has passed, and its resources are
+    /// reserved.
     Idle,
     /// The member stops, and its next launch has the new configuration and resources.
     Restarting,
@@ -97,37 +97,43 @@ pub(crate) enum UpdateStage {
     Moving,
     /// The pod's voter was launched with the new configuration, and has to prove healthy.
     Observing,
-    /// The current target has failed here. The pod has kept its old configuration, or returns to it.
+    /// The current target has failed on this pod, which has kept its old configuration or is
+    /// returning to it.
     RolledBack,
-    /// The current target has failed here, and the pod stays on the new configuration.
+    /// The current target has failed on this pod, which stays on the new configuration.
     Halted,
 }
 
-/// Proof that a member may be changed. It stands for `TrialPermit`, which this layer cannot import, and must have no
-/// other implementation outside tests.
+/// Proof that an update may change a member. This trait stands in for `TrialPermit`, which the
+/// model layer cannot import, and must have no other implementation outside tests.
 pub(crate) trait UpdatePermit: std::fmt::Debug {}
 
 #[derive(Debug)]
 pub(crate) enum UpdateInput<'a> {
-    /// The member was told to stop, or does not run.
+    /// Restarts the member with a new configuration. The member has been asked to stop, or is not
+    /// running.
     Restart(&'a dyn UpdatePermit, Box<UpdateRestart>),
-    /// The member's replacement is requested.
+    /// Starts an update that replaces the member with a new member on another reservation.
     Move(&'a dyn UpdatePermit, Timestamp),
-    /// The time so far does not count towards `service.update_timeout`.
+    /// Restarts `service.update_timeout` at the given time.
     ResetTimeout(Timestamp),
-    /// The stop or the replacement was taken back before the member was changed.
+    /// Cancels the update, because the stop or the replacement was withdrawn before the member was
+    /// changed.
     Withdraw,
-    /// The member needs no further observation.
+    /// Ends the update, because the member needs no further health observation.
     Finish,
-    /// The member has failed with the configuration of an earlier target, and returns to the one before that.
+    /// Rolls back a member that has failed with the configuration of a superseded target. No
+    /// failure is recorded for the current target.
     RollBackEarlierTarget,
-    /// The target has proved impossible here, and there is nothing to undo.
+    /// Records that the target is impossible on this pod. There is nothing to roll back.
     Reject(FailureCause, String),
-    /// The member has failed with the target's configuration, for this reason.
+    /// Rolls back a member that has failed with the target's configuration, and records the given
+    /// reason.
     RollBack(String),
-    /// The member has failed for this reason, and must not return to its old configuration.
+    /// Records that the member has failed for the given reason, and must not be rolled back to its
+    /// old configuration.
     Halt(String),
-    /// The failure no longer holds the update back.
+    /// Forgets the recorded failure, so that the update can continue.
     ClearFailure,
 }
 
@@ -135,7 +141,8 @@ pub(crate) enum UpdateInput<'a> {
 pub(crate) struct UpdateRestart {
     pub(crate) at: Timestamp,
     pub(crate) launch_config: LaunchConfig,
-    /// The resources that a rollback returns to, if they change.
+    /// The resources that a rollback returns to. `None` if the update does not change the
+    /// resources.
     pub(crate) previous_needs: Option<Needs>,
 }
 
@@ -146,7 +153,8 @@ impl PersistedState {
             .is_forced(PlanName::Update, slot.pod().slot())
     }
 
-    /// The first slot on which this target has failed, unless its step was forced to complete.
+    /// Returns the first slot on which `target` has failed, ignoring slots whose update step an
+    /// operator has forced to complete.
     pub(crate) fn failed_update(
         &self,
         target: &TargetId,
@@ -160,7 +168,7 @@ impl PersistedState {
 }
 
 impl Slot {
-    /// The update in progress.
+    /// Returns the slot's update in progress, if any.
     pub fn updating(&self) -> Option<&UpdateAttempt> {
         match &self.update {
             Update::Idle => None,
@@ -173,7 +181,8 @@ impl Slot {
         matches!(self.update, Update::Moving(_))
     }
 
-    /// The last target that has failed here. It need not be the current one.
+    /// Returns the last update failure of this slot. The failure may belong to an earlier target
+    /// than the current one.
     pub fn update_failure(&self) -> Option<&UpdateFailure> {
         self.update_failure.as_ref()
     }
@@ -200,7 +209,8 @@ impl Slot {
         }
     }
 
-    /// Takes a transition, and returns whether the input applies to the current stage. If not, nothing changes.
+    /// Applies `input` to the slot's update state machine. Returns `false`, and changes nothing, if
+    /// the input is not valid in the current stage.
     pub(crate) fn apply_update(
         &mut self,
         target: &TargetId,
@@ -238,14 +248,16 @@ impl Slot {
                 }
             }
             (Withdraw, Restarting | Moving) => {
-                // A member that was to move has never had the new configuration.
+                // Only a restart has a configuration to undo. A member that was going to move never
+                // received the new configuration.
                 if let Update::Restarting(attempt) = std::mem::take(&mut self.update) {
                     self.launch_config = attempt.previous_config;
                 }
             }
             (Finish, Restarting | Moving | Observing) => self.update = Update::Idle,
             (RollBackEarlierTarget, Moving | Observing) => self.revert_update(),
-            // A rejection is stored at once, but a step that has begun is finished.
+            // The rejection is recorded at once, but an update step that has already begun still
+            // runs to its end.
             (Reject(cause, why), Idle | Restarting | Moving | Observing) => {
                 self.update_failure = failure(cause, why, FailureOutcome::RolledBack);
             }
@@ -265,7 +277,9 @@ impl Slot {
         true
     }
 
-    /// If the last update has not proved healthy, a rollback returns to what came before it.
+    /// Builds the record of a new update attempt. If an earlier update has not proved healthy yet,
+    /// the attempt inherits that update's rollback configuration, so a rollback never returns to an
+    /// unproven one.
     fn next_attempt(&self, since: Timestamp, needs: Option<Needs>) -> UpdateAttempt {
         let (previous_config, previous_needs) = match self.updating() {
             Some(unproven) => {

@@ -1,20 +1,20 @@
-//! What can be read of the state. The scheduler reads it only through these methods.
+//! Read accessors of `PersistedState`. The scheduler reads the state only through these methods.
 
 use super::*;
 
 impl PersistedState {
-    /// The framework's id, from the first subscription.
+    /// The Mesos framework ID. `None` before the first subscription.
     pub fn framework_id(&self) -> Option<&FrameworkId> {
         self.framework_id.as_ref()
     }
 
-    /// The user of the first subscription, which Mesos does not let a framework change.
-    /// Members run as the user of their place.
+    /// The user that the framework first subscribed with, which Mesos does not let a framework
+    /// change. Members run as the user that is recorded with their reservation instead.
     pub fn framework_user(&self) -> Option<&str> {
         self.framework_user.as_deref()
     }
 
-    /// The target that the service is being brought to.
+    /// The ID of the desired configuration.
     pub fn target(&self) -> &TargetId {
         &self.target
     }
@@ -24,22 +24,22 @@ impl PersistedState {
         &self.previous_targets
     }
 
-    /// The cluster, with its newest restore.
+    /// The cluster's identity and lifecycle, including its newest restore.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// The slots of all pods.
     pub fn slots(&self) -> &Slots {
         &self.slots
     }
 
-    /// Agents on which a place could not be reserved recently.
+    /// The agents that placement avoids, because a reservation failed there recently.
     pub fn avoided(&self) -> &BTreeMap<AgentId, AvoidedAgent> {
         &self.avoided
     }
 
-    /// Operators' commands to plans.
+    /// The recorded effects of operators' `plan` commands, such as pauses, approvals and forced
+    /// steps.
     pub fn overrides(&self) -> &Overrides {
         &self.overrides
     }
@@ -49,73 +49,80 @@ impl PersistedState {
         self.rolling_restart.as_ref()
     }
 
-    /// The defragmentation of databases.
+    /// The progress of database maintenance (compaction and defragmentation).
     pub fn maintenance(&self) -> &Maintenance {
         &self.maintenance
     }
 
-    /// The newest snapshot from before an upgrade.
+    /// The newest snapshot that was taken before an etcd upgrade.
     pub fn snapshot(&self) -> Option<&SnapshotTaken> {
         self.snapshot.as_ref()
     }
 
-    /// The next cluster, whose data the current restore is staging.
+    /// The cluster that the current restore will start, while its data is being prepared on the
+    /// volumes.
     pub fn staging(&self) -> Option<&Staging> {
         self.staging.as_ref()
     }
 
-    /// The replaced clusters whose data the slots' volumes still keep, the oldest first.
+    /// The clusters that restores have replaced and whose data is still on the slots' volumes,
+    /// oldest first.
     pub fn replaced(&self) -> &[ReplacedCluster] {
         &self.replaced
     }
 
-    /// The certificate authorities.
+    /// The state of the CAs and of their rotation.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
 
-    /// Whether the scheduler has switched on etcd's own users.
+    /// Whether the scheduler has enabled etcd authentication.
     pub fn is_authentication_enabled(&self) -> bool {
         self.authentication
     }
 
-    /// Whether etcd was asked to switch them, and has not answered yet.
+    /// Whether the scheduler has asked etcd to enable or disable authentication, and has no
+    /// response yet.
     pub fn is_authentication_in_doubt(&self) -> bool {
         self.authentication_in_doubt
     }
 
-    /// Where the password of etcd's user `root` was read.
+    /// The source from which the password of etcd's `root` user was read.
     pub fn root_password_source(&self) -> Option<&str> {
         self.root_password.as_deref()
     }
 
-    /// The removal of the whole service. From then on nothing else is done.
+    /// The state of the uninstall, if one has begun. Once it has, the scheduler does no other work.
     pub fn uninstall(&self) -> Option<&Uninstall> {
         self.uninstall.as_ref()
     }
 
-    /// When the running service was taken over without a state.
+    /// When a scheduler without persisted state took over the running service.
     pub fn adopted(&self) -> Option<Timestamp> {
         self.adopted
     }
 
-    /// The framework that reservations name, if it is another one. Mesos compares labels.
+    /// The framework ID in the labels of the reservations, if it differs from the current framework
+    /// ID. Mesos identifies a reservation by its labels, so operations have to keep using the old
+    /// ID.
     pub fn reserved_as(&self) -> Option<&FrameworkId> {
         self.reserved_as.as_ref()
     }
 
-    /// Reservations of an earlier service that operators were shown. With `service.new_cluster`
-    /// they are freed before the new service begins.
+    /// The leftover reservations of an earlier service that have been shown to operators. If
+    /// `service.new_cluster` is set, they are released before the new service starts.
     pub fn shown_as_left(&self) -> &BTreeSet<ReservationId> {
         &self.shown_as_left
     }
 
-    /// The voters' addresses before members began to move. Clients with a fixed list may know no others.
+    /// The voters' client addresses from before members began to move. Clients with a fixed
+    /// endpoint list may know only these addresses.
     pub fn client_addresses(&self) -> &BTreeSet<String> {
         &self.client_addresses
     }
 
-    /// Members that were added by hand. An etcd that starts without a quorum would not list them again.
+    /// The members that were added to etcd by hand. They are persisted because an etcd that starts
+    /// without a quorum would not list them again.
     pub fn unmanaged(&self) -> &[UnmanagedMember] {
         &self.unmanaged
     }
@@ -129,7 +136,8 @@ impl PersistedState {
         self.unmanaged.iter().filter(|member| member.is_voter)
     }
 
-    /// The slot of an executor. That knows only the name which the slot had at the launch.
+    /// Returns the slot whose executor reports with `name` and `generation`. An executor knows only
+    /// the name that its slot had at launch, and the slot may have been renamed since.
     pub fn slot_of_executor(
         &self,
         name: SlotName,
@@ -139,7 +147,8 @@ impl PersistedState {
         names.find(|name| self.is_current_executor(*name, generation))
     }
 
-    /// Whether anything was ever begun under this state.
+    /// Whether the scheduler has ever created a cluster, launched a member or begun an uninstall
+    /// with this state.
     pub fn has_begun(&self) -> bool {
         self.cluster.phase() != MembersPhase::Absent
             || self.uninstall.is_some()
@@ -152,14 +161,15 @@ impl PersistedState {
         self.adopted.is_some() && !self.has_begun()
     }
 
-    /// Whether the pod runs as it was found, and its options are not known.
+    /// Whether the slot's task was already running when the scheduler adopted the service, so that
+    /// its options are unknown.
     pub fn runs_as_found(&self, slot: &Slot) -> bool {
         let launch = slot.running();
         launch.is_some_and(|launch| self.adopted.is_some_and(|at| launch.issued <= at))
     }
 
-    /// Whether an executor with this generation runs the pod now. That of an executor that was
-    /// found is not known.
+    /// Whether `generation` identifies the slot's current executor. The generation of an adopted
+    /// executor is unknown, so any generation except a reader task's matches in that case.
     pub fn is_current_executor(
         &self,
         index: SlotName,
@@ -172,19 +182,20 @@ impl PersistedState {
             })
     }
 
-    /// Whether initial members may still restore data with a first Raft index.
+    /// Whether the cluster is still forming from restored data that begins at an explicit Raft
+    /// index (`first_raft_index`), so that initial members may still have to restore that data.
     pub fn advances_raft_index(&self) -> bool {
         let attempt = self.cluster.incarnation();
         self.cluster.phase() == MembersPhase::Forming
             && attempt.is_some_and(|it| it.first_raft_index.is_some())
     }
 
-    /// The newest restore or reseed. It may have ended.
+    /// The newest restore or reseed, whether it is in progress or has ended.
     pub fn restore(&self) -> Option<&Restore> {
         self.cluster.restore()
     }
 
-    /// What a cluster that is being restored begins with.
+    /// The source of the data for the newest restore, once that source has been checked.
     pub(crate) fn restore_source(&self) -> Option<&RestoreSource> {
         self.restore()?.source()
     }
@@ -208,22 +219,23 @@ impl PersistedState {
         self.cluster.lifecycle()
     }
 
-    /// Whether a restore, reseed or rollback is in progress.
     pub fn is_restoring(&self) -> bool {
         self.cluster.is_restoring()
     }
 
-    /// Whether the members of an unknown cluster may start or run, also while a restore is staged.
+    /// Whether an adoption is in progress: the cluster's identity is still unknown, and its members
+    /// may start or run. This also holds while a restore is being staged.
     pub(crate) fn is_adopting(&self) -> bool {
         self.cluster.is_formed() && self.cluster.is_unknown()
     }
 
-    /// The cluster that has formed, unless it is still being adopted.
+    /// The ID of the formed cluster. `None` if no cluster has formed, or if it is still being
+    /// adopted.
     pub fn known_cluster(&self) -> Option<ClusterId> {
         self.cluster.id().filter(|_| self.cluster.is_formed())
     }
 
-    /// The ids of a pod's present member, without the cluster's token.
+    /// Returns the cluster ID and member ID of a pod's current member, without the cluster token.
     pub(crate) fn ids_of(&self, pod: SlotName) -> Option<SupersededIdentity> {
         Some(SupersededIdentity {
             cluster_id: self.cluster.reported_id()?,
@@ -231,7 +243,8 @@ impl PersistedState {
         })
     }
 
-    /// The ids of a pod's present member. `None` before it has some.
+    /// Returns the cluster token, cluster ID and member ID of a pod's current member, or `None`
+    /// until all three are known.
     pub fn identity_of(&self, pod: SlotName) -> Option<Identity> {
         let ids = self.ids_of(pod)?;
         Some(Identity {

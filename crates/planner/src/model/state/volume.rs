@@ -1,4 +1,4 @@
-//! One row of the table of volumes: a reservation, its owner and its contents.
+//! The persisted record of one volume: its reservation, its owner and its contents.
 
 use std::collections::BTreeSet;
 
@@ -20,54 +20,54 @@ pub struct Volume {
     pub(super) fault: Option<VolumeFault>,
 }
 
-/// Who has a claim to a volume. Only one without an owner can be destroyed.
+/// Who has a claim to a volume. A volume can be destroyed only if nobody has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
-    /// The member slot that runs on it.
+    /// A member slot is using the volume.
     Slot,
-    /// The pod that has left it.
+    /// The pod has moved off the volume, but still retains it.
     Pod(Departure, Retention),
-    /// Its pod has no use for it any more. An operator may have decided about its data.
+    /// The pod no longer needs the volume. The `Decision` is present if an operator has decided
+    /// what happens to its data.
     Nobody(Departure, Option<Decision>),
 }
 
 /// For how long a pod keeps a volume that it has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Retention {
-    /// Until the cluster is healthy without it.
+    /// The volume is kept until the cluster is healthy without it.
     UntilReplaced,
-    /// Until an operator releases it.
+    /// The volume is kept until an operator releases it.
     UntilReleased,
 }
 
-/// What an operator allows although the voters may lack the volume's writes.
+/// An operator's permission to destroy a volume, even though the current voters may lack some of
+/// its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// It may be destroyed if backups have all its data.
+    /// The volume may be destroyed once backups contain all its data.
     DeleteIfSaved,
-    /// It may be destroyed with whatever it has.
+    /// The volume may be destroyed regardless of its data.
     Discard,
 }
 
-/// How a pod has left a volume, and what offers have shown of it since.
+/// Records when and why a pod left a volume, and what Mesos offers have shown of the volume since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
-    /// When the pod left.
     pub since: Timestamp,
-    /// The reason.
     pub why: String,
-    /// The members that were there. If the pod returns, their data is set aside.
+    /// The members that have used the volume. If the pod returns to it, their data is set aside.
     pub members: BTreeSet<SupersededIdentity>,
-    /// Whether one of them may have acknowledged a write.
+    /// Whether any member on the volume may have acknowledged a write.
     pub had_voter: bool,
     /// Since when offers have shown only a part of the reservation.
     pub partial_since: Option<Timestamp>,
-    /// Since when offers lack it although they should show it. A task that is ending there hides it for a while.
+    /// Since when the reservation has been missing from offers that should contain it. This alone
+    /// does not prove a loss, because a terminating task hides the reservation for a while.
     pub absent_since: Option<Timestamp>,
 }
 
 impl Departure {
-    /// A pod leaves a volume now.
     pub fn new(
         since: Timestamp,
         why: &str,
@@ -86,7 +86,7 @@ impl Departure {
 }
 
 impl Volume {
-    /// The volume of a slot, on which nothing has been set aside.
+    /// Creates the record of a volume that a slot owns and that holds no set-aside data.
     pub fn new(pod: PodIndex, placement: Placement) -> Self {
         Volume {
             pod,
@@ -97,49 +97,48 @@ impl Volume {
         }
     }
 
-    /// A volume that Mesos lists, and that the state knows nothing about.
+    /// Creates the record of a volume that Mesos lists but the persisted state does not know. Its
+    /// contents count as unread.
     pub(crate) fn found(pod: PodIndex, placement: Placement) -> Self {
         let mut volume = Volume::new(pod, placement);
         volume.mark_unread();
         volume
     }
 
-    /// The key of its row.
     pub fn id(&self) -> &ReservationId {
         &self.placement.reservation_id
     }
 
-    /// The pod that it was reserved for.
+    /// The pod for which the volume was reserved.
     pub fn pod(&self) -> PodIndex {
         self.pod
     }
 
-    /// Its agent and its resources.
     pub fn placement(&self) -> &Placement {
         &self.placement
     }
 
-    /// Who has a claim to it.
     pub fn owner(&self) -> &Owner {
         &self.owner
     }
 
-    /// The data on it that no running member uses.
+    /// The data on the volume that no running member uses.
     pub fn contents(&self) -> &Contents {
         &self.contents
     }
 
-    /// Why etcd could not start on it.
+    /// Why etcd could not start on the volume, if it could not.
     pub fn fault(&self) -> Option<VolumeFault> {
         self.fault
     }
 
-    /// Whether destroying it would make its agent exit.
+    /// Whether the volume's file system rejects writes. Destroying such a volume would make its
+    /// Mesos agent exit.
     pub fn is_unwritable(&self) -> bool {
         self.fault == Some(VolumeFault::Unwritable)
     }
 
-    /// `None` while a slot has it.
+    /// When and why the pod left the volume. `None` while a slot is using it.
     pub fn departure(&self) -> Option<&Departure> {
         match &self.owner {
             Owner::Slot => None,
@@ -147,7 +146,7 @@ impl Volume {
         }
     }
 
-    /// The members that had been there when its pod left it.
+    /// The members that had used the volume by the time its pod left.
     pub fn former_members(&self) -> impl Iterator<Item = &SupersededIdentity> {
         self.departure()
             .into_iter()
@@ -159,27 +158,31 @@ impl Volume {
             .any(|member| member.cluster_id == cluster)
     }
 
-    /// Whether its pod has left it, and keeps it until the cluster is healthy without it.
+    /// Whether the pod has left the volume, and retains it until the cluster is healthy without it.
     pub fn awaits_replacement(&self) -> bool {
         matches!(self.owner, Owner::Pod(_, Retention::UntilReplaced))
     }
 
-    /// Whether only an operator releases it.
+    /// Whether the volume is retained until an operator releases it.
     pub fn awaits_operator(&self) -> bool {
         matches!(self.owner, Owner::Pod(_, Retention::UntilReleased))
     }
 
-    /// Whether nobody has a claim to it. The release guard may still keep it for its data.
+    /// Whether no slot or pod has a claim to the volume. The release guard may still keep it
+    /// because of its data.
     pub fn is_unowned(&self) -> bool {
         matches!(self.owner, Owner::Nobody(..))
     }
 
-    /// Whether no member will start on it again: no voter has used it, or an operator has decided about its data.
+    /// Whether no member will ever start on the volume again: it has no owner, and either no voter
+    /// has used it or an operator has decided about its data.
     pub fn is_given_up(&self) -> bool {
         matches!(&self.owner, Owner::Nobody(departure, decision) if decision.is_some() || !departure.had_voter)
     }
 
-    /// Whether it may have data that is neither its former members' nor saved, and that no operator has discarded.
+    /// Whether the volume may hold unsaved data apart from that of its former members: its contents
+    /// are unread, or one of its copies is unsaved. Always `false` once an operator has discarded
+    /// the volume.
     pub fn has_unsaved_data(&self) -> bool {
         let is_discarded =
             matches!(self.owner, Owner::Nobody(_, Some(Decision::Discard)));
@@ -189,7 +192,7 @@ impl Volume {
     }
 }
 
-/// The transitions of the owner and of the listing.
+/// State transitions of a volume's owner and of what is known about its contents.
 impl Volume {
     pub(crate) fn placement_mut(&mut self) -> &mut Placement {
         &mut self.placement
@@ -202,7 +205,8 @@ impl Volume {
         }
     }
 
-    /// Its slot gives it up. A member without a vote has acknowledged no write, so the pod keeps only a voter's volume.
+    /// Records that the slot has given up the volume. The pod retains the volume only if a voter
+    /// has used it, because a member without a vote has acknowledged no write.
     pub(crate) fn leave(&mut self, departure: Departure) {
         self.placement.notes = PlaceNotes::default();
         self.owner = if departure.had_voter {
@@ -212,7 +216,8 @@ impl Volume {
         };
     }
 
-    /// A slot takes it, whose executor reports it anew. The slot's member may change the data, so no save counts any more.
+    /// Hands the volume to a slot, whose executor will report its contents again. All copies on it
+    /// count as unsaved from then on, because the slot's member may change the data.
     pub(crate) fn enter_slot(&mut self) {
         let is_known = !self.contents.is_unread() && self.contents.copies.is_empty();
         self.contents.listing = if is_known {
@@ -226,7 +231,8 @@ impl Volume {
         self.owner = Owner::Slot;
     }
 
-    /// Keeps a volume that its pod has left until an operator releases it. An earlier decision no longer counts.
+    /// Retains a volume that its pod has left until an operator releases it. Any earlier `Decision`
+    /// about its data is dropped.
     pub(crate) fn retain_for_operator(&mut self) {
         if let Some(mut departure) = self.departure().cloned() {
             departure.had_voter = true;
@@ -234,7 +240,7 @@ impl Volume {
         }
     }
 
-    /// Ends the claim of the pod that has left it.
+    /// Ends the claim of the pod that has left the volume.
     pub(crate) fn disown(&mut self, decision: Option<Decision>) {
         if let Some(departure) = self.departure().cloned() {
             self.owner = Owner::Nobody(departure, decision);
@@ -245,17 +251,19 @@ impl Volume {
         }
     }
 
-    /// An operator releases it, who has been told to repair it first if it was unwritable.
+    /// Records an operator's release of the volume. This clears the volume's fault, because the
+    /// operator was asked to repair an unwritable volume before releasing it.
     pub(crate) fn release(&mut self, decision: Option<Decision>) {
         self.fault = None;
         self.disown(decision);
     }
 
-    /// It may have data that its row lacks. A save that has found data, or is about to look, is not affected.
+    /// Records that the volume may hold data that the persisted state does not list. This has no
+    /// effect on a save that has already found data on the volume, or is about to read it.
     pub(crate) fn mark_unread(&mut self) {
         let is_affected = match self.contents.listing {
             Listing::Known => true,
-            // Its disk may not have been mounted.
+            // An empty listing proves nothing, because the volume's disk may not have been mounted.
             Listing::Listed(_) => self.contents.copies.is_empty(),
             Listing::Unread | Listing::Requested | Listing::Failed(_) => false,
         };
@@ -269,12 +277,13 @@ impl Volume {
         }
     }
 
-    /// `backup create --retained`.
+    /// Records that an operator has asked to back up the volume with `backup create --retained`.
     pub(crate) fn request_save(&mut self) {
         self.contents.listing = Listing::Requested;
     }
 
-    /// Ends a save. A release that was decided in the meantime has counted on the backup, and so ends too.
+    /// Records that backing up the volume has failed. If the volume was released in the meantime,
+    /// it is retained again, because the release relied on that backup.
     pub(crate) fn fail_save(&mut self, cause: &str) {
         self.contents.listing = Listing::Failed(cause.to_owned());
         if self.is_unowned() {

@@ -1,4 +1,4 @@
-//! What an executor found wrong with a volume at its last look. Each launch looks again.
+//! The fault that an executor found when it last checked a volume. Each launch repeats the check.
 
 use etcd_launch::fault::Fault;
 use etcd_launch::{Refusal, SlotName};
@@ -9,15 +9,16 @@ use super::PersistedState;
 /// Why etcd cannot start on a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeFault {
-    /// The member's data is not there. The disk may only be unmounted.
+    /// The member's data is missing from the volume, possibly just because the disk is not mounted.
     Missing,
     /// The data is damaged, or older than what the member has acknowledged.
     Damaged,
     /// The file system refuses all changes. A Mesos agent exits if it cannot delete a volume.
     Unwritable,
-    /// Any other error, such as a full disk. Before state 6, it also stood for another member's data.
+    /// Any other error, such as a full disk. In state formats before 6, this variant also covers
+    /// `Foreign`.
     Unusable,
-    /// The data there is that of another member.
+    /// The volume holds the data of another member.
     Foreign,
 }
 
@@ -37,7 +38,7 @@ impl VolumeFault {
         })
     }
 
-    /// The fault in two to four words.
+    /// Returns a short description of the fault for operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -50,7 +51,6 @@ impl VolumeFault {
 }
 
 impl PersistedState {
-    /// The fault of a pod's volume.
     pub fn volume_fault(&self, pod: SlotName) -> Option<VolumeFault> {
         self.volume_of(pod)?.fault
     }

@@ -1,7 +1,8 @@
-//! The table of all volumes of the service.
+//! Access to the persisted records of all volumes of the service.
 //!
-//! A row is stored with its owner: in its slot, or among those that pods have left. It moves as a whole, so no volume has
-//! two owners, and nothing that is known of it outlives it.
+//! Each record is stored with its owner: in its slot, or in the list of volumes that pods have
+//! left. A record always moves as a whole, so no volume has two owners, and no fact about a volume
+//! outlives the volume.
 
 use etcd_launch::{ClusterId, SlotName};
 
@@ -11,14 +12,14 @@ use super::{
 use crate::model::offer::ReservationId;
 
 impl Slot {
-    /// The cluster whose data an adoption has found on its volume.
+    /// The ID of the cluster whose data an adoption found on this slot's volume.
     pub(crate) fn noted_cluster(&self) -> Option<ClusterId> {
         Some(self.notes().holds?.cluster_id)
     }
 }
 
 impl PersistedState {
-    /// The volumes of all slots, and then those that pods have left.
+    /// Iterates over the volumes of all slots, followed by the volumes that pods have left.
     pub fn volumes(&self) -> impl Iterator<Item = &Volume> + Clone {
         self.slots
             .values()
@@ -26,58 +27,56 @@ impl PersistedState {
             .chain(&self.left_volumes)
     }
 
-    /// The volumes that no slot has. The one that was left last comes last.
+    /// The volumes that no slot uses, in the order in which their pods left them.
     pub fn left_volumes(&self) -> &[Volume] {
         &self.left_volumes
     }
 
-    /// The volume of a reservation.
     pub fn volume(&self, id: &ReservationId) -> Option<&Volume> {
         self.volumes().find(|volume| volume.id() == id)
     }
 
-    /// The volume of a slot.
     pub fn volume_of(&self, name: SlotName) -> Option<&Volume> {
         self.slots.get(name)?.volume()
     }
 
-    /// The reservation of a slot.
     pub fn reservation_of(&self, name: SlotName) -> Option<&ReservationId> {
         self.volume_of(name).map(Volume::id)
     }
 
-    /// The slot that has a reservation.
     pub fn slot_with(&self, id: &ReservationId) -> Option<SlotName> {
         self.slots
             .names()
             .find(|name| self.reservation_of(*name) == Some(id))
     }
 
-    /// The slot that has a reservation, if an adoption keeps etcd from starting there.
+    /// Returns the slot that owns the reservation, but only while an adoption keeps etcd from
+    /// starting there in order to compare the volumes' data.
     pub(crate) fn compared_slot_with(&self, id: &ReservationId) -> Option<SlotName> {
         self.slot_with(id)
             .filter(|name| self.slots[*name].is_being_compared())
     }
 
-    /// The reservations of all volumes.
     pub fn placements(&self) -> impl Iterator<Item = &Placement> {
         self.volumes().map(Volume::placement)
     }
 
-    /// Whether the table has a row for the reservation.
     pub fn has_reservation(&self, id: &ReservationId) -> bool {
         self.volume(id).is_some()
     }
 
-    /// The volumes that an operator may give up. After the loss of the state, one of them may have a
-    /// voter's data, until a quorum has told who the members are.
+    /// The retained volumes that an operator may release. Empty after a loss of the persisted state
+    /// until a quorum has reported the member list, because until then any of them may hold a
+    /// voter's data.
     pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &Volume> {
         let left = self.left_volumes.iter();
         left.filter(|volume| volume.awaits_operator() && !self.cluster.is_unknown())
     }
 
-    /// Whether a former voter's volume outlasts a restore's need for its agent: the cluster that would let it go has
-    /// stopped, or its data is not saved yet.
+    /// Whether a restore keeps a former voter's volume from being released, even if the restore
+    /// needs the capacity of its agent. That is the case while the cluster whose health would
+    /// release the volume is stopped, or while the replaced data of the volume's cluster is not
+    /// saved yet.
     pub(crate) fn is_held_by_restore(&self, volume: &Volume) -> bool {
         let has_stopped = self.restore().is_some() && !self.cluster.is_formed();
         let is_unsaved = self
@@ -98,7 +97,8 @@ impl PersistedState {
         &mut self.left_volumes
     }
 
-    /// Makes a transition of one volume, if it exists.
+    /// Applies `change` to the volume with the given reservation ID. Does nothing if there is no
+    /// such volume.
     pub(crate) fn change_volume(
         &mut self,
         id: &ReservationId,
@@ -109,13 +109,15 @@ impl PersistedState {
         }
     }
 
-    /// Keeps a volume that has no slot any more.
+    /// Adds a volume that its slot has given up to the list of left volumes.
     pub(crate) fn leave_volume(
         &mut self,
         mut volume: Volume,
         departure: Departure,
     ) -> &mut Volume {
-        // A reader has seen the data of the slot's last member, whose cluster goes on without it.
+        // A copy from the current cluster is the data of the slot's last member, as a reader task
+        // has reported it. The cluster continues without that member, so the voters supersede the
+        // copy.
         for copy in &mut volume.contents.copies {
             if volume.contents.listing == Listing::Known
                 && Some(copy.cluster_id) == self.known_cluster()
@@ -127,7 +129,8 @@ impl PersistedState {
         self.left_volumes.push_mut(volume)
     }
 
-    /// Takes out rows that no slot has: for a slot, or because their reservations are gone.
+    /// Removes and returns the left volumes that match `is_taken`, either to hand them to a slot or
+    /// because their reservations are gone.
     pub(crate) fn take_left_volumes(
         &mut self,
         is_taken: impl Fn(&Volume) -> bool,

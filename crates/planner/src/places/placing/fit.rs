@@ -1,7 +1,9 @@
-//! Whether the target's members fit on the agents at all, by the rules that placement applies to offers.
+//! Checks whether the target's members can fit on the agents at all, using the rules that placement
+//! applies to offers.
 //!
-//! An agent's total resources are an upper bound of what it can offer. A [`Misfit`] therefore lasts until an operator
-//! changes the agents or the options. That none is found does not prove that enough is free.
+//! An agent's total resources are an upper bound of what it can offer. A [`Misfit`] therefore lasts
+//! until an operator changes the agents or the options. Finding no misfit does not prove that
+//! enough resources are free.
 
 use std::collections::BTreeMap;
 
@@ -18,37 +20,38 @@ use crate::places::constraints::Spot;
 use crate::places::offers_refused;
 use crate::waiting::PortCause;
 
-/// The CPUs, memory and ROOT disk of each agent, whoever uses them. An agent without an entry counts as large enough.
+/// The total CPUs, memory and ROOT disk of each agent, including what is in use. An agent without
+/// an entry counts as large enough.
 pub type AgentTotals = BTreeMap<AgentId, Bundle>;
 
-/// The remedy if the cluster has an agent for each member, and the constraint excludes some.
+/// The advice for a cluster that has an agent for each member, but whose placement constraint
+/// excludes some of the agents.
 pub(crate) const WIDEN_CONSTRAINT: &str =
     "Widen node.placement_constraint, or add an agent that it allows";
 
-/// Why the agents cannot hold the members of a target, whatever they have free.
+/// Why the agents cannot hold the members of a target, even if all their resources were free.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Misfit {
     /// The agents and the constraint allow fewer members than the target has.
     TooFewAgents {
-        /// How many members they allow.
+        /// How many members the agents and the constraint allow.
         allowed: usize,
-        /// How many agents the cluster has.
+        /// How many agents the Mesos cluster has.
         agents: usize,
         /// Whether there are enough agents without the constraint.
         is_due_to_constraint: bool,
     },
     /// Too few of the allowed agents have the resources and ports of a member.
     AgentsTooSmall {
-        /// How many members the other agents allow.
+        /// How many members fit on the agents that are large enough.
         allowed: usize,
         /// How many agents are refused for each reason.
         refusals: BTreeMap<OfferRefusal, usize>,
     },
-    /// A member is to grow on an agent that is too small, while other agents are large enough.
+    /// A member needs more resources than its own agent has in total, although other agents are
+    /// large enough.
     OwnAgentTooSmall {
-        /// The member's pod.
         pod: SlotName,
-        /// Its agent.
         hostname: Hostname,
         /// What the agent lacks.
         refusal: OfferRefusal,
@@ -56,7 +59,7 @@ pub enum Misfit {
 }
 
 impl Misfit {
-    /// The warning for an operator who asks for `target`.
+    /// Returns the warning to show to an operator who requests `target`.
     #[must_use]
     pub fn describe(&self, target: &Target) -> String {
         let wanted = usize::from(target.members);
@@ -103,7 +106,8 @@ impl Misfit {
     }
 }
 
-/// What keeps the cluster as a whole from holding the target's members. Empty if the agents are not known.
+/// Returns the reasons why the agents as a whole cannot hold the target's members. Empty if the
+/// list of agents is not known.
 pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
     let Some(agents) = &model.observed.agents else {
         return Vec::new();
@@ -136,7 +140,8 @@ pub(crate) fn misfits(model: &Model, totals: &AgentTotals) -> Vec<Misfit> {
     misfits
 }
 
-/// What keeps a member from getting the target's resources on the agent of its reservation.
+/// Returns why the agent of a member's reservation is too small for the target's resources, or
+/// `None` if it is large enough or unknown.
 pub(crate) fn on_own_agent(
     model: &Model,
     totals: &AgentTotals,
@@ -151,7 +156,8 @@ pub(crate) fn on_own_agent(
     })
 }
 
-/// Whether the wanted region has as many agents as the target has members, whatever the constraint says.
+/// Whether the target's region has at least as many agents as the target has members, ignoring the
+/// placement constraint.
 pub(crate) fn has_agent_for_each_member(model: &Model) -> bool {
     let agents = model.observed.agents.iter().flat_map(BTreeMap::values);
     let in_region = agents.filter(|agent| is_in_region(model, Spot::from(*agent)));

@@ -1,7 +1,8 @@
-//! A breadth-first search of all custodies, with three volumes, three positions in two terms, and two uploads.
+//! A model check of the release guard: a breadth-first search of the custody states that follow a
+//! restore, with three volumes, three log positions in two Raft terms, and two uploads.
 //!
-//! Each report and each result that was ever sent may arrive at any later time, again, or never. A disk that returns is
-//! one that has reported no copy before.
+//! Each executor report and each upload result may arrive at any later time, repeatedly, or never.
+//! A disk that comes back is modelled as one that has not reported a copy before.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -23,22 +24,25 @@ const UPLOADS: usize = 2;
 #[derive(Clone)]
 struct State {
     table: PersistedState,
-    /// The volume of each upload so far. Its index is its secret, and the ID of its backup.
+    /// The number of the source volume of each upload so far. An upload's index in this list serves
+    /// as both its secret and its backup ID.
     uploads: Vec<usize>,
-    /// The volumes whose copies are in a backup or a new cluster.
+    /// For each volume, whether its copy is really in a backup or in a new cluster.
     saved: [bool; 3],
     discarded: [bool; 3],
 }
 
-/// What is special about the last volume.
+/// The fault that is injected into the last of the three volumes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     None,
-    /// Such a copy understates what it has.
+    /// The copy has no WAL, so it reports an earlier log position than it really has.
     LacksWal,
-    /// A backup of it has no other copy's data.
+    /// The copy is corrupt, so a backup of it cannot stand in for any other copy.
     Corrupt,
-    /// Its host is off at the stop. It returns to its pod, or after that has moved, and is then destroyed if the ledger allows.
+    /// The volume's host is off when the restore stops the members. The host returns either before
+    /// or after the pod has moved elsewhere. In the second case, the volume is destroyed if the
+    /// release guard allows it.
     Fenced,
 }
 
@@ -51,7 +55,7 @@ struct Disks {
     fault: Fault,
 }
 
-/// A defect that the search has to find.
+/// A bug that is injected on purpose, to show that the search detects it.
 #[derive(Clone, Copy, PartialEq)]
 enum Planted {
     Nothing,
@@ -95,7 +99,8 @@ impl State {
         self.table.end_upload(secret, Ok(backup), Timestamp(0));
     }
 
-    /// Whether the guard lets each copy go, or the volume that its pod has left.
+    /// Returns, for each volume, whether the release guard permits deleting its copy or, if its pod
+    /// has left, destroying the volume.
     fn permits(&self) -> [bool; 3] {
         let ids = self.table.backups_of_copies();
         let checks =
@@ -119,7 +124,7 @@ impl State {
         })
     }
 
-    /// The pod of the last volume moves to another agent, and has no more use for it.
+    /// Moves the pod of the last volume to another agent, and ends its claim to that volume.
     fn leave_last(&mut self) {
         let slot = self.table.slots_mut().get_mut(PodIndex(LAST as u16).slot());
         if let Some(volume) = slot.and_then(Slot::vacate) {
@@ -136,7 +141,8 @@ impl Disks {
 
     fn kept(self, volume: usize) -> KeptData {
         let lacks_wal = self.has(volume, Fault::LacksWal);
-        // The oldest log is a deposed leader's, with many entries that were never committed.
+        // The oldest log belongs to a deposed leader, and has many entries that were never
+        // committed.
         let (term, index) = match self.committed[volume] {
             1 => (2, 9),
             committed => (3, committed),
@@ -210,13 +216,14 @@ impl Disks {
                 next.table
                     .record_set_aside(&volume(number), &[self.kept(number)], 3)
             });
-            // No bookkeeping protects a volume that an executor has found empty.
+            // An empty report from the fenced volume is not explored, because no bookkeeping can
+            // protect a volume that an executor has found empty.
             if !self.has(number, Fault::Fenced) {
                 add(&|next| next.table.record_set_aside(&volume(number), &[], 3));
             }
         }
         if state.table.export().is_some() {
-            // A scheduler restarts.
+            // A restart of the scheduler cancels the upload.
             add(&|next| next.table.cancel_upload());
         } else if state.uploads.len() < UPLOADS {
             for source in state.sources() {
@@ -279,7 +286,8 @@ impl Disks {
         })
     }
 
-    /// With working executors and a working store, each copy in a slot is released in the end.
+    /// Checks liveness: if the executors and the backup store work from `state` on, every copy in a
+    /// slot is eventually released.
     fn can_release_all(self, mut state: State) -> bool {
         state.table.cancel_upload();
         let in_slots: Vec<usize> =
@@ -301,8 +309,9 @@ impl Disks {
             && in_slots.iter().all(|number| permits[*number])
     }
 
-    /// Failures only delay, and it does not matter which backup has a copy. It is one number, since hashing each field is
-    /// slow in an unoptimised build.
+    /// Returns the key by which the search recognizes a visited state. The key omits failures,
+    /// which only cause delay, and which backup holds a copy. It is a single number, because
+    /// hashing each field is slow in an unoptimised build.
     fn fingerprint(self, state: &State) -> u64 {
         let replaced = &state.table.replaced()[0];
         let mut bits = replaced
@@ -352,7 +361,8 @@ impl Disks {
     }
 }
 
-/// Only the order of the positions matters, so those with a gap are left out.
+/// Runs the search for each ordering of the three log positions and each fault. Only the relative
+/// order matters, so combinations of positions with a gap are skipped.
 fn search_all(planted: Planted) -> Result<(), String> {
     for digits in 0..27 {
         let ends = [digits % 3 + 1, digits / 3 % 3 + 1, digits / 9 + 1];
@@ -361,7 +371,8 @@ fn search_all(planted: Planted) -> Result<(), String> {
             .all(|end| *end == 1 || ends.contains(&(end - 1)))
         {
             for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
-                // For these it only matters whether another copy is older, the same or newer.
+                // For these two faults, it only matters whether another copy is older, equally new
+                // or newer, so two positions are enough.
                 if matches!(fault, Fault::Fenced | Fault::Corrupt) && ends.contains(&3) {
                     continue;
                 }
@@ -381,7 +392,8 @@ fn no_entry_is_lost_and_each_copy_can_be_released() {
     search_all(Planted::Nothing).unwrap();
 }
 
-/// A part of the search above, which takes many minutes without optimisation.
+/// Runs a small part of `search_all`, because the full search takes many minutes without
+/// optimisation.
 #[test]
 fn one_order_of_the_logs_holds_with_each_fault() {
     for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {

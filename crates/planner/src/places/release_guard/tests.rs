@@ -1,4 +1,4 @@
-//! The release guard over all combinations of its inputs.
+//! Tests the release guard with all combinations of its inputs.
 
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
@@ -47,7 +47,7 @@ fn copies() -> Vec<DataCopy> {
     custodies.map(copy).into()
 }
 
-/// A volume with each owner.
+/// Returns one volume for each kind of owner.
 fn owners() -> Vec<Volume> {
     let left =
         Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "").used_by(FORMER);
@@ -64,7 +64,7 @@ fn owners() -> Vec<Volume> {
     volumes
 }
 
-/// Each owner with each listing and fault, and with up to two copies.
+/// Returns a volume for each combination of owner, listing, fault and up to two data copies.
 fn volumes() -> Vec<Volume> {
     let listings = [
         Listing::Known,
@@ -103,7 +103,7 @@ fn volumes() -> Vec<Volume> {
     volumes
 }
 
-/// What is known of the backup at the moment of a deletion.
+/// What is known about the backup at the time of a deletion.
 #[derive(Clone, Debug)]
 struct Catalog {
     known: KnownBackups,
@@ -165,7 +165,7 @@ fn catalogs() -> Vec<Catalog> {
     .into()
 }
 
-/// What the catalog and the cluster may be at the moment of a deletion.
+/// Returns every combination of backup catalog and cluster state that a deletion may meet.
 fn moments() -> Vec<(Catalog, Voters)> {
     let mut services = vec![Service::NeverFormed, Service::Unknown];
     for cluster in [RESEEDED, ClusterId(3)] {
@@ -197,7 +197,8 @@ fn have_voters_its_writes(voters: &Voters) -> bool {
         || matches!(voters.service, Service::Serving(_)) && voters.unsaved.is_empty()
 }
 
-/// The proofs that a copy is not needed. Whatever is not among them has to keep it.
+/// The expected answer to whether a copy may be deleted. It lists the cases that prove the copy
+/// redundant, and in any other case the guard has to keep the copy.
 fn is_spare(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
     let is_in_backup = copy.backup_id().is_some() && catalog.is_proof;
     let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))

@@ -1,4 +1,5 @@
-//! Who can reach the scheduler's API and its state, and which credential files cannot be used.
+//! Checks who can access the scheduler's API and persisted state, and which credential files cannot
+//! be used.
 
 use std::fmt;
 
@@ -81,7 +82,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
     conditions
 }
 
-/// Finds the ways around an authentication that is switched on.
+/// Reports the ways in which clients can bypass authentication although it is enabled.
 fn bypasses(access: &AccessFacts) -> Vec<Condition> {
     let mut conditions = Vec::new();
     if let Some(why) = &access.unchecked_tokens {
@@ -134,7 +135,8 @@ fn credential_problem(problem: &CredentialProblem) -> Condition {
 
 fn outdated_file(file: &OutdatedFile) -> Condition {
     let path = file.path.display();
-    // A file that a rollback or an old image has put back must not bring back a secret that may have leaked.
+    // Revocations are permanent, because a file that a rollback or an old image has put back must
+    // not revive a secret that may have leaked.
     let replace = |secret: &str| {
         format!(
             "A revoked {secret} stays revoked across restarts and takeovers, on purpose. Replace it in {path} with the current one, \
@@ -173,7 +175,8 @@ fn outdated_file(file: &OutdatedFile) -> Condition {
     .with(remedies.into_iter().map(Remedy::manual))
 }
 
-/// The scheduler's log repeats the warning, since nobody can read `status` without a valid token.
+/// Formats the warning for the scheduler's log. It is logged too because nobody can read `status`
+/// without a valid token.
 impl fmt::Display for OutdatedFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         outdated_file(self).fmt(f)

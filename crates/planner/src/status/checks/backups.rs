@@ -1,4 +1,4 @@
-//! Whether the data would survive the loss of all members.
+//! Checks whether the backups would preserve the data if all members were lost.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 use etcd_launch::EtcdVersion;
@@ -152,7 +152,8 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     conditions
 }
 
-/// Reports the jobs that are overdue, and what a migration, a recovery or a prefix restore has left to do.
+/// Reports overdue backup jobs, and the unfinished work of a migration, a recovery or a prefix
+/// restore.
 fn unfinished_work(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let backups = &facts.backups;
     let mut conditions = Vec::from_iter(backups.overdue_jobs.iter().map(overdue));

@@ -1,4 +1,4 @@
-//! Certificates and CAs that have expired, will soon, or cannot be used.
+//! Checks for certificates and CAs that have expired, will expire soon, or cannot be used.
 
 use std::fmt;
 
@@ -16,7 +16,8 @@ use crate::status::facts::{
 
 const SECONDS_PER_DAY: u64 = 24 * 3600;
 
-/// The fault of a member to which no new client can connect. `place` says where the files have to go.
+/// Returns the fault of a member whose certificate is unusable or expired, so that no new client
+/// can connect. `place` is the phrase that says where to put the files, such as "on every agent".
 pub(super) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Condition> {
     let (code, cause, remedy) = if let Some(error) =
         certificates::unusable_files(model, pod)
@@ -91,7 +92,8 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
             ),
             None => restart.clone(),
         };
-        // An expired certificate of the client port is a fault, which has a condition of its own.
+        // An expired certificate of the client port is skipped here, because it is reported as a
+        // fault of its own.
         let clients = seen
             .clients
             .as_ref()
@@ -177,14 +179,14 @@ impl fmt::Display for Expiry {
     }
 }
 
-/// `tls status` repeats the warning of `status`.
+/// Formats the same warning that `status` shows, for `tls status`.
 impl fmt::Display for ExpiringCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         expiring_ca(self).fmt(f)
     }
 }
 
-/// `tls status` repeats the warning of `status`.
+/// Formats the same warning that `status` shows, for `tls status`.
 impl fmt::Display for ExpiringApiCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         expiring_api(self).fmt(f)

@@ -1,4 +1,4 @@
-//! Clocks of the scheduler and of the members' hosts that differ.
+//! Checks for clock skew between the scheduler and the members' hosts.
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_launch::SlotName;
@@ -7,7 +7,8 @@ use crate::health::clocks;
 use crate::model::Model;
 use crate::waiting::ClockSkew;
 
-/// One condition if several hosts agree with each other, and otherwise one for each host that differs.
+/// Returns a single condition that blames the scheduler's clock if several hosts report and all
+/// have the same skew. Otherwise returns one condition for each host with a skew.
 pub(super) fn conditions(model: &Model) -> Vec<Condition> {
     let pods = model.pods();
     let skews: Vec<_> = pods

@@ -1,4 +1,4 @@
-//! Why the scheduler does not manage the members as usual.
+//! Reports why the scheduler is not managing the members as usual.
 
 use etcd_conditions::{Code, Condition, Subject};
 
@@ -21,7 +21,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
             return vec![Condition::of_service(Code::NotManaged, cause)];
         }
         Control::EarlierService => vec![earlier_members(model)],
-        // The service may wait for something else too, such as a master.
+        // The stop is reported here in case the service's waiting reason is something else, such as
+        // a missing Mesos master.
         Control::Stopped => {
             let reason = shutdown::reason(model)
                 .filter(|reason| input.facts.service_waiting.as_ref() != Some(reason));
@@ -46,7 +47,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-/// A scheduler without state asks no member, so it cannot call the service down.
+/// Reports that members of an earlier service may still run. A scheduler without state probes no
+/// member, so it cannot report the service as down.
 fn earlier_members(model: &Model) -> Condition {
     let mut cause = "no member is managed yet, and those of an earlier service may still serve clients".to_owned();
     if let Some(NotAdopted::HasScheduler(_)) = model.observed.not_adopted

@@ -1,4 +1,4 @@
-//! Databases that are full or nearly full, and etcd's alarms.
+//! Checks for full or nearly full databases, and for etcd alarms.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,12 @@ use crate::model::Model;
 use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
 
-/// From this share of the quota on, `status` warns.
+/// `status` warns once a database has reached this percentage of its quota.
 const WARNS_FROM_PERCENT: u64 = 80;
 
-/// Snapshots of earlier releases can have an alarm for this member, which does not exist: a restore shut out clients
-/// with it. The ID is the word "restore".
+/// The ID of a nonexistent member, for which restores by earlier releases raised an alarm to block
+/// client writes. Snapshots from those releases can still contain the alarm. The ID spells
+/// "restore" in ASCII.
 const HOLDS_WRITES: MemberId = MemberId(0x0072_6573_746f_7265);
 
 pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
@@ -105,10 +106,11 @@ fn describe_usage(model: &Model, pod: SlotName) -> String {
     }
 }
 
-/// Warns of the member that is closest to its quota. Everyone who may read the status sees this, so it names no key and
-/// no prefix.
+/// Warns about the member whose database is closest to its quota. The warning names no key or
+/// prefix, because everyone who may read the status sees it.
 pub(super) fn near_quota(model: &Model) -> Option<Condition> {
-    // An automatic compaction leaves a large file, whose space etcd reuses.
+    // An automatic compaction leaves a large file whose free space etcd reuses. After one, a large
+    // file alone is no reason to warn.
     let has_compacted = !model.target.keeps_history
         && model.state.maintenance().reclaim.compaction.is_some();
     let usage = model.last_answers().filter_map(|(pod, answer)| {

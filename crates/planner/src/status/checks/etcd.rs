@@ -1,4 +1,4 @@
-//! The known bugs of the members' etcd, and its flags that are unsafe.
+//! Checks for known bugs in the members' etcd version, and for unsafe etcd flags.
 
 use etcd_conditions::{Action, Code, Condition, Severity};
 use etcd_config::extra_flags::hazards;
@@ -37,7 +37,8 @@ fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
             details.push(format!(
                 "etcd {version} should be updated: etcd {fixed} has {left} of these bugs"
             ));
-            // An upgrade changes the minor version by one step.
+            // An upgrade can advance only one minor version, so a more distant fix is advised via
+            // the next minor version.
             let (severity, next) = match fixed.minor - version.minor {
                 0 => (Severity::Serious, fixed.to_string()),
                 1 => (Severity::Warning, fixed.to_string()),

@@ -1,6 +1,8 @@
-//! What `healthy` needs beyond a member's part in Raft: a client check, its executor's report, and the Mesos master.
+//! Checks the evidence that the verdict `healthy` needs in addition to a member's participation in
+//! Raft: a passed client check, a report from its executor, and contact with the Mesos master.
 //!
-//! Each expires, and is then a condition. None of them affects the quorum guard or a replacement.
+//! Each piece of evidence expires, and is then reported as a condition. None of them affects the
+//! quorum guard or the replacement of a member.
 
 use std::time::Duration;
 
@@ -22,13 +24,16 @@ use crate::model::time::Timestamp;
 use crate::status::remedies::hosts;
 use crate::waiting::WaitingReason;
 
-/// A member is checked every 5 s, so two checks in a row have failed by then.
+/// How long a passed client check stays valid. A member is checked every 5 s, so two checks in a
+/// row have failed when this time is up.
 const CLIENT_CHECK_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
-/// The master sends a heartbeat every 15 s. It also forwards the executors' reports, which expire later.
+/// How long the Mesos master may be silent before that is reported. The master sends a heartbeat
+/// every 15 s. It also forwards the executors' reports, which expire later.
 const MASTER_EXPIRES_AFTER: Duration = Duration::from_secs(20);
 
-/// `serving` are the members that take part in Raft.
+/// Reports failed or missing client checks, silent executors and a silent Mesos master. `serving`
+/// lists the members that take part in Raft.
 pub(super) fn conditions(
     model: &Assessment<'_>,
     serving: &[SlotName],
@@ -46,7 +51,8 @@ pub(super) fn conditions(
         .iter()
         .filter_map(|pod| client_check(*pod))
         .collect();
-    // Trouble with a minority does not explain why the checks of the others fail too.
+    // If the client checks of all serving members fail, report one outage. Trouble on the
+    // scheduler's host explains those failures only if it affects a majority.
     let fails = |pod: &SlotName| {
         self::client_check(model, *pod).is_some_and(|check| check.is_fault())
     };
@@ -58,7 +64,8 @@ pub(super) fn conditions(
             (outage.subject, outage.impact) = (Subject::Service, Verdict::Down);
         }
     }
-    // A missed probe does not end a fault.
+    // A member that has missed a probe is not in `serving`, but its failed client check is still a
+    // fault.
     let unprobed = model
         .pods()
         .filter(|pod| model.status(*pod).gap() == Some(Gap::MissedProbe));
@@ -78,7 +85,8 @@ pub(super) fn conditions(
     conditions
 }
 
-/// The failed check of a member that takes part in Raft, or has only missed a probe.
+/// Returns the condition for a failed client check, if the member takes part in Raft or has only
+/// missed a probe.
 pub(super) fn failed_client_check(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -113,7 +121,7 @@ pub(super) fn disputed_member_list(model: &Assessment<'_>) -> Option<Condition> 
     )
 }
 
-/// The first observation is not due yet.
+/// The condition of a member whose first client check or executor report is not due yet.
 fn not_checked_yet(pod: SlotName) -> Condition {
     Condition::new(Code::MemberChanging, pod, "has not been checked yet")
 }
@@ -174,7 +182,8 @@ fn silent_master(model: &Model) -> Option<Condition> {
     Some(Condition::of_service(Code::MasterSilent, cause).with([remedy]))
 }
 
-/// A lost subscription or agent has a condition of its own.
+/// Reports a serving member whose executor sends no health reports. A lost Mesos subscription or an
+/// unreachable agent is not reported as a fault here, because each has a condition of its own.
 fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
     let Some(session) = model.session() else {
         let cause = "serves, but its executor cannot report without a Mesos master";
@@ -218,7 +227,8 @@ fn executor_report(model: &Model, pod: SlotName) -> Option<Condition> {
     )
 }
 
-/// The client port gets a certificate of the new CA only in the last stage.
+/// Returns the remedies for an expired CA, depending on how far the CA rotation is. Clients can
+/// connect again only in its last stage, when the client port gets a certificate from the new CA.
 fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
     if model.state.authority().rotation.is_none() {
         let rotate = Action::plan(PlanCommand::Start, PlanName::RotateCa);

@@ -1,4 +1,5 @@
-//! A failed update is a fault until the options change or it is tried again, whatever its pod waits for meanwhile.
+//! Reports a failed update. It remains a fault until the options change or the update is retried,
+//! regardless of what its pod waits for in the meantime.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 
@@ -29,7 +30,8 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         return Some(condition.with([add_capacity, cancel]));
     }
 
-    // Only the scheduler knows the earlier options. It replaces this remedy where the command cannot roll back.
+    // Only the scheduler knows the earlier options. If its facts show that `update cancel` cannot
+    // roll back, this remedy is replaced later, in `status/advice.rs`.
     let cancel = Remedy::command(
         "To return to the last options that the members ran, run",
         Action::CancelUpdate,
@@ -39,7 +41,7 @@ pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
         "If you correct the cause on the agents, try again with",
         retry,
     );
-    // A pod that leaves has no step to restart.
+    // A pod that the target no longer includes has no update step to restart.
     let retry = model.target.wants(pod).then_some(retry);
     Some(condition.with([cancel].into_iter().chain(retry)))
 }

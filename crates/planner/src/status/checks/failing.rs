@@ -1,4 +1,5 @@
-//! The condition of a member that has a fault: its symptom, what its sources say, and the next step.
+//! Builds the condition of a failing member: its symptom, the best explanation from its task,
+//! executor or probe, and the remedies.
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
 use crate::status::remedies::hosts;
 
-/// A start or an election takes less, so no advice is given earlier.
+/// How long a member has to be failing before remedies are shown. A normal start or election takes
+/// less time.
 pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
 
-/// Fewer crashes in a series can be an accident.
+/// How many crashes in a series are reported as repeated crashes. Fewer can be a coincidence.
 const REPEATED_CRASHES: u32 = 3;
 
 fn diagnostics(model: &Model, pod: SlotName) -> Option<&Diagnostics> {
@@ -33,12 +35,14 @@ pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     if status.has_failed_for(ADVISED_AFTER, model.clock) {
         condition.with(remedies(model, pod))
     } else {
-        // Nothing starts etcd again while its executor is silent, so waiting would not help.
+        // Advise at once if the executor is silent. Nothing would restart etcd in that case, so
+        // waiting would not help.
         condition.with(check_silent_executor(model, pod))
     }
 }
 
-/// Whether the executor has stopped reporting, although Mesos has its task as running and passes on other reports.
+/// Whether the pod's executor has stopped reporting, although Mesos lists its task as running and
+/// delivers the reports of other executors.
 fn is_executor_silent(model: &Model, pod: SlotName) -> bool {
     let is_running = model
         .task(pod)
@@ -52,7 +56,8 @@ fn is_executor_silent(model: &Model, pod: SlotName) -> bool {
 
 fn check_silent_executor(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots()[pod].hostname()?;
-    // Without its executor's word, a member that does not answer counts as unobserved.
+    // Without confirmation from its executor, a member that does not respond is `Unobserved`
+    // instead of `Failing`, so both are matched.
     let has_no_answer = matches!(
         model.status(pod),
         MemberStatus::Unobserved {
@@ -70,7 +75,7 @@ fn check_silent_executor(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy
     })
 }
 
-/// The status, and the best explanation that a source has.
+/// Describes the member's status, followed by the best available explanation.
 pub(super) fn describe(model: &Assessment<'_>, pod: SlotName) -> String {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let text = match explanation(model, pod, slot) {
@@ -92,7 +97,8 @@ fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<Str
         return Some(state.to_owned());
     }
     if has_not_served_since_crash(model, pod) {
-        // What the running etcd says comes before how an earlier one has ended.
+        // An error that the running etcd logs takes precedence over the exit reason of the previous
+        // process.
         let is_running = model.phase(pod) == Some(&Phase::EtcdStarted);
         let error =
             logged_error(model, pod, model.restarts(pod).last_at).filter(|_| is_running);
@@ -104,16 +110,17 @@ fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<Str
         let quoted = probe_error.map(|error| format!("{error}; "));
         return Some(quoted.unwrap_or_default() + "its executor sees it serve");
     }
-    // A new member logs errors until its peers know it. If it gets stuck, it has another symptom.
+    // A new member logs errors until its peers know it, so its log explains nothing. If the join
+    // gets stuck, the member gets a different symptom.
     if model.status(pod).symptom() == Some(Symptom::Recovering(Operation::Join)) {
         return None;
     }
-    // What etcd logged before the fault is not its cause.
+    // Ignore errors that etcd logged before the fault began, since they are not its cause.
     logged_error(model, pod, model.history(pod).unavailable_since())
         .or(probe_error.map(str::to_owned))
 }
 
-/// The error that etcd keeps logging, by a report from after `since`.
+/// Returns the error that etcd keeps logging, if the executor reported it after `since`.
 fn logged_error(
     model: &Model,
     pod: SlotName,
@@ -124,10 +131,12 @@ fn logged_error(
     (Some(reported_at) > since).then(|| format!("etcd logs \"{error}\""))
 }
 
-/// The next etcd would wait for the same lock, so no restart is advised.
+/// Returns the remedy for an etcd that waits for the lock on its database file. No restart is
+/// advised, because the next etcd would wait for the same lock.
 fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
     let host = model.state.slots()[pod].hostname()?;
-    // etcd logs the same line if the disk hangs.
+    // etcd logs the same line if the disk hangs, so the lock is blamed only if the process state is
+    // normal.
     let diagnostics = diagnostics(model, pod).filter(|found| found.process.is_none())?;
     diagnostics.awaits_database_lock.then(|| {
         Remedy::manual(format!(
@@ -137,7 +146,8 @@ fn release_database_lock(model: &Model, pod: SlotName) -> Option<Remedy> {
     })
 }
 
-/// An etcd that answers has got past what made it crash.
+/// Whether etcd has crashed during the member's current outage and has not responded since. An etcd
+/// that responds has got past the cause of its crash.
 fn has_not_served_since_crash(model: &Model, pod: SlotName) -> bool {
     let phase = model.phase(pod);
     let has_crashed = model
@@ -151,7 +161,8 @@ fn has_not_served_since_crash(model: &Model, pod: SlotName) -> bool {
     }
 }
 
-/// etcd's fatal message, or else how it or its task ended.
+/// Describes the last crash with etcd's fatal log message or, if there is none, with how etcd or
+/// its task exited.
 fn last_crash(model: &Model, pod: SlotName) -> String {
     match diagnostics(model, pod).and_then(|diagnostics| diagnostics.exit_reason.as_ref())
     {
@@ -160,12 +171,13 @@ fn last_crash(model: &Model, pod: SlotName) -> String {
     }
 }
 
-/// It outlasts the crashes, since the member looks healthy between them.
+/// Reports a member whose etcd keeps crashing. The condition stays for a while after the last
+/// crash, because the member looks healthy between crashes.
 pub(super) fn repeated_crashes(model: &Model, pod: SlotName) -> Option<Condition> {
     let restarts = model.restarts(pod);
     let is_recent =
         model.clock.since(restarts.last_at?) < history::CRASH_SERIES_ENDS_AFTER;
-    // With an unusable volume, no etcd was started.
+    // A volume fault is not reported as a crash, because etcd was never started.
     if !is_recent
         || restarts.in_series < REPEATED_CRASHES
         || model.state.volume_fault(pod).is_some()
@@ -182,9 +194,11 @@ pub(super) fn repeated_crashes(model: &Model, pod: SlotName) -> Option<Condition
     Some(Condition::new(Code::RepeatedCrashes, pod, cause).with([remedy]))
 }
 
-/// For a fault that no other remedy addresses, and for a start that may be slow or stuck.
+/// Returns generic advice for a fault that no other remedy addresses, and for a start that may be
+/// slow or stuck.
 pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
-    // Each new reservation attempt resets the start time of the fault.
+    // Use the duration of the retry streak, because each new reservation attempt resets the start
+    // time of the fault.
     let streak = model.retries.streaks.get(&pod);
     if !model.runs(pod)
         && streak
@@ -223,7 +237,8 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
     Some(Remedy::new(text, [logs]))
 }
 
-/// Advice for a member that has not served for longer than a start takes.
+/// Returns the remedies for a member that has been out of service for longer than a normal start
+/// takes.
 pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let symptom = status.symptom();
@@ -251,7 +266,8 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     if let Some(updating) =
         updating.filter(|updating| launch.generation > updating.generation)
     {
-        // The fault may be older than the update, whose first start gets the usual time.
+        // The fault may be older than the update. The first start after the update still gets the
+        // usual time before it is blamed.
         let is_first_start = launch.generation.0 == updating.generation.0 + 1
             && !has_not_served_since_crash(model, pod);
         if is_first_start && model.clock.since(launch.issued) < ADVISED_AFTER {
@@ -287,7 +303,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     }
     let executor_logs = Action::executor_logs(pod);
     let logs = Action::logs(pod);
-    // A restart is what has brought it here, so another one is not advised.
+    // If a restart has already led to this state, advise a replacement instead of another restart.
     let was_restarted =
         launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
     let repair = if was_restarted && model.has_quorum() {
@@ -303,7 +319,8 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     remedies
 }
 
-/// An installation has no trial of its options, so a bad flag first shows as a crash.
+/// Advises correcting `etcd.extra_flags` if etcd crashes during the first installation. An
+/// installation has no trial run of its options, so a bad flag first shows up as a crash.
 fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     let state = &model.state;
     let is_installation = !state.cluster().is_formed() && !state.is_restoring();
@@ -321,7 +338,8 @@ fn correct_extra_flags(model: &Model, pod: SlotName) -> Option<Remedy> {
     ))
 }
 
-/// A member cannot have a leader while most voters are away, so the advice is theirs.
+/// Whether the member has no leader only because most voters are down. It needs no remedy of its
+/// own then, since the missing voters get the advice.
 fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
     let voters = quorum::voters(&model.state);
     let present = voters
@@ -331,7 +349,8 @@ fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
         && present.count() < quorum::majority(voters.len())
 }
 
-/// What to look at on the member's host, where the symptom points to something.
+/// Returns advice on what to check on the member's host, if the symptom points to a particular
+/// cause.
 fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let placement = slot.placement()?;

@@ -1,4 +1,5 @@
-//! Members and agents that keep failing and returning. No decision reads this.
+//! Checks for members and agents that keep failing and recovering. The result is only shown to
+//! operators, and no planner decision reads it.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
 use etcd_launch::SlotName;
@@ -7,7 +8,8 @@ use super::scheduler_host::has_gaps_only_for_scheduler;
 use crate::health::quorum;
 use crate::model::assessment::Assessment;
 
-/// If most members have the fault, it is the cluster's, and replacing one would not help.
+/// Reports flapping members. If most members flap, a single condition blames the cluster, because
+/// replacing one member would not help.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     let repeated = |pod| model.history(pod).interruptions.repeated(model.clock);
     let mut pods = quorum::voters(&model.state);
@@ -38,7 +40,8 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         let check =
             format!("Check {hosts} for packet loss, slow disks and CPU load, and read");
         let remedy = Remedy::command(check, Action::logs(pod));
-        // While another voter is down, every election is a gap for this one. The next step is about that other one.
+        // While another voter is down, every election interrupts this member's service. This member
+        // then gets no remedy, because the other voter is the one to repair.
         let is_explained =
             !is_shared && model.status(pod).is_serving() && has_other_fault;
         Some(
@@ -50,7 +53,9 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     shown.filter_map(condition).collect()
 }
 
-/// One fault that outlasts the agent's returns. The master's pings do not arrive, while the agent's own requests do.
+/// Reports an agent that the Mesos master keeps losing, as one fault that persists while the agent
+/// briefly returns. This happens if the master's pings do not reach the agent, while the agent's
+/// own requests reach the master.
 pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let (losses, finding) = (&model.history(pod).agent_losses, model.finding(pod));
     let host = &model.placement(pod)?.hostname;
@@ -64,7 +69,8 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Conditio
             "Mesos keeps losing agent {host} ({count} times in the last minutes). Its etcd {etcd}"
         )
     } else {
-        // Its member has served throughout, so only the connection to the master was at fault.
+        // Report a single recent loss only if the member served throughout, which shows that only
+        // the agent's connection to the master failed.
         let lost_at = losses.recent_agent_loss(model.clock)?;
         model
             .seen(pod)

@@ -1,4 +1,4 @@
-//! The state of each member and its host, whatever its pod waits for.
+//! Checks the state of each member and its host, regardless of what its pod is waiting for.
 
 use etcd_conditions::{
     Action, Code, Condition, PlanCommand, Precondition, Remedy, Verdict,
@@ -28,7 +28,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
             unreachable_agent(model, pod, slot),
             flapping::of_agent(model, pod),
         );
-        // Once a witness misses the member, the host may really be lost, or etcd has a fault of its own.
+        // Once the member is confirmed to be down, flapping is no longer the likely explanation:
+        // the host may really be lost, or etcd has a fault of its own.
         conditions.extend(if model.is_witnessed_down(pod) {
             lost
         } else {
@@ -51,7 +52,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
         let is_defragmented =
             defragmenting::busy(model, &model.state, model.clock) == Some(pod);
         let mut condition = match model.status(pod) {
-            // Its last answer is from before.
+            // The member only appears to serve, because its last response predates the
+            // defragmentation.
             MemberStatus::Serving if is_defragmented => Condition::new(
                 Code::MemberChanging,
                 pod,
@@ -84,7 +86,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-/// `Down` if too few voters are left for a quorum, whether that is planned or not.
+/// Returns `Down` if too few voters are left for a quorum, even if that is planned, and `Healthy`
+/// otherwise.
 fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
     let voters = quorum::voters(&model.state);
     let unobserved = voters.iter().filter_map(|voter| model.status(*voter).gap());
@@ -98,7 +101,8 @@ fn impact_on_clients(model: &Assessment<'_>) -> Verdict {
     }
 }
 
-/// A member that is out of service for planned work, or has not been seen for a moment.
+/// Returns the condition of a member that is out of service for planned work, or has briefly not
+/// been observed.
 fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     if slot.is_being_compared() {
@@ -152,14 +156,16 @@ fn roll_restore_back(model: &Model, slot: &Slot) -> Option<Remedy> {
     })
 }
 
-/// Whether Mesos does not reach or list the agent of a pod whose host is not given up.
+/// Whether the pod's agent is unreachable or unlisted in Mesos, and no operator has declared its
+/// host gone.
 pub(super) fn is_agent_away(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = &model.state.slots()[pod];
     !slot.notes().host_gone && unreachable_agent(model, pod, slot).is_some()
 }
 
 fn is_unlisted(model: &Model, slot: &Slot) -> bool {
-    // The list may be older than a new agent.
+    // A new reservation does not count as unlisted, because the list of agents may be older than
+    // its agent.
     let offered = slot
         .placement()
         .and_then(|placement| model.observed.volumes_seen.get(&placement.reservation_id));
@@ -173,7 +179,8 @@ fn is_unlisted(model: &Model, slot: &Slot) -> bool {
         .is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
 }
 
-/// No advice if the operator has already given the host up.
+/// Returns the remedies for a pod whose agent is away. Empty if an operator has already declared
+/// the host gone.
 pub(super) fn bring_back_host(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -194,7 +201,8 @@ pub(super) fn bring_back_host(
         );
         return vec![Remedy::new(check, [Action::CheckNetwork])];
     }
-    // The member has no vote yet, so the scheduler needs no permission to give it up.
+    // A joining member has no vote yet, so the scheduler abandons it without an operator's
+    // permission.
     if model.has_quorum() && slot.membership().joins() {
         let text = format!(
             "Bring back agent {host}. Otherwise the scheduler gives this new member up after about 1 min, and tries another agent"
@@ -203,7 +211,8 @@ pub(super) fn bring_back_host(
     }
     let is_gone = agents::judge_gone(model, &host).is_ok();
     let host = host.0;
-    // Without a quorum, any member may have the last copy of a write.
+    // Advise a replacement only if there is a quorum. Without one, any member may have the last
+    // copy of a write.
     let give_up = if model.has_quorum() && !slot.is_to_be_replaced() {
         Action::replace(pod)
     } else if is_gone && !hosts::is_recovery_paused(model) {
@@ -218,7 +227,8 @@ pub(super) fn bring_back_host(
     ]
 }
 
-/// It holds also while the pod is launched again, when no waiting reason names it.
+/// Returns the condition for a fault of the pod's volume. Unlike the waiting reason for that fault,
+/// it is also reported while the pod is being relaunched.
 fn volume_fault(model: &Assessment<'_>, pod: SlotName) -> Option<Condition> {
     let fault = quorum_loss::volume_fault(model, pod)?;
     let slot = &model.state.slots()[pod];

@@ -1,4 +1,4 @@
-//! What operators should know of members, although nothing waits for it.
+//! Informational conditions about members, which block no work.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 
@@ -45,7 +45,8 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
     notes
 }
 
-/// A pod that is down with its whole zone, and what keeps it from going elsewhere.
+/// Reports a pod that is down together with its whole zone, and what prevents it from moving to
+/// another zone.
 fn lost_zone(model: &Model, slot: &Slot) -> Option<Condition> {
     let (name, state, target) = (slot.name(), &model.state, &model.target);
     let last = state

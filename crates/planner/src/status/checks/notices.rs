@@ -1,4 +1,5 @@
-//! What operators should know, although nothing waits for it.
+//! Informational conditions about the service, such as its options and leftover volumes, which
+//! block no work.
 
 use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
@@ -25,7 +26,7 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions.extend(super::open_files::warnings(model));
     conditions.extend(volumes(model));
     conditions.extend(failed_maintenance(model));
-    // The hosts of a stopped cluster may be off on purpose.
+    // Do not warn about missing agents for a stopped cluster, whose hosts may be off on purpose.
     if let Some(why) = placing::impossible(model).filter(|_| !model.state.is_stopped()) {
         let cause =
             format!("{why}. Running members stay. A lost member could not be replaced.");
@@ -110,7 +111,8 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
         );
         conditions.push(Condition::of_service(Code::OptionsRefused, cause));
     }
-    // The comparison was with the options file at the scheduler's start, which may have been corrected since.
+    // `set_since` was computed from the options file as it was at the scheduler's start. Skip the
+    // warning if the file has changed since, because it may have been corrected.
     let components = input.facts.components.as_ref();
     let is_file_unchanged =
         components.is_none_or(|facts| facts.process.changed_files.is_empty());
@@ -118,7 +120,8 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
         let condition = Condition::of_service(Code::OptionsOverridden, option);
         conditions.push(condition.with([Remedy::manual("Correct the options file")]));
     }
-    // After a restore it is switched off as a precaution, which fails until the members have a leader.
+    // Report a refusal only if authentication is wanted or enabled. After a restore, the scheduler
+    // disables authentication as a precaution, and that call fails until the members have a leader.
     if let Some((_, why)) = &observed.authentication.refused
         && (model.target.authentication || state.is_authentication_enabled())
     {
@@ -145,7 +148,9 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-/// Offers show them only while the scheduler asks for offers, and the list of agents at any time.
+/// Lists the reservations that have this service's labels but are not in the persisted state.
+/// Offers show them only while the scheduler asks for offers, so the master's list of agents is the
+/// fallback.
 fn unknown_reservations(model: &Model) -> Vec<String> {
     let offered = &model.observed.unknown_reservations;
     if !offered.is_empty() || !model.state.cluster().is_formed() {
@@ -184,11 +189,13 @@ fn volumes(model: &Model) -> Vec<Condition> {
         Condition::of_service(Code::UnknownReservation, cause)
             .with([remedy.only_if(etcd_conditions::Precondition::DataNotNeeded)])
     });
-    // A volume that only an operator releases has a condition of its own.
+    // Skip volumes that wait for an operator's release, because they have a condition of their own.
     let is_explained = |old: &&Volume| {
         persisted.kept_for_operator().any(|kept| kept == *old) && !old.is_unwritable()
     };
-    // It is only remembered in case Mesos grants it late. A host can also die before it confirms one that has data.
+    // Skip reservations that Mesos never granted, which are remembered only in case it grants them
+    // late. An unconfirmed reservation may still have data, because its host can die before
+    // confirming it.
     let was_never_granted = |old: &&Volume| {
         matches!(old.placement().stage, PlacementStage::Requested(_))
             && old.is_given_up()

@@ -1,4 +1,5 @@
-//! Members that run out of file descriptors. Their symptoms resemble those of a network fault.
+//! Checks for members that run out of file descriptors. The symptoms resemble those of a network
+//! fault.
 
 use std::time::Duration;
 
@@ -9,19 +10,23 @@ use crate::health::links;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 
-/// etcd itself warns at this share of its limit.
+/// The percentage of the open-file limit from which `status` warns. etcd itself warns at the same
+/// percentage.
 const WARNING_PERCENT: u64 = 80;
 
-/// At the limit, the count varies a little as connections end.
+/// The percentage of the open-file limit from which the descriptors count as exhausted. It is below
+/// 100 because the count varies a little at the limit, as connections close.
 const EXHAUSTED_PERCENT: u64 = 95;
 
-/// The count of a member whose executor has stopped reporting explains nothing.
+/// How long a reported count of open files stays valid. The old count of a member whose executor
+/// has stopped reporting explains nothing.
 const COUNT_EXPIRES_AFTER: Duration = Duration::from_secs(60);
 
 /// `strerror(EMFILE)`, as Go writes it.
 const ERROR_TEXT: &str = "too many open files";
 
-/// Members that soon accept no more clients.
+/// Warns about members that are close to their open-file limit, at which they would accept no more
+/// clients.
 pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
     model.pods().filter_map(|pod| {
         let OpenFiles { used, limit } = open_files(model, pod, WARNING_PERCENT)?;
@@ -34,7 +39,8 @@ pub(super) fn warnings(model: &Model) -> impl Iterator<Item = Condition> {
     })
 }
 
-/// The remedies of a fault that a lack of file descriptors explains, in place of a guess at the network.
+/// If a lack of file descriptors explains `fault`, returns new remedies for it, which advise
+/// raising the limit instead of checking the network.
 pub(crate) fn remedies(model: &Assessment<'_>, fault: &Condition) -> Option<Vec<Remedy>> {
     let is_guess =
         fault.code == Code::Degraded || fault.remedies.iter().any(blames_network);
@@ -62,7 +68,8 @@ fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotNam
     if fault.code != Code::PeerLinkDown {
         return is_quoted.then_some(pod);
     }
-    // The error of a link is from the log of the member that connects.
+    // The error of a failed peer link comes from the log of the connecting member, so that member
+    // is the suspect.
     let source = links::failed(model).find(|link| link.to == pod)?.from;
     (is_quoted || is_exhausted(model, source)).then_some(source)
 }
@@ -76,7 +83,7 @@ fn is_exhausted(model: &Model, pod: SlotName) -> bool {
         && open_files(model, pod, EXHAUSTED_PERCENT).is_some()
 }
 
-/// What the member has open, if that is at least this share of its limit.
+/// Returns the member's open-file count and limit, if it uses at least `percent` of the limit.
 fn open_files(model: &Model, pod: SlotName, percent: u64) -> Option<OpenFiles> {
     let files = model.seen(pod).disk_room?.etcd?.open_files?;
     (files.used * 100 >= files.limit * percent).then_some(files)

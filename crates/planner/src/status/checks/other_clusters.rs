@@ -1,4 +1,4 @@
-//! What `status` says about the tasks of a cluster or of members that the persisted state has never known.
+//! Reports running tasks of a cluster, or of members, that the persisted state has never known.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +15,13 @@ use crate::status::candidates;
 const ADOPT: &str = "stop the scheduler, move its state aside, and start it again, so that it adopts that cluster. See \
     \"An older state\" in recovery/scheduler-loss.md of the manual";
 
-/// The fault of a service whose state may be out of date, and whose members are held back for that.
+/// Returns the fault of a service whose persisted state may be outdated, so that the scheduler
+/// neither starts nor stops members.
 pub(super) fn of_outdated_state(model: &Assessment<'_>) -> Option<Condition> {
     of_later_cluster(model).or_else(|| of_newer_members(model))
 }
 
-/// The fault of a state that lacks some of its cluster's members.
+/// Returns the fault of a persisted state that lacks some of its cluster's members.
 fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
     let mut tasks: Vec<&LabelledTask> = newer_members::tasks(model).collect();
     tasks.sort_by_key(|task| task.pod);
@@ -38,7 +39,8 @@ fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
     Some(candidates::attach(model, condition))
 }
 
-/// The fault of a state from before a restore or reseed, with the copies of both clusters.
+/// Returns the fault of a persisted state that predates a restore or reseed. The condition lists
+/// the data copies of both clusters.
 fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
     let Some(Hold::LaterCluster(later)) = other_clusters::hold(model) else {
         return None;
@@ -63,7 +65,7 @@ fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
     Some(candidates::attach(model, condition))
 }
 
-/// A notice for each cluster whose tasks run on, and hold nothing back.
+/// Returns a notice for each earlier cluster whose tasks still run but do not block the scheduler.
 pub(super) fn of_earlier_clusters(model: &Assessment<'_>) -> Vec<Condition> {
     let running = other_clusters::spared(model).filter(|task| task.is_reachable);
     let clusters: BTreeSet<ClusterId> = running.map(|task| task.cluster_id).collect();
@@ -97,7 +99,8 @@ fn hosts(model: &Model, tasks: &[&LabelledTask]) -> String {
     hosts.join(", ")
 }
 
-/// The master does not list the name of an agent that it does not reach.
+/// Returns the hostname of the task's agent. Falls back to the agent ID, because the master does
+/// not list the hostname of an unreachable agent.
 fn host(model: &Model, task: &LabelledTask) -> String {
     let agents = model.observed.agents.as_ref();
     match agents.and_then(|agents| agents.get(&task.agent_id)) {

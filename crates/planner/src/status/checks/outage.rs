@@ -1,4 +1,4 @@
-//! Why no member serves, and how the cluster comes back.
+//! Reports why no member serves, and how to bring the cluster back.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Verdict};
 use etcd_launch::SlotName;
@@ -31,7 +31,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
         .collect()
 }
 
-/// The condition of a formed cluster that serves nobody, unless its members only start or restart as planned.
+/// Returns the condition of a formed cluster that serves no clients, unless its members are only
+/// starting or restarting as planned.
 fn condition(model: &Assessment<'_>) -> Option<Condition> {
     let (cause, remedies) = match quorum_loss::unplanned_outage(model)? {
         Outage::CertificatesRejected(pod) => return certificates::outage(model, pod),
@@ -90,7 +91,8 @@ fn shut_out(
         Some(failing) if !is_served => {
             let cause =
                 format!("{failing}, and the scheduler gets no answer from {members}");
-            // The silent ones could have a quorum behind a firewall, but all that can be seen is an outage.
+            // The silent members could have a quorum behind a firewall, but all available evidence
+            // points to an outage.
             Condition {
                 impact: Verdict::Down,
                 ..Condition::of_service(Code::ShutOut, cause).with(remedies)
@@ -115,7 +117,8 @@ fn without_leader(model: &Assessment<'_>, pod: SlotName) -> Option<Vec<Remedy>> 
     Some(remedies)
 }
 
-/// Advises a recovery only if too few voters can come back, since a recovery may lose the newest writes.
+/// Returns the remedies for a lost quorum. A restore or reseed is advised only if too few voters
+/// can come back, since it may lose the newest writes.
 fn bring_back_voters(
     model: &Assessment<'_>,
     up: usize,
@@ -143,7 +146,8 @@ fn bring_back_voters(
         );
         let mut running = with_data;
         running.retain(|pod| quorum_loss::runs_within_reach(model, *pod));
-        // With fewer, the silent ones only wait for a quorum.
+        // Advise a restart only if enough voters run for a quorum. With fewer, the silent members
+        // are not hanging but waiting for a quorum.
         if running.len() >= needed {
             remedies.extend(hosts::restart_remedy(model, running.into_iter()));
         }
@@ -162,7 +166,8 @@ fn bring_back_voters(
     remedies
 }
 
-/// Why an adoption starts no volume. `None` if its members are only down, like those of any other cluster.
+/// Returns why an adoption does not start etcd on any volume, with the remedies. Returns `None` if
+/// the members are simply down, which is reported as for any other cluster.
 fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
     let ranking = copies::rank(model);
     let is_selected = model.state.cluster().selected().is_some();
@@ -198,7 +203,8 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
     ))
 }
 
-/// An etcd that runs unhindered and answers nobody may only be cut off from its clients.
+/// Advises checking the firewall if the member's etcd process runs normally but does not respond,
+/// since its client port may just be blocked.
 fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (_, report) = links::report(model, pod)?;
     let is_silent = model.status(pod).symptom() == Some(Symptom::NoAnswer);
@@ -210,7 +216,8 @@ fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     })
 }
 
-/// What the first voter that is heard of, or its executor, says against a quorum.
+/// Describes the first evidence against a quorum: a voter whose probe shows a fault or, failing
+/// that, a voter that does not serve its own executor.
 fn seen_failing(model: &Assessment<'_>, voters: &[SlotName]) -> Option<String> {
     let answering = voters
         .iter()
@@ -252,7 +259,8 @@ fn authentication_rejects() -> Condition {
     ])
 }
 
-/// What the service does while it has no cluster.
+/// Returns the condition that explains why the service has no cluster at present, for example
+/// during a bootstrap or a restore.
 fn without_cluster(model: &Model) -> Option<Condition> {
     let cause = match model.state.lifecycle() {
         Lifecycle::Adopting
@@ -276,7 +284,8 @@ fn without_cluster(model: &Model) -> Option<Condition> {
         }
         Lifecycle::RollingBack(_) => "the members restart to roll a restore back",
         Lifecycle::AwaitingSource(_) => {
-            // Only an operator ends this, so it comes before what single pods wait for.
+            // Only an operator can end this state, so it is reported as an outage, which ranks
+            // above the waits of individual pods.
             let cause = "a restore has failed after the members had stopped for it";
             let failed = Condition::of_service(Code::NoQuorum, cause)
                 .with(recovery::remedies(model));
@@ -286,7 +295,9 @@ fn without_cluster(model: &Model) -> Option<Condition> {
     Some(Condition::of_service(Code::NoCluster, cause))
 }
 
-/// A paused member is the vote that is easiest to bring back. While `recovery` is paused, no member comes back by itself.
+/// Advises resuming whatever an operator has paused before anything else. A paused member is the
+/// easiest vote to bring back, and while the `recovery` plan is paused, no member comes back by
+/// itself.
 fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     let mut slots = model.state.slots().iter();
     let paused =
@@ -307,7 +318,8 @@ fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy
     };
     let resume = part.resume_action();
     if model.pods().any(is_away) {
-        // With a quorum, service.replace_after would replace a member whose host is only late.
+        // Advise resuming only once the agents are back. As soon as there is a quorum,
+        // `service.replace_after` would replace a member whose host is merely late.
         let text = format!(
             "Stopped members start only after {resume}. Run that once all agents are back, or if one is permanently lost"
         );

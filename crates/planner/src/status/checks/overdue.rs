@@ -1,4 +1,5 @@
-//! Waits that have passed their deadlines. Nothing is aborted.
+//! Reports waits that have passed their deadlines. An overdue wait is only reported, and never
+//! aborted.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Report, Subject};
 
@@ -7,7 +8,8 @@ use crate::model::assessment::Assessment;
 use crate::model::state::Slot;
 use crate::status::input::Input;
 
-/// Whether a fault's remedy helps no member to start, and ends no wait. It must not take the place of advice that does.
+/// Whether the fault's remedy neither helps a member to start nor ends a wait. Such a fault must
+/// not suppress advice that does.
 pub(crate) fn is_side_issue(condition: &Condition) -> bool {
     matches!(
         condition.code,
@@ -15,7 +17,8 @@ pub(crate) fn is_side_issue(condition: &Condition) -> bool {
     )
 }
 
-/// A subject whose fault among `known` has a next step needs no second one, unless its very replacement is overdue.
+/// Returns a condition for each overdue wait. A subject is skipped if one of its faults in `known`
+/// already has an actionable remedy, unless the subject is a pod that is being replaced.
 pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Condition> {
     let model = input.model;
     let has_next_step = |subject: &Subject| {
@@ -24,7 +27,8 @@ pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Conditio
             .filter(|fault| fault.is_fault() && !is_side_issue(fault));
         faults.any(|fault| fault.subject == *subject && fault.has_next_step())
     };
-    // Without a source for the next cluster, all pods wait for the operator.
+    // If a restore has no data source for the next cluster, all pods wait for the operator, so none
+    // is overdue.
     let awaits_backup = model.state.lifecycle().lacks_source();
     let waits = model.waits.iter().filter(|_| !awaits_backup);
     waits

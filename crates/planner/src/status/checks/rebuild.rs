@@ -1,4 +1,5 @@
-//! Whether the service could be rebuilt from the backup store and the files that its operator keeps.
+//! Checks whether the service could be rebuilt from the backup store and the files that its
+//! operator keeps.
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use etcd_config::Signer;
@@ -44,7 +45,8 @@ fn missing_copy(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
     let has_store = facts.options.backup.store.is_some();
     let has_cas = model.target.tls.has_certificates()
         && facts.options.signer() == Signer::Scheduler;
-    // DC/OS keeps the options. Without a store, `local_backups` comes first.
+    // Without CAs, only the options need a copy, and DC/OS keeps those itself. If there is no
+    // backup store, the condition `local_backups` has to be fixed first.
     if has_store && facts.rebuild.has_key
         || !has_cas && (facts.process.is_on_dcos || !has_store)
     {

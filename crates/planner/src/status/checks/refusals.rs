@@ -1,4 +1,4 @@
-//! Calls that Mesos or etcd keeps refusing, with their reasons.
+//! Reports calls that Mesos or etcd keeps refusing, with the reasons.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Subject};
 
@@ -6,10 +6,12 @@ use crate::health::quorum;
 use crate::model::Model;
 use crate::model::retries::{Attempts, Call, OperationKind};
 
-/// Without feedback, an operation counts as refused when it is sent for this time.
+/// If Mesos gives no feedback, an operation counts as refused once it has been sent this many
+/// times.
 const DROPPED_AFTER_ATTEMPTS: u32 = 5;
 
-/// How the master's reason begins if an ACL denies an operation (`Master::_accept`).
+/// The prefix of the Mesos master's error message when an ACL denies an operation
+/// (`Master::_accept`).
 const NOT_AUTHORIZED: &str = "Not authorized";
 
 pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
@@ -18,7 +20,8 @@ pub(super) fn conditions(model: &Model) -> impl Iterator<Item = Condition> {
 }
 
 fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition> {
-    // Any other refusal may be that of an offer that was rescinded meanwhile.
+    // An ACL denial is reported at once. Any other refusal has to repeat, because its offer may
+    // just have been rescinded.
     let refusal = attempts.refusal.as_ref();
     let is_denied =
         refusal.is_some_and(|refusal| refusal.reason.contains(NOT_AUTHORIZED));
@@ -26,7 +29,7 @@ fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition
     let reason = match (call, refusal) {
         _ if !is_denied && !attempts.is_beyond_routine(call) => return None,
         (_, Some(refusal)) => &refusal.reason,
-        // Its task status has the reason, which `back_off` shows.
+        // A failed launch has its reason in the task status, which the condition `back_off` shows.
         (Call::Operation(_, OperationKind::Launch), None) => return None,
         _ if attempts.count >= DROPPED_AFTER_ATTEMPTS => "it gives no reason",
         _ => return None,

@@ -1,4 +1,4 @@
-//! Why `service.replace_after` does nothing about a member that fails.
+//! Reports why `service.replace_after` is not replacing a failing member.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use crate::model::assessment::Assessment;
 use crate::model::finding::{Doubt, Standing, Witness};
 use crate::model::state::{ReplaceCause, ReplaceOptions};
 
-/// One condition for each reason, since an outage gives all members the same one.
+/// Returns one condition for each reason instead of for each pod, since an outage gives all members
+/// the same reason.
 pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     if model.target.replace_after_ms.is_none() || !model.state.cluster().is_formed() {
         return Vec::new();
@@ -37,7 +38,8 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     by_reason.into_iter().map(condition).collect()
 }
 
-/// `None` while the timer runs.
+/// Returns why the automatic replacement of the pod is on hold, or `None` if it is not, as while
+/// the `service.replace_after` timer runs.
 fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     let slot = &model.state.slots()[pod];
     let reason = match model.finding(pod).standing {

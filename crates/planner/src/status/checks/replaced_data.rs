@@ -1,4 +1,4 @@
-//! What `status` says about the data that a restore has replaced.
+//! Reports on the data that a restore has replaced.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::model::time::Timestamp;
 
 const NEWER_DATA_IS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// Points to the safety backup with writes that a recovery has left behind. Only the scheduler knows its ID.
+/// Points operators to a safety backup that has writes which the recovered cluster lacks. The
+/// caller passes the backup's ID, because only the scheduler knows it.
 pub(super) fn newer_data(
     state: &PersistedState,
     now: Timestamp,
@@ -29,7 +30,8 @@ pub(super) fn newer_data(
         .then(|| Condition::of_service(Code::BackupTrouble, cause).with([remedy]))
 }
 
-/// Names unsaved data and where it is, for `status`.
+/// Returns a condition for each replaced cluster whose data is in no backup yet, naming the volumes
+/// that hold the data.
 pub(super) fn notes(model: &Model) -> impl Iterator<Item = Condition> {
     let state = &model.state;
     to_be_saved(state).map(|data| {

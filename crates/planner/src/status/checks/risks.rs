@@ -1,4 +1,4 @@
-//! Faults that need an operator although the members may all answer.
+//! Checks for faults that need an operator even though all members may be responding.
 
 use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Subject};
 use etcd_launch::SlotName;
@@ -22,7 +22,8 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
         .collect()
 }
 
-/// Checks what etcd's alarm CORRUPT and the scheduler's own comparison of hashes say about the members' data.
+/// Reports inconsistent data among the members, as detected by etcd's CORRUPT alarm or by the
+/// scheduler's own comparison of hashes.
 pub(super) fn inconsistent_data(model: &Model) -> Vec<Condition> {
     let mut conditions = Vec::from_iter(corruption::difference(model).map(data_differs));
     if !corruption::corrupt_members(model).is_empty() {
@@ -68,7 +69,8 @@ fn data_differs(difference: Difference) -> Condition {
     Condition::of_service(Code::DataDiffers, cause).with(remedy)
 }
 
-/// For each pod whose peer port is not reached, the first link that fails.
+/// Returns one condition for each pod whose peer port cannot be reached, describing the first link
+/// to it that fails.
 pub(super) fn failed_links(model: &Assessment<'_>) -> Vec<Condition> {
     let mut conditions: Vec<Condition> = Vec::new();
     for link in links::failed(model) {
@@ -88,7 +90,8 @@ pub(super) fn failed_links(model: &Assessment<'_>) -> Vec<Condition> {
             from: source.hostname.0.clone(),
             to: target.hostname.0.clone(),
         };
-        // The report of a member that hangs is outdated.
+        // Also advise a restart if either member may hang, because a hanging member's report of its
+        // links is outdated.
         let restart = hosts::restart_remedy(model, [from, to].into_iter());
         conditions.push(
             Condition::new(Code::PeerLinkDown, to, link.to_string())
@@ -122,7 +125,7 @@ fn deleted_data(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let cause =
         format!("{pod} runs on deleted data files, and would not survive a restart");
     let condition = Condition::new(Code::DataDeleted, pod, cause);
-    // The data has gone with a process that has ended.
+    // If etcd has exited, the deleted files are gone with it, and there is nothing left to copy.
     let answers = model.responds(pod);
     if !answers || pod.is_leaving() || model.state.slots()[pod].is_to_be_replaced() {
         return condition;

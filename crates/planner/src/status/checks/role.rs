@@ -1,4 +1,4 @@
-//! The service's Mesos role: its quota, and who shares it.
+//! Checks the quota of the service's Mesos role, and the other frameworks that share the role.
 
 use crate::model::Model;
 use crate::model::state::IdLabel;
@@ -20,15 +20,15 @@ pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition
     conditions
 }
 
-/// Names the members whose volumes another framework of the role may destroy.
+/// Reports the members whose volumes another framework in the same role may destroy.
 fn neighbours(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
-    // Marathon subscribes with the role of each group, but leaves volumes alone.
+    // Ignore Marathon, which subscribes with the role of each group but leaves volumes alone.
     let names = facts.role.neighbours.values().map(String::as_str);
     let names: Vec<&str> = names.filter(|name| *name != "marathon").collect();
     let mut exposed = Vec::new();
     for (pod, slot) in model.state.slots().iter() {
         let id_label = slot.placement().map(|placement| placement.id_label);
-        // A member that is leaving has a successor already.
+        // A leaving member needs no move, because it already has a successor.
         if id_label == Some(IdLabel::ResourceId) && !pod.is_leaving() {
             exposed.push(pod);
         }
@@ -59,7 +59,7 @@ fn neighbours(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     vec![Condition::of_service(Code::SharedRole, cause).with([Remedy::new(text, moves)])]
 }
 
-/// What a member needs of a resource, in the unit of quotas.
+/// Returns how much of a Mesos resource one member needs, in the unit of quotas: CPUs or megabytes.
 fn amount(needs: &Needs, resource: &str) -> f64 {
     match resource {
         "cpus" => (needs.cpus.0 + needs.executor_cpus.0) as f64 / 1000.0,
@@ -69,7 +69,9 @@ fn amount(needs: &Needs, resource: &str) -> f64 {
     }
 }
 
-/// The quota that keeps so many members from getting their `needs`, beyond what is `reserved`.
+/// Checks whether the role's quotas leave enough for `members` members with these `needs`, beyond
+/// what is already `reserved`. Returns the cause and the remedy for the first quota that is too
+/// small.
 #[must_use]
 pub fn quota_shortage(
     role: &RoleFacts,
@@ -88,8 +90,9 @@ pub fn quota_shortage(
     })
 }
 
-/// Names the role's quota in a wait for resources that it explains. Mesos cuts each offer down to what a quota leaves,
-/// so the agent looks full, but more capacity there would not help.
+/// Adds the role's quota to a condition that waits for resources, if the quota explains the wait.
+/// Mesos trims each offer to what the quota leaves, so the agent looks full, but adding capacity
+/// there would not help.
 pub(super) fn with_quota(input: &Input<'_>, wait: Condition) -> Condition {
     let (model, Some(facts)) = (input.model, &input.facts.components) else {
         return wait;

@@ -1,4 +1,4 @@
-//! The faults of the scheduler's own process.
+//! Checks for faults of the scheduler's own process.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,15 +9,18 @@ use crate::status::facts::{ComponentFacts, DeletedState, PROBER_TASK};
 use crate::status::health::{self, NOT_CHECKED};
 use crate::status::input::Input;
 
-/// The event loop makes a pass at least every 5 s.
+/// The age at which the last planner pass counts as overdue. The event loop runs a pass at least
+/// every 5 s.
 const PASS_OVERDUE_AFTER: Duration = Duration::from_secs(6);
 
-/// The event loop publishes at least every 5 s, also while it waits for its store.
+/// How long the event loop may publish nothing before it counts as stalled. It normally publishes
+/// at least every 5 s, even while it waits for the state store.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) fn event_loop(input: &Input<'_>) -> Vec<Condition> {
     let mut conditions = expired_answers(input);
-    // Before its first subscription, the loop may not have begun.
+    // A stall is reported only with a Mesos session, because the event loop may not have started
+    // before the first subscription.
     if input.model.session().is_some() && input.facts.publication_age >= STALLED_AFTER {
         let cause = "the scheduler's event loop hangs, so all else here is outdated";
         let remedy = Remedy::manual("Restart the scheduler. The members keep running");
@@ -35,7 +38,8 @@ pub(super) fn event_loop(input: &Input<'_>) -> Vec<Condition> {
     conditions
 }
 
-/// Names the members that were healthy in the last pass, and whose answers have expired since.
+/// Reports the members that were healthy in the last planner pass, but whose probe responses have
+/// expired since.
 fn expired_answers(input: &Input<'_>) -> Vec<Condition> {
     let (model, age) = (input.model, input.facts.assessment_age);
     let expired = || health::expired(model, age);
@@ -58,13 +62,15 @@ fn expired_answers(input: &Input<'_>) -> Vec<Condition> {
 
 pub(super) fn process(facts: &ComponentFacts) -> Vec<Condition> {
     let mut tasks = Vec::from_iter(facts.process.crashed_tasks.iter().copied());
-    // The first of these conditions explains missing probes.
+    // Sort the prober first, because the first of these conditions is used to explain missing
+    // probes.
     tasks.sort_by_key(|task| *task != PROBER_TASK);
     let deleted = facts.process.deleted_state.as_ref().map(deleted_state);
     tasks.into_iter().map(crashed_task).chain(deleted).collect()
 }
 
-/// The text of a panic may have any data, so only the log has it.
+/// Returns the condition for a crashed background task. The panic message appears only in the log,
+/// because it may contain sensitive data.
 fn crashed_task(name: &str) -> Condition {
     let cause = format!(
         "The scheduler's task {name} has ended unexpectedly, and is being restarted"
@@ -87,7 +93,8 @@ fn deleted_state(state: &DeletedState) -> Condition {
     Condition::of_service(Code::StateDeleted, cause).with([Remedy::manual(remedy)])
 }
 
-/// The scheduler's log repeats the fault, since the operator who is about to restart it may read only that.
+/// Formats the fault for the scheduler's log, because an operator who is about to restart the
+/// scheduler may read only the log.
 impl fmt::Display for DeletedState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         deleted_state(self).fmt(f)

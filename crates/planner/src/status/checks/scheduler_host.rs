@@ -1,4 +1,5 @@
-//! Trouble that only the scheduler has. One condition names it, in place of the symptoms that it causes for each member.
+//! Checks for trouble on the scheduler's own host or network path. A single condition reports it,
+//! instead of the symptoms that it causes for each member.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::model::interruptions::{MIN_DOWNTIME, QUIET_PERIOD};
 use crate::model::member_status::Gap;
 use crate::status::input::Input;
 
-/// Each member gets a new connection within this time, so an error that lasts has been seen again.
+/// How long an error of the scheduler's host is reported after it was last seen. The scheduler
+/// opens a new connection to each member within this time, so a lasting error would have recurred.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
@@ -23,7 +25,8 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     })
 }
 
-/// Trouble that makes the scheduler's requests to some members fail. Those failures get no conditions of their own.
+/// Trouble on the scheduler's host that makes its requests to some members fail. Those failures get
+/// no conditions of their own.
 pub(crate) struct HostTrouble {
     condition: Condition,
     affected: Vec<SlotName>,
@@ -45,7 +48,8 @@ impl HostTrouble {
                         .repeated(model.clock)
                         .is_some()
                 };
-                // Client checks can fail before there are enough gaps for a series.
+                // Client checks can fail before there have been enough gaps in service to count as
+                // repeated, so failed checks are evidence too.
                 let has_failed_check = model
                     .pods()
                     .any(|pod| evidence::failed_client_check(model, pod).is_some());
@@ -72,14 +76,17 @@ impl HostTrouble {
         self.affects_majority
     }
 
-    /// Whether it explains why the scheduler gets no answer from the member, which no other witness misses.
+    /// Whether the trouble on the scheduler's host explains why the member does not respond. It
+    /// does not if the member is independently confirmed to be down.
     pub(super) fn explains_silence(&self, model: &Assessment<'_>, pod: SlotName) -> bool {
         self.affects(pod)
             && model.status(pod).gap().is_some()
             && !model.is_witnessed_down(pod)
     }
 
-    /// The verdict of `shut_out` is `down` only if a member or an executor sees an outage too.
+    /// Whether the trouble on the scheduler's host explains `outage`. It cannot explain a
+    /// `shut_out` condition with the verdict `down`, which means that a member or an executor sees
+    /// the outage too.
     pub(super) fn explains_outage(&self, outage: &Condition) -> bool {
         self.affects_majority
             && outage.code == Code::ShutOut
@@ -96,13 +103,14 @@ impl HostTrouble {
         let details = self.affected.iter().filter_map(detail).collect();
         let mut condition = self.condition.clone();
         condition.details = details;
-        // With checks that fail, the members are not known to be healthy.
+        // While the scheduler's checks fail, the members are not known to be healthy.
         condition.impact = Verdict::Degraded;
         condition
     }
 }
 
-/// Whether the member's executor saw it serve throughout the gaps that the scheduler saw.
+/// Whether the member's executor saw it serve throughout all the gaps in service that the scheduler
+/// observed.
 pub(super) fn has_gaps_only_for_scheduler(model: &Model, pod: SlotName) -> bool {
     let interruptions = &model.history(pod).interruptions;
     links::served_executor_during(model, pod)
@@ -125,7 +133,8 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-/// One discarded probe is no fault, so the overload is named only once a member has been unchecked for long.
+/// Reports that the scheduler is overloaded. A single discarded probe is no fault, so this is
+/// reported only once a member has gone unchecked for a long time.
 fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
     let is_recent =
         model.clock.since(model.observed.host.overloaded_at?) <= ERROR_EXPIRES_AFTER;
@@ -139,7 +148,8 @@ fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
     (is_recent && has_gap).then(|| condition(cause.to_owned(), remedy))
 }
 
-/// A pause has no symptoms, since the checks that span it are discarded.
+/// Reports that the scheduler's process was recently suspended. Such a pause causes no symptoms for
+/// the members, because the checks that span it are discarded.
 fn pauses(model: &Model) -> Option<Condition> {
     let host = &model.observed.host;
     let paused: Duration = host

@@ -1,6 +1,6 @@
-//! Differences between what the scheduler has set in etcd and what etcd has now.
+//! Checks for settings in etcd that differ from what the scheduler has configured.
 //!
-//! Members that were added or removed by hand are in `members/by_hand.rs`.
+//! Members that were added or removed by hand are handled in `members/by_hand.rs`.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 
@@ -44,7 +44,8 @@ fn authentication_differs(model: &Model) -> Option<Condition> {
     })
 }
 
-/// The member keeps working while it can dial the others, but they no longer reach it.
+/// Reports members whose peer URL was changed by hand. Such a member keeps working while it can
+/// dial the other members, but they cannot reach it.
 fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();

@@ -1,4 +1,4 @@
-//! The production check of the cluster's options.
+//! Checks whether the cluster's options are fit for production.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,8 @@ fn database(model: &Model) -> Vec<Condition> {
     conditions
 }
 
-/// etcd compacts at any revision, whereas the scheduler avoids those at which keys are lost.
+/// Warns if etcd's own auto-compaction is enabled. etcd compacts at any revision, whereas the
+/// scheduler's compaction avoids the revisions at which an etcd bug loses keys.
 fn unsafe_compaction(target: &Target) -> Option<Condition> {
     let option = match target.tuning.auto_compaction? {
         AutoCompaction::Revisions(_) => "etcd.auto_compaction_revisions",
@@ -70,7 +71,8 @@ fn unsafe_compaction(target: &Target) -> Option<Condition> {
     Some(risk(Code::UnsafeCompaction, cause, Action::set(&changes)))
 }
 
-/// Each step needs the one before it.
+/// Reports missing access protection. TLS, client certificates and authentication are listed in
+/// this order, because each requires the previous one.
 fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let target = &model.target;
     let mut conditions = Vec::from_iter(encryption(model, facts));
@@ -136,7 +138,8 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
     })
 }
 
-/// The CA can change only while no member has certificates.
+/// Warns about self-signed certificates, and advises the next step towards a CA. TLS has to be
+/// disabled first, because the CA can change only while no member has certificates.
 fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
     let (target, state) = (&model.target, &model.state);
     let (step, fix) = if target.tls != TlsStage::Off {
@@ -230,9 +233,10 @@ fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition>
     ))
 }
 
-/// The commands that set options differ between DC/OS and plain Mesos.
+/// Helpers for remedies that set options, whose commands differ between DC/OS and plain Mesos.
 impl ComponentFacts {
-    /// The option that names the CA encryption key, with a placeholder. The package has no option for a file.
+    /// Returns the option that names the CA encryption key, and a placeholder for its value. The
+    /// DC/OS package has no option for a key file, so it takes a URL.
     pub(super) fn new_ca_key(&self) -> (&'static str, &'static str) {
         if self.process.is_on_dcos {
             ("etcd.tls_ca_key_uri", "KEY_URL")
@@ -241,8 +245,8 @@ impl ComponentFacts {
         }
     }
 
-    /// The option and value that keep the key with which the CAs are encrypted now, and a sentence
-    /// that says so. With any other key, no member could start again.
+    /// Returns the option and value that keep the current CA encryption key, and a sentence that
+    /// asks the operator to keep it. With any other key, no member could start again.
     pub(super) fn current_ca_key(&self) -> ((&'static str, String), String) {
         let file = self.certificates.default_key_file.display().to_string();
         let (option, placeholder) = self.new_ca_key();
@@ -256,7 +260,7 @@ impl ComponentFacts {
         }
     }
 
-    /// The command for options that only a start of the scheduler changes.
+    /// Returns the action that sets options which take effect only when the scheduler starts.
     pub(super) fn set_at_start(&self, options: &[(&str, &str)]) -> Action {
         match Action::set(options) {
             Action::SetOptions { options } if !self.process.is_on_dcos => {

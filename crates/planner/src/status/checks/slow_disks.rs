@@ -1,4 +1,4 @@
-//! Members whose WAL fsyncs are slow.
+//! Reports members whose WAL fsyncs are slow.
 
 use etcd_conditions::{Code, Condition, Remedy};
 use etcd_launch::SlotName;

@@ -1,4 +1,4 @@
-//! Whether a standby could take over, and whether a scheduler needs a restart.
+//! Checks whether a standby scheduler could take over, and whether any scheduler needs a restart.
 
 use etcd_conditions::{Action, Code, Condition, Remedy};
 
@@ -16,7 +16,9 @@ fn on_its_host(code: Code, cause: String, step: &str) -> Condition {
         .with([Remedy::manual(step), Remedy::command("There, run", restart)])
 }
 
-/// The standbys come first, since the one that takes over applies the files that it has read.
+/// Reports the schedulers whose options file or binary has changed since they started. Standbys are
+/// listed, and should be restarted, first, because the standby that takes over applies the files
+/// that it read at its start.
 fn restarts(facts: &ComponentFacts) -> Vec<Condition> {
     let standbys = facts.standbys.iter().map(|standby| {
         (

@@ -1,4 +1,5 @@
-//! Waiting reasons as conditions, with the remedies that depend on the pod and the cluster.
+//! Converts waiting reasons into conditions, and adds the remedies that depend on the state of the
+//! pod and the cluster.
 
 use etcd_conditions::{
     Action, Code, Condition, Pod, Precondition, Remedy, Report, Subject,
@@ -33,7 +34,7 @@ pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
         return Vec::new();
     };
     let remedy = match reason {
-        // These have checks of their own, which find all their instances.
+        // Service faults and shut-outs have checks of their own, which report every instance.
         WaitingReason::Fault(_) | WaitingReason::ShutOut { .. } => return Vec::new(),
         WaitingReason::NotConnected { .. } if planned::is_subscribing(model) => {
             return vec![Condition::of_service(
@@ -62,7 +63,7 @@ pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
     vec![condition(Subject::Service, reason).with(remedy)]
 }
 
-/// The reasons of whole plans and phases.
+/// Returns the conditions for the waiting reasons of whole plans and phases.
 pub(super) fn of_plans(input: &Input<'_>) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for plan in input.plans.iter().filter(|plan| plan.is_active()) {
@@ -108,7 +109,7 @@ fn of_pod(
 ) -> Option<Condition> {
     let of_plan = |plan: PlanName| condition(Subject::Plan(plan.to_string()), reason);
     Some(match reason.condition_code() {
-        // These have checks of their own.
+        // These conditions are reported by checks of their own.
         Code::DataDeleted
         | Code::AgentUnreachable
         | Code::ClockSkew
@@ -127,7 +128,8 @@ fn of_pod(
                 Condition::new(reason.condition_code(), pod, cause).with(remedies),
             )
         }
-        // No member is launched before the next restore, whatever is mounted.
+        // If a restore has no data source, mounting the disk would not help: no member is launched
+        // before the next restore.
         Code::DataMissing if model.state.lifecycle().lacks_source() => return None,
         Code::EarlierService => condition(Subject::Service, reason),
         Code::ClientsSwitch => of_plan(PlanName::SwitchTls),
@@ -136,7 +138,7 @@ fn of_pod(
     })
 }
 
-/// Adds what the reason's own text cannot know.
+/// Adds the remedies that depend on the model, which a waiting reason cannot supply by itself.
 pub(super) fn with_remedies(
     model: &Assessment<'_>,
     index: SlotName,
@@ -154,7 +156,8 @@ pub(super) fn with_remedies(
         )
     };
     let remedies = match condition.code {
-        // Without a quorum, any member may have the last copy of a write.
+        // Do not advise a reset without a quorum, because any member may then have the last copy of
+        // a write.
         Code::DataDamaged | Code::DataBehind if !model.has_quorum() => {
             vec![Remedy::command("Read the member's log:", logs)]
         }
@@ -261,7 +264,9 @@ pub(super) fn with_remedies(
     condition.with(remedies)
 }
 
-/// A launch after a failure usually repairs it, as after a killed executor. Two ends in a row can still be an accident.
+/// Whether the pod's failures are still few and recent enough to need no remedy. A relaunch usually
+/// fixes a failure, such as a killed executor, and two failures in a row can still be a
+/// coincidence.
 fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod);
     slot.is_some_and(|slot| slot.failures().in_a_row <= 2)
@@ -277,7 +282,8 @@ fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
     request.is_some_and(|request| request.how.place == NewPlace::InPlace)
 }
 
-/// Whether the pod's launches are those of an update's successor. The update fails at the third that does.
+/// Whether the pod is launching the new member that an update has created. The update fails after
+/// the third failed launch.
 fn is_starting_with_new_options(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod).filter(|slot| !slot.votes());
     slot.is_some_and(|slot| slot.is_moved_by_update())

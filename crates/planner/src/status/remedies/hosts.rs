@@ -1,4 +1,4 @@
-//! What an operator can do about a host that is away, a volume that is unusable, or a member that may hang.
+//! Remedies for an unreachable host, an unusable volume, or a member that may be hanging.
 
 use std::time::Duration;
 
@@ -12,10 +12,12 @@ use crate::model::offer::Hostname;
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::state::{Placement, Slot, VolumeFault};
 
-/// After a task has ended, its agent's first offers may still lack the volume.
+/// How long offers may lack a volume before its agent is assumed to have forgotten the reservation.
+/// The first offers after a task has ended may still lack the volume.
 const VOLUME_IS_OFFERED_WITHIN: Duration = Duration::from_secs(10);
 
-/// A restore that has not replaced this cluster yet is the remedy already.
+/// Whether a restore is in progress that has not replaced the current cluster yet. Such a restore
+/// already is the remedy for lost data.
 pub(crate) fn is_being_restored(model: &Assessment<'_>) -> bool {
     let since = model.state.cluster().since();
     model.state.restore().is_some_and(|restore| {
@@ -23,7 +25,7 @@ pub(crate) fn is_being_restored(model: &Assessment<'_>) -> bool {
     })
 }
 
-/// How the data on the volumes of these pods may become usable again.
+/// Returns the remedies that may make the data on these pods' volumes usable again.
 pub(crate) fn repairs(
     model: &Assessment<'_>,
     pods: impl IntoIterator<Item = SlotName>,
@@ -53,12 +55,14 @@ pub(crate) fn repairs(
         };
         remedies.push(repair(model, pod, &placement.hostname, task));
     }
-    // A cluster with a quorum has every write, and a restore would lose the newest ones.
+    // Advise salvaging only without a quorum. A cluster with a quorum has every write, and a
+    // restore would lose the newest ones.
     let salvage = salvage(&forgotten).filter(|_| !model.has_quorum());
     salvage.into_iter().chain(remedies).collect()
 }
 
-/// The placement of a member that may have voted, unless its host is given up.
+/// Returns the pod's reservation if its member may have voted, unless an operator has declared its
+/// host gone.
 fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
     let may_vote = |slot: &&Slot| {
         let has_started = slot
@@ -72,7 +76,8 @@ fn placement_with_data(model: &Model, pod: SlotName) -> Option<&Placement> {
 }
 
 fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
-    // The refusal of a restart would hide the remedies that follow.
+    // Do not advise a restart on an unreachable agent. It would be refused, which would hide the
+    // remedies that follow.
     if model.is_unreachable(pod) {
         return Remedy::manual(format!(
             "{task} on agent {host}, and bring the agent back"
@@ -84,10 +89,10 @@ fn repair(model: &Model, pod: SlotName, host: &Hostname, task: &str) -> Remedy {
     Remedy::new(text, [Action::RepairHost { host }, restart])
 }
 
-/// How to get at the data of reservations that their agents have forgotten.
+/// Returns advice on how to salvage the data of reservations that their agents have forgotten.
 fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
     let directory = |placement: &Placement| {
-        // Mesos writes the slashes of a role as spaces.
+        // In directory names, Mesos replaces the slashes of a role with spaces.
         let role = placement
             .role
             .as_deref()
@@ -121,7 +126,8 @@ fn salvage(forgotten: &[(SlotName, &Placement)]) -> Option<Remedy> {
     )))
 }
 
-/// A recovery gives up the data that a repair could bring back.
+/// Marks the remedies of a recovery as the last resort, because a recovery gives up data that a
+/// repair could still bring back.
 pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     for remedy in &mut remedies {
         remedy.only_if.get_or_insert(Precondition::NothingElseHelps);
@@ -134,7 +140,8 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
     remedies
 }
 
-/// Applies if Mesos does not reach the agent of a pod.
+/// Advises declaring the pod's host gone if its agent is away and its member does not respond.
+/// Returns `None` if the host is already declared gone, or the `recovery` plan is paused.
 pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let answers = model.responds(pod);
@@ -145,13 +152,14 @@ pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
     .then(|| declare_gone(&placement.hostname))
 }
 
-/// An operator pauses the whole plan before switching hosts off, so their absence is no reason to give them up.
+/// Whether the whole `recovery` plan is paused. Operators pause it before they switch hosts off, so
+/// a missing host is then no reason to advise declaring it gone.
 pub(crate) fn is_recovery_paused(model: &Model) -> bool {
     let recovery = PlanPart::plan(PlanName::Recovery);
     model.state.overrides().interruption(&recovery).is_some()
 }
 
-/// The advice for a host that may never return.
+/// Returns the remedy that declares a permanently lost host gone.
 pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
     let gone = Action::AgentGone {
         host: host.0.clone(),
@@ -163,10 +171,12 @@ pub(crate) fn declare_gone(host: &Hostname) -> Remedy {
     )
 }
 
-/// An election, or the start of a small member, takes less.
+/// How long a member has to be silent before it is suspected of hanging. An election, or the start
+/// of a member with little data, takes less time.
 const MAY_HANG_AFTER: Duration = Duration::from_secs(30);
 
-/// Applies if one of these members may hang. The oldest task comes first, which gives each a turn.
+/// Advises restarting one of `pods` if its member may be hanging. The member with the oldest task
+/// is chosen, so repeated advice reaches each member in turn.
 pub(crate) fn restart_remedy(
     model: &Assessment<'_>,
     pods: impl Iterator<Item = SlotName>,
@@ -174,7 +184,8 @@ pub(crate) fn restart_remedy(
     let is_long_ago = |since| model.clock.since(since) >= MAY_HANG_AFTER;
     let silent =
         pods.filter(|pod| model.seen(*pod).silent_since().is_some_and(is_long_ago));
-    // An adoption does not know which pods are members, so a second restart helps no more than the first.
+    // During an adoption, skip pods that were already restarted in this outage. The scheduler does
+    // not know yet which pods are members, so a second restart would help no more than the first.
     let is_restarted = |pod: &SlotName| {
         let launch = model.running(*pod).filter(|launch| launch.follows_stop);
         let outage = model
@@ -188,7 +199,8 @@ pub(crate) fn restart_remedy(
     let pod = silent
         .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())
         .min_by_key(|pod| model.running(*pod).map(|launch| launch.issued))?;
-    // A restart that was requested waits until the other members have started.
+    // Do not advise a restart that is already requested. It is waiting for the other members to
+    // start.
     let is_requested = model
         .state
         .slots()

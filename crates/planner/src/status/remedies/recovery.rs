@@ -1,5 +1,6 @@
-//! What an operator is advised to do when no quorum can return by itself: the command that recovers the newest copy in
-//! the [ranking](crate::copies), or what has to happen before that is known.
+//! The advice for a cluster whose quorum cannot return by itself: the command that recovers the
+//! newest data copy in the [ranking](crate::copies), or what has to happen before the newest copy
+//! is known.
 
 use etcd_conditions::{Action, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
@@ -21,7 +22,8 @@ pub(crate) const WAITING_FOR_MEMBERS: &str =
 /// The placeholder for a backup that the operator has to choose.
 const ANY_BACKUP: &str = "BACKUP";
 
-/// The command that recovers the newest data, or what has to happen first.
+/// Returns the remedies for a permanently lost quorum: the command that recovers the newest data,
+/// or what has to happen first.
 pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let ranking = copies::rank(model);
     let choice = choice::choose(model, &model.state, &ranking);
@@ -38,7 +40,8 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
             },
         ) => match uncertainty {
             None => recover(model, &ranking, newest),
-            // The advice to restore says what has to be repaired.
+            // With no other copy, go straight to the restore advice, which itself says that the
+            // backup store has to be repaired.
             Some(Uncertainty::Unreadable(_)) if newest.is_none() => {
                 recover(model, &ranking, None)
             }
@@ -60,9 +63,11 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
         .collect()
 }
 
-/// The state may have been lost before the first members had met.
+/// Advises uninstalling and starting again if an adoption finds no sign that the cluster ever had a
+/// leader. The persisted state may have been lost before the initial members had met.
 fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
-    // A minority alone has committed nothing.
+    // Hosts that are gone can be ignored if they are a minority, because a minority cannot have
+    // committed anything by itself.
     let (gone, others): (Vec<_>, Vec<_>) =
         ranking.iter().partition(|copy| copy.access == Access::Gone);
     let is_unused = others.into_iter().all(KnownCopy::has_had_no_leader)
@@ -95,7 +100,8 @@ fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {
     ]
 }
 
-/// The command that continues from a copy, or why it would be refused now.
+/// Returns the command that recovers the cluster from `copy`, or why that command would be refused
+/// now.
 pub(crate) fn command(
     model: &Model,
     ranking: &Ranking,
@@ -107,7 +113,8 @@ pub(crate) fn command(
                 backup: id.clone(),
                 without_saving,
             };
-            // The members that are left may be too few for a complete safety backup.
+            // If members remain, advise restoring without saving their data, because they may be
+            // too few for a complete safety backup.
             let mut volumes = ranking.readable().filter_map(KnownCopy::in_place);
             let has_member = model.state.cluster().is_formed()
                 && volumes.any(|volume| !volume.is_retained);
@@ -140,7 +147,8 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
         current.is_none() || copy.cluster == current
     };
     let has_volume = ranking.readable().any(|copy| copy.volume().is_some());
-    // Nobody is advised to go back to a backup of a cluster that an operator has replaced, or to repeat a failed restore.
+    // Never advise restoring a backup of a cluster that an operator has replaced, or repeating a
+    // restore that has failed.
     let is_repetition = model.state.lifecycle().lacks_source() && !has_volume;
     let best =
         best.filter(|copy| copy.volume().is_some() || is_current(copy) && !is_repetition);
@@ -181,7 +189,9 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
 }
 
 fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
-    // A pod that no new member reads keeps the restore from saving, although its volume has nothing.
+    // If all volumes are empty, advise restoring without a safety backup when the normal restore is
+    // refused. A pod whose volume no new member reads would block the safety backup, although it
+    // has nothing to save.
     let without_saving =
         judge(model, &[]).is_err() && copies::rank(model).iter().all(KnownCopy::is_empty);
     if without_saving {
@@ -211,7 +221,8 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
     })
 }
 
-/// An etcd whose files were deleted under it is the only holder of its data.
+/// Advises taking a backup first if a member runs on deleted files, because its etcd process is the
+/// only holder of that data.
 fn save_deleted_files(model: &Model) -> Option<Remedy> {
     let is_only_in_memory =
         |pod: &SlotName| links::is_data_deleted(model, *pod) && model.responds(*pod);
@@ -221,7 +232,8 @@ fn save_deleted_files(model: &Model) -> Option<Remedy> {
     Some(Remedy::new(text, [backup]))
 }
 
-/// A damaged WAL leaves the database readable, but only the next executor on that volume reads it.
+/// Points out that a damaged volume may hold newer data. A damaged WAL leaves the database
+/// readable, but it is read only by the next executor on that volume.
 fn damaged_volume(model: &Model) -> Option<Remedy> {
     let is_damaged =
         |pod: &SlotName| model.state.volume_fault(*pod) == Some(VolumeFault::Damaged);
@@ -231,7 +243,8 @@ fn damaged_volume(model: &Model) -> Option<Remedy> {
     )))
 }
 
-/// What the scheduler waits for, or what an operator has to do first.
+/// Returns the advice while it is unknown whether a backup has the newest data: what the scheduler
+/// is waiting for, or what an operator has to do first.
 fn uncertain_backups(why: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
     let pod = best.and_then(KnownCopy::volume).map(|volume| volume.pod);
     Remedy::manual(match (why, pod) {

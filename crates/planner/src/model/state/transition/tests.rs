@@ -36,7 +36,7 @@ fn member() -> MemberData {
     }
 }
 
-/// One of each input, with values that suit this state.
+/// Returns one value of each `ClusterInput` variant, with arguments that suit `state`.
 fn inputs(state: &Cluster) -> [ClusterInput; 19] {
     use ClusterInput as Input;
 
@@ -66,7 +66,8 @@ fn inputs(state: &Cluster) -> [ClusterInput; 19] {
     ]
 }
 
-/// The lifecycle, with what is staged and on which cluster.
+/// Names a state in the transition table. The label is the lifecycle. For `Staging`, it adds
+/// whether the current cluster is running or being adopted, and the status of the restore's source.
 fn label(cluster: &Cluster) -> String {
     let lifecycle = cluster.lifecycle();
     let Some(restore) = cluster
@@ -93,9 +94,10 @@ fn name(value: &impl std::fmt::Debug) -> String {
     text.split('(').next().unwrap().to_owned()
 }
 
-/// Every transition that a new service can reach, as its state, its input and the next state.
+/// Returns every transition that is reachable from a new service, as (state, input, next state).
 ///
-/// Each state is read back from JSON. An input that does not apply changes nothing.
+/// Also asserts that each state survives a JSON round trip, and that a rejected input changes
+/// nothing.
 fn explore() -> BTreeSet<(String, String, String)> {
     let mut transitions = BTreeSet::new();
     let mut seen = BTreeSet::new();
@@ -112,7 +114,8 @@ fn explore() -> BTreeSet<(String, String, String)> {
             assert_eq!(serde_json::from_str::<Cluster>(&stored).unwrap(), next);
             transitions.insert((label(&state), input_name, label(&next)));
 
-            // States with one label differ in their restore's stage, which includes the restore that it has overtaken.
+            // States with the same label can differ in the stage of their restore, which includes
+            // any earlier restore that it has superseded. So the stage is part of the key.
             let stage = next.restore().map(|restore| &restore.stage);
             let memory = format!("{} {} {stage:?}", label(&next), next.is_unknown());
             if next.restores <= 3 && seen.insert(memory) {
@@ -123,7 +126,8 @@ fn explore() -> BTreeSet<(String, String, String)> {
     transitions
 }
 
-/// An input that a state's block does not list leaves that state unchanged.
+/// Compares all transitions with `table.txt`. An input that is not listed under a state leaves that
+/// state unchanged.
 #[test]
 fn every_state_and_input() {
     let (mut table, mut last_state) = (String::new(), String::new());
@@ -170,7 +174,7 @@ fn the_diagram_has_exactly_the_transitions() {
             drawn.extend(inputs.split(", ").map(|input| format!("{arrow} : {input}")));
         }
     }
-    // The diagram leaves out the steps within a state.
+    // The diagram omits transitions between substates of the same lifecycle.
     let mut actual = BTreeSet::new();
     for (state, input, next) in explore() {
         let [state, next] =

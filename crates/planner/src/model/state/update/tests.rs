@@ -21,7 +21,8 @@ const STATES: [UpdateStage; 6] = [
     UpdateStage::Halted,
 ];
 
-/// A row for each input, and a column for each state. `-` ignores the input.
+/// The expected next stage for each input (row) in each stage (column). `-` means that the input is
+/// ignored.
 const TABLE: &str = "
                  Idle        Restarting  Moving      Observing   RolledBack  Halted
     Restart      Restarting  Restarting  Restarting  Restarting  -           -
@@ -108,7 +109,8 @@ fn launch(slot: &mut Slot) {
     });
 }
 
-/// A voter that has served with `launch_config(1)`, on its way to `launch_config(2)`.
+/// Returns the slot of a voter in the given stage of an update from `launch_config(1)` to
+/// `launch_config(2)`.
 fn slot_in(state: UpdateStage) -> Slot {
     let (mut slot, input) = match state {
         UpdateStage::Idle => {
@@ -167,7 +169,7 @@ fn every_state_and_input() {
     assert_eq!(rows, Vec::from_iter(expected));
 }
 
-/// The stage after an input, or `None` if it does not apply.
+/// Returns the stage that `input` leads to from `stage`, or `None` if the input is ignored.
 fn transition(stage: UpdateStage, input: UpdateInput<'_>) -> Option<UpdateStage> {
     let mut slot = slot_in(stage);
     if slot.apply_update(&target(), input) {
@@ -197,7 +199,7 @@ fn the_diagram_has_exactly_the_transitions() {
         .lines()
         .filter_map(|line| line.trim().split_once(" : "))
     {
-        // The steps in brackets need no input.
+        // Labels in parentheses mark transitions that happen without an input.
         let inputs = inputs.split(", ").filter(|input| !input.starts_with('('));
         drawn.extend(inputs.map(|input| format!("{arrow} : {input}")));
     }
