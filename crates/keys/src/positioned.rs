@@ -1,11 +1,11 @@
-//! Reads and writes at an offset, also on Windows.
+//! Positioned file I/O (reads and writes at an offset) that also works on Windows.
 
 #[cfg(not(unix))]
 use std::io::{self, Read, Seek, SeekFrom, Write};
 #[cfg(unix)]
 pub use std::os::unix::fs::FileExt;
 
-/// Like Unix's trait, but it moves the cursor.
+/// A substitute for `std::os::unix::fs::FileExt`. Unlike the original, it moves the file's cursor.
 #[cfg(not(unix))]
 #[expect(missing_docs, reason = "see std::os::unix::fs::FileExt")]
 pub trait FileExt {

@@ -1,7 +1,9 @@
-//! What etcd writes into the pages (etcd: `server/storage/schema`, `mvccpb`, `leasepb`, `authpb`).
+//! Decodes the records that etcd stores in bbolt pages (see etcd's `server/storage/schema`,
+//! `mvccpb`, `leasepb` and `authpb`).
 //!
-//! Free pages look like those in use, and only the end of the file tells them apart. So everything is
-//! noted with its page, and judged later.
+//! The file is read as a stream. Free pages look like pages in use, and which are which is known
+//! only at the end of the file. So each record is kept with its page number, and records from free
+//! pages are filtered out afterwards.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
@@ -18,25 +20,28 @@ use crate::scratch::Tape;
 use crate::sorting::Sorter;
 use crate::{Database, KeysError, Scratch};
 
-/// A multiple of each page size, so the checksum is never split.
+/// How many bytes are read at a time. This is a multiple of every page size, so a snapshot's
+/// trailing checksum is never split across two reads.
 const PIECE: usize = 256 << 10;
 const SMALLEST_PAGE: usize = 512;
 
-/// Values are compared by a hash. No client knows its key, so none can make two values look alike.
+/// The hasher with which values are compared. Its key is random, so no client can craft two values
+/// that collide.
 static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// What is kept of a database.
+/// Selects which keys to keep while reading a database, and how to read it.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Only keys that begin so.
+    /// Only keys with this prefix are kept.
     pub prefix: Vec<u8>,
-    /// Also keys that begin with one of these.
+    /// Further prefixes whose keys are kept too.
     pub more_prefixes: Vec<Vec<u8>>,
-    /// Only the key that is the prefix.
+    /// Whether `prefix` must match the whole key.
     pub is_exact: bool,
-    /// Also values. They take room in a temporary file.
+    /// Whether values are kept too. They take up space in a temporary file.
     pub values: bool,
-    /// Whether the source compares the checksum itself.
+    /// Whether the input stream verifies the snapshot's checksum itself, so that the reader can
+    /// skip it.
     pub is_checked: bool,
 }
 
@@ -47,7 +52,8 @@ impl Wanted {
             || self.more_prefixes.iter().any(|it| key.starts_with(it))
     }
 
-    /// The keys with a prefix, or one key with its value. Both are written as [`crate::text`] says.
+    /// Selects the single `key` with its value if one is given, and otherwise the keys with
+    /// `prefix`. Both are escaped as described in [`crate::text`].
     pub fn of(prefix: &str, key: Option<&str>, values: bool) -> Self {
         Wanted {
             prefix: crate::text::bytes(key.unwrap_or(prefix)),
@@ -82,11 +88,12 @@ pub(crate) struct StoredLease {
     pub(crate) ttl: i64,
 }
 
-/// A revision, the place in its transaction, and whether it deletes the key.
+/// Parses a key of the `key` bucket into its main revision, its sub-revision, and whether it is a
+/// tombstone.
 pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
     let (main, rest) = name.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-    // The name of a user can have the same shape, but begins with a letter.
+    // A user name can have the same length and layout, but begins with a letter.
     let is_one = main[0] < b' ' && matches!(mark, b"" | b"t");
     is_one.then(|| {
         (
@@ -97,12 +104,12 @@ pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
     })
 }
 
-/// What was seen in all pages, also in free ones.
+/// The records collected from all pages, including free pages.
 struct Notes<'a> {
     wanted: &'a Wanted,
     revisions: Sorter,
     values: Tape,
-    /// The pairs of other buckets, and the newest revision of each page.
+    /// The entries of buckets other than `key`, and the newest revision on each page.
     others: Tape,
 }
 
@@ -160,7 +167,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// If it is damaged or breaks off, or there is no room for temporary files.
+    /// If the data is damaged or truncated, or there is no space for temporary files.
     pub fn read(
         data: &mut dyn Read,
         wanted: &Wanted,
@@ -190,7 +197,7 @@ impl Database {
         };
         notes.revisions.end_run()?;
         let mut database = Database {
-            // That of a cluster to which nothing was written.
+            // A cluster that was never written to is at revision 1.
             revision: 1,
             compacted: 0,
             file_bytes: length,
@@ -209,7 +216,8 @@ impl Database {
         }
     }
 
-    /// Takes those notes that are from pages in use.
+    /// Loads the revision, leases and auth data from the collected records, ignoring records from
+    /// free pages.
     fn take_in(&mut self, others: &Tape) -> Result<(), KeysError> {
         let mut records = others.records(0..others.length());
         while let Some(([page, inside, newest, split], pair)) = records.next()? {
@@ -252,7 +260,7 @@ impl Database {
                 _ => {}
             }
         }
-        // A compaction can remove the newest revision, if that deleted a key.
+        // A compaction can remove the newest revision, if that revision deleted a key.
         self.revision = self.revision.max(self.compacted);
         self.leases.sort_unstable();
         self.users.sort_by(|one, other| one.name.cmp(&other.name));

@@ -1,5 +1,5 @@
-//! What operators are told of keys: the same for a file as through the API. Keys and values are
-//! written as [`crate::text`] says.
+//! The types in which keys are reported to operators, both for a local file and through the API.
+//! Keys and values are escaped as described in [`crate::text`].
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

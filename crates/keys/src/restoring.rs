@@ -1,11 +1,13 @@
-//! What the restore of a prefix does with each key.
+//! Decides what a prefix restore does with each key, and writes the keys.
 //!
-//! It keeps no list of what it has written. The revisions in the cluster's database tell what each key
-//! was at the preview, and whether it has changed since. A key that has changed is never written,
-//! whoever changed it. So after any failure, the restore runs again with a new snapshot.
+//! The restore keeps no list of the keys that it has written. The revisions in the cluster's
+//! database show what each key was at the time of the preview, and whether it has changed since. A
+//! key that has changed is never written, whoever changed it. So after any failure, the restore can
+//! simply run again with a new snapshot.
 //!
-//! A compaction removes the tombstones of deleted keys, so a key that a client has deleted since the preview then looks
-//! like one that is still to be restored. [`Deletions`] keeps them apart.
+//! A compaction removes the tombstones of deleted keys. A key that a client deleted after the
+//! preview would then look like a key that is still to be restored. [`Deletions`] records such
+//! deletions before the compaction.
 
 use std::io;
 
@@ -15,21 +17,23 @@ use crate::growth::Growth;
 use crate::report::{KeyRemark, NamedKeys, PrefixOrder, Tally};
 use crate::{Database, Key, Version, Wanted, text};
 
-/// etcd takes at least 128 operations in a transaction. Small ones do not hold up other clients.
+/// The maximum number of writes in one transaction. etcd accepts at least 128, and small
+/// transactions do not hold up other clients.
 const WRITES_AT_ONCE: usize = 100;
-/// The size of a transaction, unless a single key is larger.
+/// The maximum size of one transaction, unless a single key is larger.
 pub const BYTES_AT_ONCE: u64 = 256 << 10;
-/// The names for all reasons must fit into one entry of the state store.
+/// The size limit for one list of key names in a tally. The lists of all reasons together must fit
+/// into one entry of the state store.
 const NAMED_BYTES: usize = 24_000;
 const LISTED_BYTES: usize = 8_000;
 
 impl PrefixOrder {
-    /// All prefixes. The empty one stands for the whole keyspace.
+    /// Returns all prefixes to restore. The empty prefix stands for the whole keyspace.
     pub fn prefixes(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.prefix).chain(&self.more_prefixes)
     }
 
-    /// The keys that have to be read for it.
+    /// Returns the filter for the keys that this restore has to read.
     pub fn wanted(&self, values: bool) -> Wanted {
         Wanted {
             more_prefixes: self
@@ -45,17 +49,17 @@ impl PrefixOrder {
 /// A put or a deletion, on condition that the key has not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The key.
     pub key: Vec<u8>,
-    /// The revision of its last put. 0 if it must not exist.
+    /// The `mod_revision` that the key must still have, or 0 if the key must not exist.
     pub mod_revision: i64,
-    /// `None` deletes the key.
+    /// The value to put. `None` deletes the key.
     pub value: Option<Vec<u8>>,
-    /// The id of its lease, or 0.
+    /// The ID of the lease to attach, or 0 for none.
     pub lease: i64,
 }
 
-/// Carries out all writes in one transaction, or none of them and says why.
+/// A callback that applies all writes in one transaction. The inner error is the reason why the
+/// transaction was refused.
 pub type Transact<'a> = &'a mut dyn FnMut(&[Write]) -> io::Result<Result<(), KeyRemark>>;
 
 /// How a key differs from the backup.
@@ -86,7 +90,8 @@ impl Tally {
         self.added + self.overwritten + self.deleted
     }
 
-    /// How many keys are not back, though neither a client nor the operator has chosen that.
+    /// How many keys could not be restored because of a compaction or their size. Keys that were
+    /// skipped because of a client's write or the operator's options do not count.
     pub fn missing(&self) -> u64 {
         let is_missing = |it: &&NamedKeys| {
             matches!(it.why, KeyRemark::Compacted | KeyRemark::TooLarge)
@@ -120,7 +125,7 @@ impl Tally {
         let named = &mut lists[at];
         if named.count == named.keys.len() as u64 {
             named.keys.push(text::written(key));
-            // With quotes and a comma.
+            // In JSON, each name takes three more bytes: two quotes and a comma.
             if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > limit {
                 named.keys.pop();
             }
@@ -147,14 +152,16 @@ impl Tally {
     }
 }
 
-/// The keys that were deleted between the preview and a revision, as recorded before a compaction. It has no names.
+/// The keys that were deleted between the preview and a later revision, recorded before a
+/// compaction removes their tombstones. Keys are identified by position, not by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletions {
-    /// The record is complete up to this revision.
+    /// All deletions up to this revision are included.
     revision: i64,
     /// The first and last position of each run of deleted keys, among the backup's sorted keys with the prefixes.
     runs: Vec<(u64, u64)>,
-    /// How many keys that the backup does not have were deleted, if the order deletes those.
+    /// How many deleted keys are not in the backup. They are counted only if the restore has
+    /// `delete_new` set.
     new_keys: u64,
 }
 
@@ -165,7 +172,7 @@ impl Deletions {
         run.is_some_and(|(first, _)| *first <= position)
     }
 
-    /// Adds a position that is higher than all others.
+    /// Adds a position, which must be higher than all earlier ones.
     fn push(&mut self, position: u64) {
         match self.runs.last_mut() {
             Some((_, last)) if *last + 1 == position => *last = position,
@@ -174,11 +181,11 @@ impl Deletions {
     }
 }
 
-/// A key of the backup or of the cluster.
+/// One key, with its state in both the backup and the cluster.
 #[derive(Clone, Copy)]
 struct Compared<'a> {
     name: &'a [u8],
-    /// How many keys of the backup come before it.
+    /// How many keys of the backup sort before this key.
     position: u64,
     saved: Option<Version>,
     key: Key,
@@ -186,13 +193,12 @@ struct Compared<'a> {
 
 /// One pass over the keys of a prefix.
 pub struct Restore<'a> {
-    /// What the operator has confirmed.
+    /// The parameters of the restore, as the operator confirmed them.
     pub order: &'a PrefixOrder,
-    /// The keys of the backup.
     pub backup: &'a Database,
-    /// The keys of the cluster, at the revision of the order or later.
+    /// A snapshot of the cluster, at the revision of the preview or later.
     pub cluster: &'a Database,
-    /// What [`Self::record_deletions`] has last returned for this order.
+    /// The last result of [`Self::record_deletions`] for this restore, if there is one.
     pub deletions: Option<&'a Deletions>,
 }
 
@@ -203,7 +209,8 @@ impl Restore<'_> {
         self.cluster.compacted > recorded.max(self.order.revision)
     }
 
-    /// The tally before the first key. It has the deletions that [`Self::each_key`] leaves out.
+    /// Returns the tally that a pass starts with. It counts the recorded deletions of keys that are
+    /// not in the backup, which [`Self::each_key`] skips.
     fn initial_tally(&self) -> Tally {
         Tally {
             deleted: self.deletions.map_or(0, |it| it.new_keys),
@@ -242,8 +249,9 @@ impl Restore<'_> {
             })
     }
 
-    /// All deletions since the preview, so that the cluster may be compacted up to the revision of this snapshot.
-    /// Returns `None` if an earlier compaction has already hidden some.
+    /// Returns all deletions since the preview. Once they are stored, the cluster may be compacted
+    /// up to the revision of this snapshot. Returns `None` if an earlier compaction has already
+    /// hidden some deletions.
     ///
     /// # Errors
     ///
@@ -272,7 +280,8 @@ impl Restore<'_> {
         Ok(Some(deletions))
     }
 
-    /// What has to be written of a key. If nothing, the key is counted.
+    /// Returns the change that has to be written for a key. If the key needs no write or is
+    /// skipped, counts it in `tally` and returns `None`.
     fn judge(&self, compared: Compared<'_>, tally: &mut Tally) -> Option<Change> {
         let Compared {
             name, saved, key, ..
@@ -285,7 +294,8 @@ impl Restore<'_> {
         let has_ended = saved
             .is_some_and(|it| it.lease != 0 && self.cluster.lease(it.lease).is_none());
         let is_right = |it: Option<Version>| match (saved, it) {
-            // Its owner may have a new lease, which must stay.
+            // If the backup's lease has expired, only the value is compared: the key's owner may
+            // have attached a new lease, which must stay.
             (Some(saved), Some(it)) => {
                 saved.has_value_of(&it) && (has_ended || saved.lease == it.lease)
             }
@@ -299,9 +309,10 @@ impl Restore<'_> {
         if is_right(key.now) && is_right(key.then) {
             tally.same += u64::from(saved.is_some());
         } else if is_right(key.now) {
-            // An earlier pass has written it.
+            // An earlier pass has already written this key.
             change.drops_lease &= key.now.is_some_and(|it| it.lease == 0);
-            // A compaction removes the overwritten version, but the key's age still shows that there was one.
+            // A compaction removes the overwritten version, but `create_revision` still shows that
+            // the key existed at the preview.
             let existing = key.now.filter(|it| it.create_revision <= order.revision);
             change.from = key.then.or(existing.map(|it| Version { lease: 0, ..it }));
             tally.count(name, &change);
@@ -314,7 +325,8 @@ impl Restore<'_> {
         } else if has_ended && !order.drop_ended_leases {
             tally.name(name, KeyRemark::LeaseEnded);
         } else if !order.with_leased && saved.is_some_and(|it| it.lease != 0) {
-            // It may be a lock that its owner has released. The owner would keep the lease alive, and never unlock again.
+            // The key may be a lock that its owner has released. If it were restored, the owner
+            // would keep the lease alive and never release the lock again.
             tally.name(name, KeyRemark::LeaseSkipped);
         } else if key.now.is_none() && self.has_hidden_deletions() {
             tally.name(name, KeyRemark::Compacted);
@@ -345,7 +357,8 @@ impl Restore<'_> {
         Ok(unmatched.first().map(|(prefix, _)| *prefix))
     }
 
-    /// What the end would be, and by how many bytes the pages in use would still grow.
+    /// Returns the tally that the finished restore would have, and by how many bytes the remaining
+    /// writes would grow the database. Writes nothing.
     ///
     /// # Errors
     ///
@@ -362,11 +375,12 @@ impl Restore<'_> {
         Ok((tally, growth.bytes()))
     }
 
-    /// Writes the keys, and tells how far it is after each batch. The backup must have its values.
+    /// Writes the keys, and calls `progress` after each batch. The backup must have been read with
+    /// its values.
     ///
     /// # Errors
     ///
-    /// Those of `transact`. The next pass needs a new snapshot of the cluster.
+    /// Any I/O error of `transact`. A retry needs a new snapshot of the cluster.
     pub fn carry_out(
         &self,
         transact: Transact<'_>,
@@ -390,7 +404,8 @@ impl Restore<'_> {
         Ok(tally)
     }
 
-    /// Halves a batch that is refused, until the keys that cause it are found.
+    /// Writes a batch in one transaction. If etcd refuses it, bisects the batch until the offending
+    /// keys are isolated.
     fn write(
         &self,
         batch: &mut [(Vec<u8>, Change)],

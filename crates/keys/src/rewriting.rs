@@ -1,4 +1,4 @@
-//! Writes changed copies of an etcd database, without etcd. The same input gives the same bytes.
+//! Writes modified copies of an etcd database, without running etcd. The output is deterministic.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,20 +13,20 @@ use crate::pages::bulk::{Entry, Reader, Visit, Writer, damaged};
 use crate::reading::{StoredKey, StoredLease, revision};
 use crate::sorting::Sorter;
 
-/// The TTL of a lease that had expired, or whose cluster was lost, before its TTL was asked.
+/// The TTL given to a lease whose real TTL is unknown, because the lease expired or its cluster was
+/// lost before the TTL was queried.
 pub const UNKNOWN_TTL_SECONDS: i64 = 60;
 const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
-/// What becomes of leases and their keys.
+/// Whether a rewritten database keeps leases and the keys attached to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leases {
-    /// They stay.
     Keep,
-    /// They are left out, as if all had expired.
+    /// Leases and their keys are left out, as if all leases had expired.
     Drop,
 }
 
-/// Reads the bucket `meta`.
+/// Returns the compaction revision stored in the `meta` bucket, or 0 if there is none.
 pub(crate) fn compacted_revision(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> i64 {
     let marks = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
     marks.into_iter().max().flatten().unwrap_or_default()
@@ -43,7 +43,8 @@ fn record_key(main: i64, sub: i64, deletes: bool) -> Vec<u8> {
     .concat()
 }
 
-/// A copy without history, at the same revision, in an unnamed temporary file.
+/// Writes a copy of the database without history, at the same revision, to an unnamed temporary
+/// file.
 ///
 /// # Errors
 ///
@@ -52,11 +53,13 @@ pub fn compact(database: &File, leases: Leases, scratch: &Scratch) -> io::Result
     Ok(rewrite(database, None, leases, None, scratch)?.file)
 }
 
-/// The same at the target revision of `changes`, which may be earlier than the database's own.
+/// Like [`compact`], but the copy is at the target revision of `changes`, which may be earlier or
+/// later than the database's own revision.
 ///
 /// # Errors
 ///
-/// Also if a revision on the way is missing, or the database is compacted beyond the target.
+/// Those of [`compact`], and if a revision up to the target is missing, or the database is
+/// compacted beyond the target.
 pub fn recover(
     database: &File,
     changes: &ChangeLog,
@@ -66,7 +69,7 @@ pub fn recover(
     Ok(rewrite(database, Some(changes), leases, None, scratch)?.file)
 }
 
-/// A changed copy of a database.
+/// A modified copy of a database.
 pub struct Rewritten {
     /// An unnamed temporary file.
     pub file: File,
@@ -74,11 +77,12 @@ pub struct Rewritten {
     pub keys_with_unknown_ttl: u64,
 }
 
-/// [`recover`] with changes, and [`compact`] without. `users` replace the users and roles of the database.
+/// Acts like [`recover`] if `changes` is given, and like [`compact`] otherwise. If `users` is
+/// given, it replaces the database's users and roles.
 ///
 /// # Errors
 ///
-/// As these two.
+/// The same as for [`recover`] and [`compact`].
 pub fn rewrite(
     database: &File,
     changes: Option<&ChangeLog>,
@@ -93,7 +97,8 @@ pub fn rewrite(
     let compacted = compacted_revision(&meta);
     let mut current = Current::default();
     let mut keys_with_unknown_ttl = 0;
-    // They come by name, so `key` is done before `lease` and `meta`.
+    // Buckets are visited in name order, so `key` is done before `lease` and `meta`, which depend
+    // on its result.
     for (name, bucket) in &buckets {
         if users.is_some() && auth::BUCKETS.contains(&&name[..]) {
             continue;
@@ -109,7 +114,8 @@ pub fn rewrite(
             (b"lease", _) if leases == Leases::Drop => {}
             (b"lease", Some(log)) => {
                 let mut all = with_leases(reader.collect(bucket)?, &current.leases, log)?;
-                // etcd never expires a key whose lease is missing.
+                // Add any lease that keys refer to but that is missing, because etcd would never
+                // expire those keys.
                 for (id, keys) in &current.leases {
                     let (key, unknown) = lease_entry(*id, UNKNOWN_TTL_SECONDS);
                     all.entry(key).or_insert_with(|| {
@@ -138,7 +144,8 @@ pub fn rewrite(
     })
 }
 
-/// Visits the records of a database and then those of the later changes, up to their target.
+/// Visits the key records of a database, followed by the later records of the change log, up to the
+/// log's target revision.
 fn scan_changed(
     reader: &Reader<'_>,
     bucket: &[u8],
@@ -150,7 +157,8 @@ fn scan_changed(
         let why = format!("the full backup is compacted up to revision {compacted}");
         return Err(io::Error::other(why));
     }
-    // A compaction may have removed the last records, and a new cluster is at revision 1 without any.
+    // Start at the compaction revision, because a compaction may have removed the last records. A
+    // new cluster is at revision 1 without any record.
     let mut reached = compacted.max(1);
     reader.scan(bucket, &mut |key, value| {
         let (main, ..) = revision(key).ok_or_else(damaged)?;
@@ -189,7 +197,8 @@ fn lease_entry(id: i64, ttl: i64) -> Entry {
     )
 }
 
-/// The bucket `lease` with the attached leases whose TTL was recorded.
+/// Returns the entries of the `lease` bucket, plus each lease that has keys attached and whose TTL
+/// the change log recorded.
 fn with_leases(
     stored: Vec<Entry>,
     attached: &BTreeMap<i64, u64>,
@@ -205,11 +214,11 @@ fn with_leases(
     Ok(all)
 }
 
-/// What the copied records say.
+/// A summary of the key records that were copied.
 #[derive(Default)]
 struct Current {
     revision: i64,
-    /// The number of keys of each lease.
+    /// The number of attached keys, by lease ID.
     leases: BTreeMap<i64, u64>,
 }
 
@@ -248,7 +257,8 @@ fn copy_current(
         current.revision = main;
         match (is_current.next(), is_current.len()) {
             (Some(true), _) => writer.put(key, value),
-            // etcdutl reads the revision from the last record.
+            // etcdutl reads the database's revision from the last record, so that record is always
+            // written: unchanged if it is empty, and otherwise as a tombstone.
             (_, 0) if value.is_empty() => writer.put(key, value),
             (_, 0) => {
                 let tombstone = StoredKey {

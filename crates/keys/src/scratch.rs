@@ -1,4 +1,4 @@
-//! Temporary files. They have no name, so no crash leaves data behind.
+//! Temporary files. They are unnamed, so a crash leaves no data behind.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -10,17 +10,16 @@ use crate::positioned::FileExt;
 
 const WRITTEN_AT_ONCE: usize = 256 << 10;
 
-/// Where temporary files are.
+/// Where temporary files are created, and how much disk space they must leave free.
 #[derive(Clone, Debug)]
 pub struct Scratch {
-    /// The directory.
     pub directory: PathBuf,
-    /// How many bytes of its disk are left to others.
+    /// Writing fails once the disk has fewer free bytes than this.
     pub stays_free: u64,
 }
 
 impl Scratch {
-    /// A new temporary file.
+    /// Creates an unnamed temporary file.
     ///
     /// # Errors
     ///
@@ -30,7 +29,8 @@ impl Scratch {
     }
 }
 
-/// Bytes that are written once, and then read at any place. Few bytes need no disk.
+/// An append-only buffer with random read access. It stays in memory while it is small, and then
+/// spills to a temporary file.
 pub(crate) struct Tape {
     scratch: Scratch,
     file: Option<File>,
@@ -86,7 +86,7 @@ impl Tape {
         Ok(())
     }
 
-    /// Appends some numbers, and bytes of any length.
+    /// Appends one record: the numbers, followed by the length-prefixed bytes.
     pub(crate) fn record(&mut self, numbers: &[i64], bytes: &[u8]) -> io::Result<()> {
         for number in numbers.iter().chain(&[bytes.len() as i64]) {
             self.rest.extend_from_slice(&number.to_le_bytes());
@@ -103,7 +103,7 @@ impl Tape {
     }
 }
 
-/// Reads a part of a tape.
+/// A reader for a byte range of a [`Tape`].
 pub(crate) struct Part<'a> {
     tape: &'a Tape,
     range: Range<u64>,

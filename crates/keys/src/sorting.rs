@@ -1,5 +1,5 @@
-//! etcd stores revisions by their number. Here they are sorted by key: in runs that fit into memory,
-//! which are merged while they are read.
+//! An external merge sort that orders revisions by key, whereas etcd stores them by revision
+//! number. Runs that fit into memory are sorted, and are merged while they are read.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,7 +10,7 @@ use crate::scratch::{Records, Scratch, Tape};
 
 const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 2 << 20 };
 
-/// A key, and what is known of one of its revisions.
+/// A key, and the numeric fields of one of its revisions.
 pub(crate) type Row = (Vec<u8>, [i64; 10]);
 
 pub(crate) struct Sorter {
@@ -32,7 +32,7 @@ impl Sorter {
 
     pub(crate) fn add(&mut self, row: Row) -> io::Result<()> {
         if self.rows.is_empty() {
-            // Growing would leave holes in the heap.
+            // Allocate the whole run at once, because growing the vector would fragment the heap.
             self.rows.reserve_exact(RUN_BYTES / size_of::<Row>() + 1);
         }
         self.bytes += size_of::<Row>() + row.0.len();
@@ -43,7 +43,8 @@ impl Sorter {
         }
     }
 
-    /// Must also follow the last row.
+    /// Sorts the buffered rows and writes them out as one run. The caller must call this after
+    /// adding the last row.
     pub(crate) fn end_run(&mut self) -> io::Result<()> {
         let start = self.tape.length();
         self.rows.sort_unstable();
@@ -84,7 +85,7 @@ impl Sorted<'_> {
         self.firsts.peek().map(|Reverse(((key, _), _))| &key[..])
     }
 
-    /// The next row, if it is about this key.
+    /// Takes the next row if it has this key, and otherwise returns `None`.
     pub(crate) fn next_of(&mut self, key: &[u8]) -> io::Result<Option<Row>> {
         if self.key() == Some(key)
             && let Some(Reverse((row, run))) = self.firsts.pop()

@@ -1,4 +1,5 @@
-//! Databases that no etcd writes on demand. `etcd/tests` has those of real servers.
+//! Tests with synthetic databases that etcd cannot be made to write on demand. `etcd/tests` covers
+//! the databases of real servers.
 
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -9,7 +10,8 @@ use crate::report::{KeyLine, PrefixOrder};
 use crate::restoring::Restore;
 use crate::{Database, KeysError, Scratch, Wanted, looks, text, usage};
 
-/// One leaf for each put, with the length of its value. 0 deletes the key.
+/// Builds a database file with one leaf page for each put. Each put is a key and the length of its
+/// value; length 0 deletes the key.
 fn file(history: &[(&str, usize)]) -> Vec<u8> {
     let pairs = (2_i64..).zip(history).map(|(revision, (key, length))| {
         let mark: &[u8] = if *length == 0 { b"t" } else { b"" };
@@ -101,7 +103,8 @@ fn no_changed_byte_of_a_snapshot_goes_unnoticed() {
 #[test]
 fn a_free_page_and_a_value_that_looks_like_a_page_hide_nothing() {
     let mut file = file(&[("free", 9), ("long", 3 * PAGE), ("short", 9)]);
-    // The branch loses its first leaf, which claims the pages after it.
+    // Free the first leaf by removing it from its branch, and make its header claim the following
+    // pages as overflow.
     file[3 * PAGE + 10] = 2;
     file.copy_within(3 * PAGE + 32..3 * PAGE + 64, 3 * PAGE + 16);
     file[4 * PAGE + 12] = 3;

@@ -1,6 +1,8 @@
-//! Keys and values are any bytes. As text they lose nothing, and cannot steer a terminal.
+//! Escapes keys and values, which are arbitrary bytes, as text. The escaping is lossless, and the
+//! text cannot contain terminal control sequences.
 
-/// Control characters and what is no UTF-8 become `\xNN`. So does a backslash before an `x`.
+/// Converts bytes to text. Control characters, invalid UTF-8 and a backslash before an `x` are
+/// escaped as `\xNN`.
 pub fn written(bytes: &[u8]) -> String {
     fn escape(text: &mut String, bytes: &[u8]) {
         for byte in bytes {
@@ -26,12 +28,13 @@ pub fn written(bytes: &[u8]) -> String {
     text
 }
 
-/// Unicode's property `Bidi_Control`: these reorder the text around them.
+/// Whether a character has the Unicode property `Bidi_Control`. Such characters reorder the text
+/// around them.
 fn is_bidi_control(letter: char) -> bool {
     matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// The bytes that such a text stands for.
+/// Converts text with `\xNN` escapes back to bytes. This is the inverse of [`written`].
 pub fn bytes(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());

@@ -1,4 +1,4 @@
-//! Which prefixes fill a database.
+//! Computes how much of a database each key prefix takes up.
 
 use std::cmp::Reverse;
 use std::io;
@@ -6,18 +6,20 @@ use std::io;
 use crate::report::{PrefixUsage, Usage};
 use crate::{Database, text};
 
-/// How many parts of a key make its prefix, unless an operator says otherwise.
+/// The default number of key segments that make up a prefix.
 pub const DEPTH: u8 = 2;
-/// So many prefixes are named.
+/// How many of the largest prefixes are listed individually.
 pub(crate) const NAMED: usize = 50;
 
-/// The first of these that a key contains separates its parts.
+/// The characters that can separate the segments of a key. The first one in this list that the key
+/// contains is used.
 const SEPARATORS: &[u8] = b"/:|._-";
 
-/// A key up to its last separator, with at most `depth` parts after `from`. Without a separator, the key up to
-/// its first digit.
+/// Returns the prefix under which a key is grouped: the key up to its last separator, but at most
+/// `depth` segments after the offset `from`. A key without a separator is cut before its first
+/// digit.
 fn prefix_of(key: &[u8], from: usize, depth: u8) -> &[u8] {
-    // A separator at the beginning ends no part.
+    // A leading separator does not end a segment.
     let positions = || from + 1..key.len();
     let end = SEPARATORS.iter().find_map(|separator| {
         let found = positions().filter(|at| key[*at] == *separator);
@@ -32,7 +34,7 @@ fn prefix_of(key: &[u8], from: usize, depth: u8) -> &[u8] {
 }
 
 impl PrefixUsage {
-    /// Whether it names a prefix rather than a single key.
+    /// Whether this row stands for a prefix rather than a single key.
     pub fn is_group(&self) -> bool {
         self.keys > 1 || self.prefix.ends_with('/')
     }
@@ -68,7 +70,7 @@ impl Usage {
     }
 }
 
-/// Sums up a database that was read with this prefix.
+/// Computes the usage by prefix of a database, which must have been read with this `prefix`.
 ///
 /// # Errors
 ///
@@ -81,7 +83,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         ..Usage::default()
     };
     usage.total.prefix = text::written(prefix);
-    // Keys come in order, so only prefixes of the present key can still grow.
+    // Keys are visited in order, so only the prefixes of the current key can still grow.
     let mut open: Vec<(Vec<u8>, PrefixUsage)> = Vec::new();
     database.keys(0, &mut |name, key| {
         open.extract_if(.., |(it, _)| !name.starts_with(it))
@@ -98,7 +100,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
                 sum.add(&takes);
                 sum.prefix.clear();
             }
-            // It has the name of the key until a second one is added.
+            // A group is named after its only key until a second key is added.
             None => open.push((
                 own.to_vec(),
                 PrefixUsage {

@@ -1,5 +1,5 @@
-//! Compares the members of a source with each other, while clients may write. Members of etcd 3.3 can
-//! diverge and stay healthy (etcd issue 11651).
+//! Compares the members of a migration's source cluster with each other, while clients may be
+//! writing. Members of etcd 3.3 can diverge and still report as healthy (etcd issue 11651).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,16 @@ const NAMED: usize = 5;
 /// A member's state once it has applied every acknowledged write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberReading {
-    /// Its newest revision.
+    /// The member's newest revision.
     pub revision: i64,
     /// A fingerprint of each user, role, lease and v2 key, by name.
     pub entries: BTreeMap<String, String>,
 }
 
 impl MemberReading {
-    /// How this member differs from the reference member, which was read `before` and `after` it. What
-    /// clients have changed between those two does not count.
+    /// Describes how this member differs from the reference member, which was read once `before`
+    /// and once `after` this member. Whatever clients changed between those two readings is not a
+    /// difference.
     #[must_use]
     pub fn differences(
         &self,
@@ -52,19 +53,20 @@ impl MemberReading {
     }
 }
 
-/// The result for all voters of the source.
+/// The result of comparing all voters of the source cluster with the reference member.
 #[derive(Debug, Default, Serialize)]
 pub struct MemberReport {
-    /// The reference member, and those that are equal to it.
+    /// The names of the reference member and of the members that are equal to it.
     pub equal: Vec<String>,
-    /// Those that the operator has excluded.
+    /// The names of the members that the operator excluded from the comparison.
     pub skipped: Vec<String>,
-    /// A sentence for each of the others.
+    /// One message for each member that differs or could not be compared.
     pub problems: Vec<String>,
 }
 
 impl MemberReport {
-    /// Takes a member's differences from the reference member, or why they are unknown.
+    /// Records a member's differences from the reference member, or the error that prevented the
+    /// comparison.
     pub fn add(
         &mut self,
         name: &str,

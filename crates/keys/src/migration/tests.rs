@@ -1,4 +1,5 @@
-//! Random differences between three members of a source and a copy. `PROPTEST_RNG_SEED` chooses them.
+//! Tests that a migration's verification finds random differences among three source members and
+//! the migrated copy. `PROPTEST_RNG_SEED` sets the seed.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ const COPY: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Data {
-    /// The value and lease of each put, by revision. The key is the revision's name.
+    /// The value and lease of each put, by revision. The name of each key is its revision number.
     keys: BTreeMap<i64, (u8, i64)>,
     leases: BTreeMap<i64, i64>,
     users: BTreeMap<String, String>,
@@ -41,8 +42,10 @@ impl Data {
         }
     }
 
-    /// Returns the kind of change. The copy's v2 keys are checked when they are written, and an unreadable
-    /// copy fails the command.
+    /// Makes one random change, and returns its kind.
+    ///
+    /// The copy never gets changed v2 keys or becomes unreadable: its v2 keys are checked when they
+    /// are written, and an unreadable copy fails the whole command.
     fn change(&mut self, rng: &mut Rng, is_copy: bool) -> &'static str {
         let revision = *rng.choice(self.keys.keys()).unwrap();
         let kind = rng.u8(..if is_copy { 8 } else { 11 });
@@ -51,7 +54,7 @@ impl Data {
             1 => drop(self.keys.remove(&revision)),
             2 => drop(self.keys.insert(20, (0, 0))),
             3 | 4 => {
-                // A member loses a lease only together with its peers.
+                // A member never loses a lease on its own, so it gets an extra lease instead.
                 let lease = if is_copy { rng.i64(1..4) } else { 4 };
                 if self.leases.remove(&lease).is_none() {
                     self.leases.insert(lease, 60);
@@ -136,7 +139,7 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
     for _ in 0..400 {
         let mut all = vec![Data::random(&mut rng); COPY + 1];
         let revision = all[0].reading().revision;
-        // Member 0 is the reference, which has given the snapshot.
+        // Member 0 is the reference member, from which the snapshot was taken.
         for place in (1..=COPY).filter(|_| rng.u8(..4) == 0).collect::<Vec<_>>() {
             kinds.insert(all[place].change(&mut rng, place == COPY));
         }

@@ -1,4 +1,5 @@
-//! Reads the buckets of a bbolt file in key order, and bulk-loads a new file. Memory does not grow with either.
+//! Reads the buckets of a bbolt file in key order, and bulk-loads a new file. Memory use does not
+//! grow with the size of either file.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
@@ -13,9 +14,11 @@ use crate::positioned::FileExt;
 const PAGE: usize = 4096;
 const META_KIND: u16 = 4;
 const BBOLT_VERSION: u32 = 2;
-/// bbolt then finds the free pages by itself, as it always does for etcd.
+/// The meta page's value for "no freelist is stored". bbolt then finds the free pages by scanning,
+/// as it always does for etcd.
 const NO_FREELIST: u64 = u64::MAX;
-/// Far more than a tree of 2^32 pages has. It ends a cycle in a damaged file.
+/// The maximum tree depth, which keeps a cycle in a damaged file from recursing forever. A tree of
+/// 2^32 pages is far shallower.
 const DEPTH_LIMIT: u8 = 16;
 
 pub(crate) type Entry = (Vec<u8>, Vec<u8>);
@@ -54,12 +57,12 @@ impl<'a> Reader<'a> {
         self.meta.freelist != NO_FREELIST
     }
 
-    /// Names and headers of all buckets. etcd nests none.
+    /// Returns the name and header of each bucket. etcd has no nested buckets.
     pub(crate) fn buckets(&self) -> io::Result<Vec<Entry>> {
         self.collect(&self.meta.root.to_le_bytes())
     }
 
-    /// All entries of a small bucket.
+    /// Reads all entries of a bucket into memory. Use this only for small buckets.
     pub(crate) fn collect(&self, header: &[u8]) -> io::Result<Vec<Entry>> {
         let mut entries = Vec::new();
         self.scan(header, &mut |key, value| {
@@ -76,7 +79,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Visits the entries of a few leaves that are spread over a bucket.
+    /// Visits a sample of a bucket's entries, from leaves that are spread evenly over the bucket.
     pub(crate) fn sample(&self, header: &[u8], visit: Visit<'_>) -> io::Result<()> {
         match u64_at(header, 0).ok_or_else(damaged)? {
             0 => self.scan(header, visit),
@@ -98,7 +101,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The number of a bucket's entries. Of its leaves, only the headers are read.
+    /// Counts a bucket's entries. Only the header of each leaf page is read.
     pub(crate) fn count(&self, header: &[u8]) -> io::Result<u64> {
         match u64_at(header, 0).ok_or_else(damaged)? {
             0 => Ok(self.collect(header)?.len() as u64),
@@ -122,7 +125,8 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// The entries on the way to a bucket's last key, as [`Writer`] has them before it ends that bucket.
+    /// Returns the entries of the pages on the path to a bucket's last key, leaf level first. This
+    /// is the state that a [`Writer`] has just before it ends the bucket.
     pub(crate) fn right_edge(&self, header: &[u8]) -> io::Result<Vec<Vec<Entry>>> {
         let (mut header, mut levels) = (header.to_vec(), Vec::new());
         for _ in 0..DEPTH_LIMIT {
@@ -187,9 +191,9 @@ impl<'a> Reader<'a> {
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Leaf,
-    /// The values are page numbers.
+    /// A branch page, whose values are page numbers.
     Branch,
-    /// The values are bucket headers.
+    /// The leaf page of the root bucket, whose values are bucket headers.
     Root,
 }
 
@@ -256,7 +260,8 @@ impl Writer {
         })
     }
 
-    /// Writes behind the pages of an existing database, which has only the new buckets after [`Self::commit`].
+    /// Creates a writer that appends pages to an existing database. After [`Self::commit`], the
+    /// database contains only the buckets written by this writer.
     pub(crate) fn append(database: &Reader<'_>) -> io::Result<Self> {
         let mut file = database.file.try_clone()?;
         let end = database.meta.length().ok_or_else(damaged)?;
@@ -270,17 +275,19 @@ impl Writer {
         })
     }
 
-    /// Continues a bucket of that database at its [`Reader::right_edge`].
+    /// Continues a bucket of the database that is being appended to, from the bucket's
+    /// [`Reader::right_edge`].
     pub(crate) fn resume_bucket(&mut self, right_edge: Vec<Vec<Entry>>) {
         self.levels = right_edge;
     }
 
-    /// Adds to the current bucket. Keys must ascend.
+    /// Adds an entry to the current bucket. Keys must be added in ascending order.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.push(0, (key.to_vec(), value.to_vec()))
     }
 
-    /// bbolt needs two children in each branch, so a page is written only if two entries are left for the next.
+    /// Adds an entry to one level of the tree, and writes a page when it is full. bbolt needs at
+    /// least two children in each branch, so two entries are always held back for the next page.
     fn push(&mut self, level: usize, entry: Entry) -> io::Result<()> {
         if level == self.levels.len() {
             self.levels.push(Vec::new());
@@ -314,7 +321,7 @@ impl Writer {
         self.file.write_all(&page).map(|()| number)
     }
 
-    /// Ends the current bucket. As in bbolt, a small one is stored inline.
+    /// Ends the current bucket. As in bbolt, a small bucket is stored inline in its header.
     pub(crate) fn end_bucket(&mut self, name: &[u8]) -> io::Result<()> {
         let mut header = vec![0; BUCKET];
         if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= self.page_size / 4
@@ -345,7 +352,8 @@ impl Writer {
             .sync_all()
     }
 
-    /// `barrier` runs before each of the two meta pages, of which the older one is overwritten first.
+    /// Writes the root bucket and then both meta pages, overwriting the older meta page first.
+    /// `barrier` runs before each meta page is written.
     fn write_roots(
         mut self,
         first_transaction: u64,

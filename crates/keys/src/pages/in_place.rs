@@ -1,7 +1,8 @@
-//! Restores a database without a copy of its keys.
+//! Restores a snapshot in place, without making a second copy of its keys.
 //!
-//! `etcdutl snapshot restore` changes only the small buckets, and appends one revision to the keys. So it can run on a
-//! skeleton, whose changes are then merged into the database.
+//! `etcdutl snapshot restore` changes only the small buckets, and appends one revision to the `key`
+//! bucket. It can therefore run on a *skeleton*, which is a copy of the database with only the
+//! newest revision. The changes to the skeleton are then merged into the original database.
 
 use std::fs::File;
 use std::io;
@@ -13,12 +14,15 @@ use crate::reading::StoredKey;
 
 const KEYS: &[u8] = b"key";
 
-/// bbolt takes the page size of the host that creates a database. These are those of Linux on x86-64 and arm64, and
-/// the merge is tested with each.
+/// The page sizes for which the in-place restore is supported and tested: those of Linux on x86-64
+/// and arm64. bbolt uses the page size of the host that creates a database.
 pub const PAGE_SIZES: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
 
-/// Whether a file begins like the database of an etcd on Linux: with one of the [`PAGE_SIZES`], and without a stored
-/// freelist. The merge would drop that list, and so hide a damage that etcd refuses.
+/// Whether a database can be restored in place. Like one written by etcd on Linux, it must have one
+/// of the [`PAGE_SIZES`] and no stored freelist.
+///
+/// The merge would drop a stored freelist, and so could hide damage that etcd would otherwise
+/// reject.
 #[must_use]
 pub fn is_supported(database: &File) -> bool {
     open_supported(database).is_ok_and(|reader| !reader.has_freelist())
@@ -35,7 +39,7 @@ fn open_supported(database: &File) -> io::Result<Reader<'_>> {
     Ok(reader)
 }
 
-/// The number of stored revisions, which is at least that of the keys.
+/// Counts the stored revisions, which is an upper bound for the number of keys.
 ///
 /// # Errors
 ///
@@ -54,7 +58,7 @@ pub fn sample_key_length(database: &File) -> io::Result<u64> {
     let reader = Reader::open(database)?;
     let (mut keys, mut bytes) = (0, 0);
     reader.sample(&keys_header(&reader)?, &mut |_, value| {
-        // etcdutl reports a record that cannot be decoded.
+        // Skip a record that cannot be decoded. etcdutl reports it.
         if let Ok(stored) = StoredKey::decode(value) {
             keys += 1;
             bytes += stored.key.len() as u64;
@@ -70,11 +74,12 @@ fn keys_header(database: &Reader<'_>) -> io::Result<Vec<u8>> {
     Ok(header)
 }
 
-/// Copies all buckets, and of the keys only the newest revision.
+/// Writes a skeleton of the database: a copy of all buckets, in which the `key` bucket has only its
+/// newest revision.
 ///
 /// # Errors
 ///
-/// If a file fails, or the database is damaged or has none of the [`PAGE_SIZES`].
+/// If file I/O fails, or the database is damaged or has none of the [`PAGE_SIZES`].
 pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
     let (reader, mut writer) = (open_supported(database)?, Writer::new(skeleton)?);
     for (name, header) in reader.buckets()? {
@@ -88,12 +93,15 @@ pub fn write_skeleton(database: &File, skeleton: File) -> io::Result<()> {
     writer.finish().map(drop)
 }
 
-/// Gives the database the skeleton's buckets, and its newer revisions. As in a bbolt transaction, no page in use is
-/// overwritten, so a crash leaves either the old state or the new one.
+/// Replaces the database's small buckets with the skeleton's, and appends the skeleton's newer
+/// revisions.
+///
+/// As in a bbolt transaction, no page in use is overwritten, so a crash leaves either the old state
+/// or the new one.
 ///
 /// # Errors
 ///
-/// As [`write_skeleton`].
+/// The same as for [`write_skeleton`].
 pub fn merge_skeleton(database: &File, skeleton: &File) -> io::Result<()> {
     let (original, skeleton) = (open_supported(database)?, Reader::open(skeleton)?);
     let keys = keys_header(&original)?;
@@ -150,7 +158,7 @@ mod tests {
             .collect()
     }
 
-    /// From an empty and an inline bucket to a tree of three levels.
+    /// The key counts cover an empty bucket, an inline bucket, and trees of up to three levels.
     #[test]
     fn all_keys_stay_and_only_a_few_pages_are_added() {
         const BUMPED: u64 = 1 << 30;
