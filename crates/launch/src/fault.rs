@@ -1,4 +1,4 @@
-//! Whose fault the failure of a launch or a job is.
+//! Classifies whether a failed launch or job was caused by the data or by the host.
 
 use std::error::Error;
 use std::{fmt, io};
@@ -12,30 +12,31 @@ const UNWRITABLE: [i32; 3] = [1, 5, 30];
 /// `EAGAIN`, `ENOMEM`, `EACCES`, `ENFILE`, `EMFILE`, `EFBIG`, `ENOSPC` and `EDQUOT` of Linux.
 const OF_HOST: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
 
-/// The number of the first error of the system among an error and its sources.
+/// Returns the first OS error number in an error's chain of sources.
 pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
     let own = error.downcast_ref::<io::Error>();
     own.and_then(io::Error::raw_os_error)
         .or_else(|| errno(error.source()?))
 }
 
-/// Where the cause of a failure is.
+/// What caused a failure: the data or the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
     /// The same data would fail on any host.
     Data,
-    /// It says nothing about the data.
+    /// The host caused the failure, which therefore says nothing about the data.
     Host,
-    /// The host's, and not even root could change the volume.
+    /// The host caused the failure, and not even root could write to the volume.
     UnwritableVolume,
-    /// Neither is proven, or a later release has sent another value.
+    /// Neither the data nor the host is proven to be the cause, or a later release sent a value
+    /// that this one does not know.
     #[serde(other)]
     Unknown,
 }
 
 impl Fault {
-    /// By the first error of the system among an error's sources.
+    /// Classifies an error by the first OS error in its chain of sources that points to the host.
     pub fn of_error(error: &(dyn Error + 'static)) -> Self {
         match error
             .downcast_ref::<io::Error>()
@@ -47,7 +48,7 @@ impl Fault {
         }
     }
 
-    /// By a refusal alone.
+    /// Classifies an executor's refusal to start etcd, without any underlying error.
     #[must_use]
     pub fn of_refusal(refusal: &Refusal) -> Self {
         match refusal {
@@ -60,7 +61,8 @@ impl Fault {
         }
     }
 
-    /// The message of a failed restore, and what it says about the backup.
+    /// Returns the message of a failed restore, with a note added if the host and not the backup is
+    /// at fault.
     pub fn annotate(self, message: impl fmt::Display) -> String {
         match self {
             Fault::Host | Fault::UnwritableVolume => {
@@ -93,7 +95,7 @@ mod tests {
         }
     }
 
-    /// Executors of 1.7.0 and 2.0.0 send this during a rolling upgrade.
+    /// Executors of 1.7.0 and 2.0.0 send reports without an error number during a rolling upgrade.
     #[test]
     fn a_report_without_an_error_number_keeps_its_fault_and_its_text_is_not_parsed() {
         let json = r#"{"format":1,"pod":0,"generation":0,"phase":{"Refused":{"VolumeUnusable":{"why":"Read-only file system (os error 30)"}}},"fault":"unwritable_volume"}"#;

@@ -1,4 +1,5 @@
-//! What a member's client port does not show: its links to its peers, and whether its files still exist.
+//! The executor's report of what a probe of the client port cannot show: the member's links to its
+//! peers, and whether its files still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,27 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::{MemberId, PodGeneration, SlotName};
 
-/// How often an executor repeats its report. It reports a change of a link at once.
+/// How often an executor sends its health report. A change of a peer link is reported immediately.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What an executor repeats every [`REPORT_INTERVAL`].
+/// The report that an executor sends to the scheduler every [`REPORT_INTERVAL`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// See [`crate::FORMAT`].
+    /// The message format version. See [`crate::FORMAT`].
     pub format: u32,
-    /// The pod of the executor.
     pub pod: SlotName,
-    /// The generation of the launch.
     pub generation: PodGeneration,
-    /// The links of the current etcd process.
+    /// The peer links of the current etcd process.
     pub links: PeerLinks,
     /// Whether etcd runs on a database or WAL that is no longer on the volume.
     pub is_data_deleted: bool,
-    /// What may explain a failure.
     pub diagnostics: Diagnostics,
 }
 
-/// What may explain a failure of the member. None of it proves one.
+/// Details that may explain a member's failure. None of them proves that the member has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Diagnostics {
@@ -37,17 +35,17 @@ pub struct Diagnostics {
     pub exit_reason: Option<String>,
     /// An error that the running etcd keeps logging.
     pub repeated_error: Option<String>,
-    /// Set if the kernel keeps etcd from running.
+    /// Set if the etcd process is blocked or suspended in the kernel.
     pub process: Option<ProcessState>,
-    /// Set if the pre-issued certificate files are wrong.
+    /// Set if the operator's pre-issued certificate files are invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_error: Option<CertificateError>,
-    /// For how many milliseconds the member has served each of its executor's reads without delay. Unset if the last read
-    /// has failed or is late.
+    /// For how many milliseconds the member has served each of its executor's reads without delay.
+    /// `None` if the last read failed or is late.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub serving_for_ms: Option<u64>,
-    /// The peers that do not answer etcd's heartbeats, whatever the state of their links. Only the leader sends
-    /// those.
+    /// The peers that do not answer etcd's heartbeats, whatever the state of their links. Only the
+    /// leader sends heartbeats.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub silent_peers: BTreeSet<MemberId>,
     /// Whether the running etcd waits for the lock of its database file.
@@ -55,27 +53,28 @@ pub struct Diagnostics {
     pub awaits_database_lock: bool,
 }
 
-/// A mistake in the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each handshake.
+/// A problem with the files of `etcd.tls_certificate` and `etcd.tls_key`, which etcd reads at each
+/// handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CertificateError {
     /// The paths of the certificate and the key.
     pub files: [String; 2],
-    /// The mistake, for operators.
+    /// A description of the problem, for operators.
     pub cause: String,
-    /// Whether etcd would exit at its start.
+    /// Whether the problem would make etcd exit at startup.
     pub prevents_start: bool,
 }
 
-/// Why a process does not run.
+/// Why a process exists but makes no progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProcessState {
     /// A thread is in uninterruptible sleep.
     BlockedOnIo,
-    /// A signal or a debugger has stopped it.
+    /// A signal or a debugger has stopped the process.
     Suspended,
-    /// A state of another release.
+    /// A state that an executor of another release sent, and that this release does not know.
     #[serde(other)]
     Unknown,
 }
@@ -83,18 +82,20 @@ pub enum ProcessState {
 /// What an etcd process has logged about its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerLinks {
-    /// The connections that it opens to the peer ports of the others. An absent one is unknown.
+    /// The state of this member's connection to each other member's peer port. The state of a
+    /// member that is not listed is unknown.
     pub outgoing: BTreeMap<MemberId, LinkState>,
-    /// The source address of the last connection that its own peer port rejected, and the reason.
+    /// The source address of the last connection that this member's peer port rejected, and the
+    /// reason.
     pub rejected: Option<String>,
 }
 
-/// One direction between two members.
+/// The state of the connection from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkState {
     /// The Raft stream is established.
     Up,
-    /// etcd's error.
+    /// The connection is down, with the error that etcd logged.
     Down(String),
 }

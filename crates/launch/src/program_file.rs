@@ -1,17 +1,19 @@
-//! Programs that a test writes and then starts.
+//! Writes executable files, such as scripts that a test runs right afterwards.
 
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Writes a program, and the directories above it, so that it can be started at once.
+/// Writes an executable file, and creates its parent directories, so that it can be run
+/// immediately.
 ///
-/// Another process does the writing. Linux starts no file that is open for writing. And if
-/// this process opened it, each child that another thread starts meanwhile would hold it too.
+/// A child process does the writing, because Linux refuses to execute a file that is open for
+/// writing. If this process opened the file, any child that another thread forks meanwhile would
+/// inherit the open descriptor.
 ///
 /// # Errors
 ///
-/// When the file cannot be written.
+/// If the file cannot be written.
 pub fn write_program(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
     let mut install = Command::new("install")
         .args(["-D", "--mode=755", "/dev/stdin"])

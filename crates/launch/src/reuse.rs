@@ -8,16 +8,17 @@ use crate::Sha256;
 
 /// The executor's environment variable that identifies the binaries of its launch.
 pub const ID_VARIABLE: &str = "BINARIES_ID";
-/// Set if they are linked, and so have been verified by an earlier executor.
+/// The executor's environment variable that is set if its binaries were linked from an earlier
+/// sandbox, whose executor has already verified them.
 pub const LINKED_VARIABLE: &str = "BINARIES_LINKED";
 
-/// What a stopping executor offers.
+/// The binaries that a stopping executor offers to the next launch for reuse.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReusableBinaries {
-    /// See [`ID_VARIABLE`].
+    /// Identifies the binaries. See [`ID_VARIABLE`].
     pub id: String,
     /// The sandbox's path on the agent.
     pub sandbox: String,
-    /// Of etcd and its tools, also if they came in an archive.
+    /// The checksums of etcd and its tools by file name, even if they were fetched in an archive.
     pub checksums: BTreeMap<String, Sha256>,
 }

@@ -1,19 +1,23 @@
-//! Snapshots on their way to agents. They have everything that clients have written, and the way is HTTP.
+//! Encrypts snapshots in transit between the scheduler and executors. Snapshots contain all client
+//! data, and travel over plain HTTP.
 //!
-//! The URL of a snapshot has a public key of the scheduler where other URLs have a user:
-//! `http://KEY@10.0.0.5:8080/artifacts/SECRET/etcd_snapshot.db`. The executor makes a key of its own, which
-//! never leaves it. It hides the public part in the request, together with the secret path. The scheduler
-//! encrypts the snapshot for that key, if the task has also announced it in a status update.
-//! So whoever listens learns neither, and `TaskInfo` decrypts nothing.
+//! A snapshot's URL carries a public key of the scheduler in the user name position:
+//! `http://KEY@10.0.0.5:8080/artifacts/SECRET/etcd_snapshot.db`. The executor generates its own key
+//! pair, whose private key never leaves it. Its request contains its public key and the secret
+//! path, both encrypted for the scheduler. The scheduler encrypts the snapshot for the executor's
+//! key, provided that the task has also announced that key in a status update. So an eavesdropper
+//! learns neither the path nor the data, and nothing in `TaskInfo` can decrypt a snapshot.
 //!
-//! The encryption is HPKE (RFC 9180). It numbers the pieces, so one that was changed, left out or moved is
-//! noticed. An empty piece is the end.
+//! The encryption is HPKE (RFC 9180). It numbers the chunks, so a modified, missing or reordered
+//! chunk is detected. An empty chunk marks the end.
 //!
-//! Executors that ask at the same time share one encrypted stream. Each gets its [`StreamKey`], sealed for its own key.
+//! Executors that request a snapshot at the same time share one encrypted stream. Each gets the
+//! [`StreamKey`], encrypted for its own key.
 //!
 //! An upload hides its secret path in the same way, and is encrypted for the scheduler's key.
 //!
-//! Executors of earlier releases take the key for a user. They ask for the secret path itself.
+//! Executors of earlier releases treat the key in the URL as a user name, and request the secret
+//! path directly.
 
 use std::fmt;
 
@@ -25,7 +29,7 @@ use rustls::crypto::hpke::{
 /// An executor that accepts this media type may get the backup's `tar.gz` in place of the snapshot.
 pub const ARCHIVE_TYPE: &str = "application/gzip";
 
-/// The response header with a sealed [`StreamKey`].
+/// The response header that carries the encrypted [`StreamKey`].
 pub const STREAM_KEY_HEADER: &str = "snapshot-stream-key";
 
 /// The response header with the result of [`SnapshotRequest::seal_proof`].
@@ -33,13 +37,13 @@ pub const PROOF_HEADER: &str = "snapshot-proof";
 
 const PROOF: &[u8] = b"the snapshot has passed its checksum";
 
-/// Of a public key, and of what tells its owner the key of a message.
+/// The length of an HPKE public key, and of an encapsulated secret.
 const KEY_BYTES: usize = 32;
-/// What one piece holds.
+/// The maximum plaintext length of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
-/// Before each piece is its length.
+/// The size of the length prefix before each chunk.
 const LENGTH_BYTES: usize = 4;
-/// An encrypted piece is longer by this.
+/// The size of the authentication tag that encryption adds to each chunk.
 const TAG_BYTES: usize = 16;
 
 const REQUEST: &[u8] = b"etcd snapshot request";
@@ -47,17 +51,15 @@ const REQUEST: &[u8] = b"etcd snapshot request";
 /// Why a snapshot cannot be sent or read.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    /// It cannot be encrypted.
     #[error("cannot encrypt the snapshot: {0}")]
     Cipher(#[from] rustls::Error),
-    /// It is not what was sent.
     #[error("the snapshot was modified in transit, or is truncated")]
     Damaged,
 }
 
-/// A key of the scheduler, to which executors send their requests.
+/// The scheduler's key pair, for which executors encrypt their snapshot requests and uploads.
 pub struct SchedulerKey {
-    /// In hexadecimal digits.
+    /// The public key, hex-encoded.
     public: String,
     secret: HpkePrivateKey,
 }
@@ -69,18 +71,18 @@ impl fmt::Debug for SchedulerKey {
 }
 
 impl SchedulerKey {
-    /// Makes one.
+    /// Generates a key pair.
     ///
     /// # Errors
     ///
-    /// If the system gives no random numbers.
+    /// If the system's random number generator fails.
     pub fn new() -> Result<Self, SealError> {
         let (HpkePublicKey(public), secret) = HPKE.generate_key_pair()?;
         let public = hex::encode(public);
         Ok(SchedulerKey { public, secret })
     }
 
-    /// Puts the key into a URL, before its user if it has one.
+    /// Inserts the public key into a URL as `KEY@`, before any user name that the URL already has.
     #[must_use]
     pub fn add_to(&self, url: &str) -> String {
         match url.split_once("://") {
@@ -91,19 +93,20 @@ impl SchedulerKey {
         }
     }
 
-    /// The URL as it was before.
+    /// Removes the public key that [`Self::add_to`] inserted into a URL.
     #[must_use]
     pub fn remove_from(&self, url: &str) -> String {
         url.replacen(&format!("{}@", self.public), "", 1)
     }
 
-    /// What decrypts the body of an upload.
+    /// Returns the decryptor for the body of an upload.
     #[must_use]
     pub fn open_upload(&self, request: &SnapshotRequest) -> Opening {
         Opening::new(&request.path, &self.secret)
     }
 
-    /// Reads a request from the last two parts of its URL. `None` if it is not for this key.
+    /// Decrypts a request from the last two segments of its URL. Returns `None` if the request was
+    /// not encrypted for this key.
     #[must_use]
     pub fn read(&self, begin: &str, hidden: &str) -> Option<SnapshotRequest> {
         let begin = EncapsulatedSecret(hex::decode(begin).ok()?);
@@ -119,40 +122,45 @@ impl SchedulerKey {
     }
 }
 
-/// An executor asks for a snapshot.
+/// An executor's request for a snapshot, after decryption.
 #[derive(Debug)]
 pub struct SnapshotRequest {
-    /// The last two parts of the snapshot's URL.
+    /// The secret path: the last two segments of the snapshot's URL.
     pub path: String,
     reader: HpkePublicKey,
 }
 
 impl SnapshotRequest {
-    /// The key that the answer is encrypted for, in hexadecimal digits.
+    /// Returns the hex-encoded public key for which the response is encrypted.
     #[must_use]
     pub fn recipient(&self) -> String {
         hex::encode(&self.reader.0)
     }
 
-    /// Begins to encrypt for whoever has asked. Returns the first bytes of the answer, too.
+    /// Starts an encrypted response to this request. Returns the first bytes of the response, and
+    /// the encryptor for the rest.
     ///
     /// # Errors
     ///
-    /// If the request has no good key.
+    /// If the request's public key is invalid.
     pub fn answer(&self) -> Result<(Vec<u8>, Sealing), SealError> {
-        // Only those who know the path can read or write the answer.
+        // The path is the HPKE info, so only a party that knows the secret path can read or forge
+        // the response.
         let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.reader);
         let (EncapsulatedSecret(begin), sealer) = sealer?;
         Ok((begin, Sealing(sealer)))
     }
 
-    /// The value of [`PROOF_HEADER`], by which the scheduler says that the snapshot in this very archive has passed its
-    /// checksum before. The stream ends well only if the archive still has its own checksum, and the encryption and
-    /// gzip's CRC cover the rest of the way, so the executor need not hash the snapshot again.
+    /// Returns the value of [`PROOF_HEADER`], with which the scheduler asserts that it has already
+    /// verified the checksum of the snapshot in this archive.
+    ///
+    /// The executor then need not hash the snapshot again. The stream completes only if the archive
+    /// still matches its own checksum, and the encryption and gzip's CRC protect the transfer and
+    /// the unpacking.
     ///
     /// # Errors
     ///
-    /// If the request has no good key.
+    /// If the request's public key is invalid.
     pub fn seal_proof(&self) -> Result<String, SealError> {
         self.seal_header(PROOF)
     }
@@ -174,12 +182,12 @@ impl fmt::Debug for StreamKey {
 }
 
 impl StreamKey {
-    /// Generates a key, the first bytes of its stream, and what encrypts the rest. The public half is
-    /// dropped here, so the key never gets a second stream.
+    /// Generates a stream key. Returns the key, the first bytes of its stream, and the encryptor
+    /// for the rest. The public key is dropped here, so the key cannot be used for a second stream.
     ///
     /// # Errors
     ///
-    /// If the system gives no random numbers.
+    /// If the system's random number generator fails.
     pub fn generate(path: &str) -> Result<(Self, Vec<u8>, Sealing), SealError> {
         let (reader, secret) = HPKE.generate_key_pair()?;
         let path = path.to_owned();
@@ -187,27 +195,28 @@ impl StreamKey {
         Ok((StreamKey(secret), begin, sealing))
     }
 
-    /// The value of [`STREAM_KEY_HEADER`] for whoever has asked.
+    /// Encrypts this key for the requesting executor, and returns the value of
+    /// [`STREAM_KEY_HEADER`].
     ///
     /// # Errors
     ///
-    /// If the request has no good key.
+    /// If the request's public key is invalid.
     pub fn seal_for(&self, request: &SnapshotRequest) -> Result<String, SealError> {
         request.seal_header(self.0.secret_bytes())
     }
 }
 
-/// Encrypts a snapshot piece by piece.
+/// Encrypts a snapshot chunk by chunk.
 #[derive(Debug)]
 pub struct Sealing(Box<dyn HpkeSealer>);
 
 impl Sealing {
-    /// The URL to send an upload to, the first bytes of its body, and what encrypts the rest. `None` if
-    /// the URL has no key of a scheduler.
+    /// Starts an encrypted upload. Returns the URL to send it to, the first bytes of its body, and
+    /// the encryptor for the rest. Returns `None` if `url` contains no scheduler key.
     ///
     /// # Errors
     ///
-    /// If the key is not a good one.
+    /// If the scheduler's key is invalid.
     pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
         let (Some((reader, _, path)), Some((hidden, _))) =
             (parts(url), Opening::ask(url)?)
@@ -219,11 +228,11 @@ impl Sealing {
         Ok(Some((hidden, begin, sealing)))
     }
 
-    /// Encrypts what comes next.
+    /// Encrypts the next part of the snapshot.
     ///
     /// # Errors
     ///
-    /// If it cannot be encrypted.
+    /// If the encryption fails.
     pub fn seal(&mut self, data: &[u8]) -> Result<Vec<u8>, SealError> {
         let overhead = data.len().div_ceil(PIECE_BYTES) * (LENGTH_BYTES + TAG_BYTES);
         let mut sealed = Vec::with_capacity(data.len() + overhead);
@@ -233,11 +242,11 @@ impl Sealing {
         Ok(sealed)
     }
 
-    /// Says that the snapshot is whole.
+    /// Returns the end marker, which shows the receiver that the snapshot is complete.
     ///
     /// # Errors
     ///
-    /// If that cannot be encrypted.
+    /// If the encryption fails.
     pub fn finish(mut self) -> Result<Vec<u8>, SealError> {
         let mut sealed = Vec::new();
         self.add(&[], &mut sealed)?;
@@ -253,37 +262,37 @@ impl Sealing {
     }
 }
 
-/// The key pair for which an executor receives snapshots.
+/// An executor's key pair, for which the scheduler encrypts snapshots.
 pub struct ExecutorKey {
     public: HpkePublicKey,
     secret: HpkePrivateKey,
 }
 
 impl ExecutorKey {
-    /// Generates one.
+    /// Generates a key pair.
     ///
     /// # Errors
     ///
-    /// If the system gives no random numbers.
+    /// If the system's random number generator fails.
     pub fn new() -> Result<Self, SealError> {
         let (public, secret) = HPKE.generate_key_pair()?;
         Ok(ExecutorKey { public, secret })
     }
 
-    /// The public key, in hexadecimal digits.
+    /// Returns the public key, hex-encoded.
     #[must_use]
     pub fn public(&self) -> String {
         hex::encode(&self.public.0)
     }
 }
 
-/// Decrypts a snapshot as it comes.
+/// Decrypts a snapshot incrementally, as it is received.
 pub struct Opening {
     path: String,
     secret: HpkePrivateKey,
-    /// `None` before the answer has begun.
+    /// `None` until the encapsulated secret at the start of the stream has been received.
     opener: Option<Box<dyn HpkeOpener>>,
-    /// The beginning of the next piece.
+    /// Received bytes that do not make up a complete chunk yet.
     held: Vec<u8>,
     is_over: bool,
 }
@@ -305,20 +314,21 @@ impl Opening {
         }
     }
 
-    /// The URL to ask, and what decrypts the answer. `None` if the URL has no key of a scheduler.
+    /// Prepares a download with a new key pair. Returns the URL to request and the decryptor for
+    /// the response, or `None` if `url` contains no scheduler key.
     ///
     /// # Errors
     ///
-    /// If the key is not a good one.
+    /// If the scheduler's key is invalid.
     pub fn ask(url: &str) -> Result<Option<(String, Self)>, SealError> {
         Opening::ask_as(url, &ExecutorKey::new()?)
     }
 
-    /// The same with a key that the scheduler knows.
+    /// Like [`Self::ask`], but uses the key that the executor has announced to the scheduler.
     ///
     /// # Errors
     ///
-    /// If the scheduler's key is not a good one.
+    /// If the scheduler's key is invalid.
     pub fn ask_as(
         url: &str,
         key: &ExecutorKey,
@@ -334,17 +344,18 @@ impl Opening {
         Ok(Some((format!("{before}/{begin}/{hidden}"), opening)))
     }
 
-    /// What decrypts a shared stream, from the value of [`STREAM_KEY_HEADER`].
+    /// Returns the decryptor for a shared stream, given the value of [`STREAM_KEY_HEADER`].
     ///
     /// # Errors
     ///
-    /// If the key was not sealed for this request.
+    /// If the stream key was not encrypted for this request.
     pub fn with_stream_key(self, sealed: &[u8]) -> Result<Self, SealError> {
         let secret = self.open_header(sealed)?.into();
         Ok(Opening::new(&self.path, &secret))
     }
 
-    /// Whether the value of [`PROOF_HEADER`] was sealed for this request. Ask before [`Self::with_stream_key`].
+    /// Whether `sealed` is a valid value of [`PROOF_HEADER`] for this request. Call this before
+    /// [`Self::with_stream_key`], which replaces the key.
     #[must_use]
     pub fn is_proof(&self, sealed: &[u8]) -> bool {
         self.open_header(sealed).is_ok_and(|value| value == PROOF)
@@ -355,11 +366,12 @@ impl Opening {
         Opening::new(&self.path, &self.secret).open(&sealed)
     }
 
-    /// Decrypts as much as there is.
+    /// Takes the next received bytes, and returns the plaintext of all chunks that are now
+    /// complete.
     ///
     /// # Errors
     ///
-    /// If it is not what the scheduler has sent.
+    /// If the data was modified in transit.
     pub fn open(&mut self, received: &[u8]) -> Result<Vec<u8>, SealError> {
         self.held.extend_from_slice(received);
         let mut data = Vec::with_capacity(self.held.len());
@@ -396,11 +408,11 @@ impl Opening {
         Ok(data)
     }
 
-    /// Says whether the snapshot was whole.
+    /// Checks that the whole snapshot was received.
     ///
     /// # Errors
     ///
-    /// If its end is missing.
+    /// If the end marker is missing.
     pub fn finish(self) -> Result<(), SealError> {
         match self.is_over && self.held.is_empty() {
             true => Ok(()),
@@ -409,7 +421,8 @@ impl Opening {
     }
 }
 
-/// The key in a URL, what comes before the last two parts of the path, and these.
+/// Splits a snapshot URL into the scheduler's key, the base URL, and the secret path (the last two
+/// segments).
 fn parts(url: &str) -> Option<(HpkePublicKey, String, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let (key, rest) = rest.split_once('@')?;
@@ -427,7 +440,7 @@ mod tests {
     const BASE: &str = "http://10.0.0.5:8080/behind/artifacts";
     const PATH: &str = "5f0c/etcd_snapshot.db";
 
-    /// What an executor asks, as it is on the wire, and what it gets.
+    /// Returns the URL that an executor sends on the wire, and its decryptor for the response.
     fn ask(key: &SchedulerKey) -> (String, Opening) {
         let url = key.add_to(&format!("{BASE}/{PATH}"));
         Opening::ask(&url).unwrap().unwrap()
@@ -438,7 +451,8 @@ mod tests {
         key.read(begin, hidden)
     }
 
-    /// The first bytes, each piece, and the end.
+    /// Encrypts a response, and returns its parts: the first bytes, each encrypted piece, and the
+    /// end marker.
     fn sealed(request: &SnapshotRequest, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
         let (begin, mut sealing) = request.answer().unwrap();
         let mut all = vec![begin];
@@ -469,7 +483,7 @@ mod tests {
         assert!(key.read("5f0c", "etcd_snapshot.db").is_none());
         let base = key.add_to(BASE);
         assert_eq!(key.remove_from(&base), BASE);
-        // Earlier schedulers add no key, and operators can have a user in their URL.
+        // Earlier schedulers add no key, and an operator's URL can contain a user name.
         for url in ["http://x:1/artifacts/a/b", "http://me@x:1/artifacts/a/b"] {
             assert!(Opening::ask(url).unwrap().is_none());
             assert_eq!(key.remove_from(url), url);
@@ -534,7 +548,7 @@ mod tests {
             let opened = open(opening, &sent.concat(), 50);
             assert!(matches!(opened, Err(SealError::Damaged)), "{what}");
         }
-        // Somebody who does not know the path answers.
+        // A response that was encrypted for another request is rejected.
         let (_, opening) = ask(&key);
         let (url, _) = ask(&key);
         let sent = sealed(&read(&key, &url).unwrap(), &[b"one"]);

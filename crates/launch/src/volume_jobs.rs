@@ -1,8 +1,8 @@
-//! What an executor does on its volume beside a running member: it stages the data of a restore, and
-//! exports the data that a restore has replaced.
+//! Messages for the jobs that an executor runs on its volume while its member is running: staging
+//! the data of a restore, and exporting the data that a restore has replaced.
 //!
-//! Mesos can lose messages. The scheduler therefore repeats a request that lists all wanted jobs, and
-//! the executor answers each one with a report.
+//! Mesos can lose framework messages. The scheduler therefore repeats a request that lists all
+//! desired jobs, and the executor answers each request with a report.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,19 +10,24 @@ use crate::ids::{ClusterId, PodGeneration, SlotName};
 use crate::spec::{Identity, InitialMember, LogPosition, SupersededIdentity};
 use crate::version::EtcdVersion;
 
-/// etcd preallocates its first WAL file and the next one.
+/// The disk space that a new member's WAL takes. etcd preallocates its first WAL file and the next
+/// one.
 pub const NEW_WAL_BYTES: u64 = 128 << 20;
 
-/// A job beside a member is cancelled with less free space: one WAL file.
+/// The minimum free space, equal to one WAL file. Below it, a job that shares the volume with a
+/// running member is cancelled.
 pub const HEADROOM_BYTES: u64 = 64 << 20;
 
-/// The revision in the URL of an [`Export`] whose WAL could not be applied. The scheduler reads it from the database.
+/// The revision that the executor puts into the URL of an [`Export`] if it could not apply the WAL.
+/// The scheduler then reads the real revision from the uploaded database.
 pub const DATABASE_ONLY: i64 = 0;
 
-/// The size of the largest snapshot whose restore needs no space for a second copy, in bytes.
+/// Returns the size in bytes of the largest snapshot that can be restored in place, without space
+/// for a second copy.
 ///
-/// The `etcdutl` of an untested version copies the snapshot. A database that reaches etcd's quota is defragmented,
-/// which copies it too. The margin is for the pages that the restore adds.
+/// The result is 0 for an etcd version that the in-place restore was not tested with, because
+/// `etcdutl` then copies the snapshot. A database that reaches etcd's quota is defragmented, which
+/// copies it too. The margin below the quota is for the pages that the restore adds.
 #[must_use]
 pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
     const MARGIN_BYTES: u64 = 16 << 20;
@@ -33,10 +38,11 @@ pub fn largest_in_place(version: Option<EtcdVersion>, quota_bytes: u64) -> u64 {
     }
 }
 
-/// The free space that the restore of a snapshot needs beside the current data. `copies` is 2 if the snapshot is
-/// copied on the same disk.
+/// Returns the free space that restoring a snapshot needs in addition to the current data. `copies`
+/// is 2 if the snapshot is copied on the same disk.
 ///
-/// A rollback, or else the safety backup's temporary etcd, gets the spare WAL file of the member that stops.
+/// The stopping member's preallocated spare WAL file provides the space for a rollback, or
+/// otherwise for the temporary etcd of the safety backup.
 #[must_use]
 pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) -> u64 {
     let while_saving =
@@ -47,31 +53,35 @@ pub fn restore_bytes(snapshot_bytes: u64, copies: u64, has_safety_backup: bool) 
 /// Space that staging leaves for the new WAL and for the writes of the running member.
 const RESERVED_BYTES: u64 = 256 << 20;
 
-/// The largest snapshot that can be staged in this much free space. One above [`largest_in_place`] takes twice its size.
+/// Returns the size of the largest snapshot that can be staged in `free_bytes`. A snapshot larger
+/// than [`largest_in_place`] needs twice its size.
 pub fn largest_staged(free_bytes: u64, largest_in_place: u64) -> u64 {
     let usable = free_bytes.saturating_sub(RESERVED_BYTES);
     usable.min(largest_in_place).max(usable / 2)
 }
 
-/// The jobs that are wanted now. One that is no longer listed is cancelled.
+/// The jobs that the scheduler currently wants an executor to run. The executor cancels any job
+/// that is not listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeRequest {
     /// The data directory to build.
     pub stage: Option<Stage>,
     /// The data to send to the scheduler.
     pub export: Option<Export>,
-    /// Always empty. An executor of 1.7.0, which runs until its member restarts, refuses a request without it.
+    /// Always empty, and kept for compatibility: an executor of 1.7.0, which runs until its member
+    /// restarts, rejects a request without this field.
     pub released: Vec<ClusterId>,
-    /// The kept data that may be deleted.
+    /// The copies of kept data that the executor may delete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<Release>,
-    /// Whether the space of the released data is needed, so that its deletion must not wait until the member votes.
+    /// Whether the space of the released data is needed now, so that the deletion must not wait
+    /// until the member is a voter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_space: bool,
 }
 
 impl VolumeRequest {
-    /// Whether this copy may be deleted.
+    /// Whether this request allows the executor to delete `copy`.
     #[must_use]
     pub fn covers(&self, copy: &KeptData) -> bool {
         self.releases.contains(&Release::Copy(*copy))
@@ -81,39 +91,43 @@ impl VolumeRequest {
 /// The permission to delete kept data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// This very copy, whichever disk is mounted when the request arrives.
+    /// Allows the deletion of exactly this copy, whichever disk is mounted when the request
+    /// arrives.
     Copy(KeptData),
 }
 
-/// Builds the data directory that the pod's next member starts on.
+/// A job that builds the data directory for the pod's next member from a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stage {
-    /// Names the attempt in reports.
+    /// Identifies this attempt in the executor's reports.
     pub id: String,
-    /// Where the snapshot is.
+    /// The URL from which the snapshot is downloaded.
     pub url: String,
-    /// Its size.
+    /// The size of the snapshot.
     pub bytes: u64,
-    /// The next member.
+    /// The identity of the member that will start on the staged data.
     pub identity: Identity,
-    /// All initial members of its cluster.
+    /// All initial members of the new cluster.
     pub peers: Vec<InitialMember>,
-    /// As in [`crate::LaunchSpec`].
+    /// By how many revisions the restore bumps the revision, as in [`crate::LaunchSpec`]. 0 selects
+    /// the default.
     pub new_revisions: u64,
-    /// As in [`crate::LaunchSpec`].
+    /// The Raft index at which the restored data begins, as in [`crate::LaunchSpec`].
     pub first_raft_index: Option<u64>,
 }
 
-/// Applies the WAL of kept data to its database, and uploads that.
+/// A job that applies the WAL of kept data to its database, and uploads the resulting database to
+/// the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
-    /// Names the attempt in reports.
+    /// Identifies this attempt in the executor's reports.
     pub id: String,
     /// Where to upload. The executor appends the database's revision as the last path segment.
     pub url: String,
-    /// The former member.
+    /// The former member whose data is exported.
     pub owner: SupersededIdentity,
-    /// Which of its copies. No other one may be uploaded, since the scheduler releases data by that position.
+    /// Which of the former member's copies to export. No other copy may be uploaded, because the
+    /// scheduler releases data based on this copy's WAL position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<KeptData>,
 }
@@ -121,19 +135,17 @@ pub struct Export {
 /// The state of a volume and its jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeReport {
-    /// See [`crate::FORMAT`].
+    /// The message format version. See [`crate::FORMAT`].
     pub format: u32,
-    /// The pod of the executor.
     pub pod: SlotName,
-    /// The generation of the launch.
     pub generation: PodGeneration,
-    /// As [`crate::status_labels::SNAPSHOT_KEY`], which Mesos does not repeat to a restarted scheduler.
+    /// The executor's public key, as in [`crate::status_labels::SNAPSHOT_KEY`]. It is repeated here
+    /// because Mesos does not resend that label to a restarted scheduler.
     pub snapshot_key: String,
-    /// All kept data. `None` while a former member's data may still be in place.
+    /// All kept data on the volume. `None` while a former member's data may not have been set aside
+    /// yet.
     pub kept: Option<Vec<KeptData>>,
-    /// The staging job.
     pub stage: Option<Job>,
-    /// The export job.
     pub export: Option<Job>,
 }
 
@@ -141,11 +153,12 @@ pub struct VolumeReport {
 /// content of the marker file in its directory, so fields can only be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptData {
-    /// The former member.
+    /// The former member that wrote the data.
     pub owner: SupersededIdentity,
-    /// The last entry of its WAL when it stopped.
+    /// The last entry of the member's WAL when it stopped.
     pub log_end: LogPosition,
-    /// Whether its WAL is missing or damaged. The copy may then have more than `log_end` says.
+    /// Whether the copy's WAL is missing or damaged. The copy may then contain entries beyond
+    /// `log_end`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_wal: bool,
 }
@@ -153,27 +166,24 @@ pub struct KeptData {
 /// One attempt of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// The id from the request.
+    /// The ID of the attempt, from the scheduler's request.
     pub id: String,
-    /// How far it is.
     pub state: JobState,
 }
 
-/// How far a job is.
+/// The progress of a staging or export job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobState {
     /// The snapshot is being downloaded or uploaded.
     Transferring {
-        /// How much of it is done.
         percent: u8,
     },
     /// `etcdutl` or a temporary etcd works on the data.
     Processing,
-    /// It has succeeded.
     Done,
-    /// It was cancelled, since the member would have run out of memory or disk space.
+    /// The job was cancelled, because the member would have run out of memory or disk space.
     NoCapacity(String),
-    /// It has failed for this reason.
+    /// The job failed, with this error message.
     Failed(String),
 }
 
