@@ -1,5 +1,7 @@
-//! The order in which a turn is carried out. A crash between any two steps does no harm: the
-//! stored state is enough to continue, and Mesos repeats unacknowledged statuses.
+//! The order of the steps in one iteration of the event loop: plan, persist, acknowledge, act.
+//!
+//! A crash between any two steps does no harm: the persisted state is enough to continue, and Mesos
+//! resends unacknowledged task statuses.
 
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId};
@@ -7,45 +9,47 @@ use crate::model::time::Turn;
 use crate::plan::plan;
 use crate::turn::decision::Decision;
 
-/// What carries out the steps: the event loop, or a simulated world. Any step can end the
-/// turn; nothing further is done then.
+/// The environment that performs the side effects of a planner pass: the scheduler's event loop, or
+/// the deterministic simulation. If any step returns an error, the remaining steps are skipped.
 pub trait Shell {
-    /// Why a turn has ended early.
+    /// The error with which a step aborts the current iteration.
     type Stop;
 
-    /// The model. It has taken in all events that have come.
+    /// Returns the model, with all events received so far already applied.
     fn model(&mut self) -> &mut Model;
 
-    /// Stores the state of the decision. It may take long, and no event is taken in meanwhile.
+    /// Persists the state that the planner has decided on. This may take long, and no event is
+    /// applied meanwhile.
     ///
     /// # Errors
     ///
-    /// When it may not be stored.
+    /// Fails if the state may not have been persisted.
     fn store(
         &mut self,
         decision: &Decision,
     ) -> impl Future<Output = Result<(), Self::Stop>> + Send;
 
-    /// Acknowledges the task statuses and commands that the model has taken in.
+    /// Acknowledges the task statuses and commands that have been applied to the model.
     ///
     /// # Errors
     ///
-    /// When the turn ends here.
+    /// An error aborts the iteration before any effect is issued.
     fn acknowledge(&mut self) -> Result<(), Self::Stop>;
 
     /// Issues an effect. Its result comes back as an event.
     ///
     /// # Errors
     ///
-    /// When the turn ends here.
+    /// An error aborts the iteration, and the remaining effects are not issued.
     fn issue(&mut self, id: EffectId, effect: Effect) -> Result<(), Self::Stop>;
 }
 
-/// Plans, stores, acknowledges, acts: in this order.
+/// Runs one planner pass, persists the new state, acknowledges the inputs, and issues the effects,
+/// in that order.
 ///
 /// # Errors
 ///
-/// When a step has ended the turn.
+/// Returns the error of the step that aborted the iteration.
 pub async fn carry_out<S: Shell>(shell: &mut S, turn: &Turn) -> Result<(), S::Stop> {
     let decision = plan(shell.model(), turn);
     shell.store(&decision).await?;

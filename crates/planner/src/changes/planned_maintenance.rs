@@ -1,12 +1,12 @@
-//! Agents that Mesos wants to be empty: an operator drains them in Mesos, or the maintenance schedule
-//! has a window for them. Their members leave as with `agent drain`, without a command:
+//! Moves members off agents that an operator drains in Mesos, or that have a window in the Mesos
+//! maintenance schedule. The members leave as with `agent drain`, but no command is needed:
 //!
 //! 1. Some minutes before the window, a member moves to another agent.
-//! 2. If no other agent can hold it, its etcd stops shortly before the window. Another member takes the
-//!    lead first. etcd starts again after the window.
+//! 2. If no other agent can hold the member, its etcd stops shortly before the window, after
+//!    leadership has moved to another member. etcd starts again after the window.
 //!
-//! Mesos itself ends the tasks of an agent that is drained. A member that cannot move starts again when
-//! the agent is active again.
+//! Mesos itself kills the tasks of a drained agent. A member that cannot move starts again when the
+//! agent is reactivated.
 
 use std::time::Duration;
 
@@ -20,17 +20,18 @@ use crate::model::offer::{AgentFacts, AgentId};
 use crate::model::state::{Initiator, ReplaceCause, Slot};
 use crate::turn::draft::Draft;
 
-/// A member that cannot move stops so long before the window.
+/// How long before a maintenance window the scheduler stops a member that cannot move.
 const STOPS_BEFORE: Duration = Duration::from_secs(60);
 
-/// Lets the next member leave its agent, and members come back.
+/// Moves or stops at most one member whose agent is drained or due for maintenance, and resumes the
+/// members whose maintenance is over.
 pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
     let agents = draft.model.observed.agents.iter().flatten();
     let agents: Vec<&AgentFacts> = agents.map(|(_, agent)| agent).collect();
     for index in draft.slot_names() {
         let placement = draft.slot(index).placement();
         let id = placement.map(|placement| &placement.agent_id);
-        // Mesos does not list an agent that is off.
+        // Mesos does not list an agent whose host is powered off.
         let Some(agent) = agents.iter().find(|agent| Some(&agent.id) == id) else {
             continue;
         };
@@ -40,13 +41,15 @@ pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
             && may_leave(draft, index)
             && leave(draft, index, agent)
         {
-            // The next one is judged without this one.
+            // Only one member leaves per pass, so that the check for the next member takes this
+            // member's absence into account.
             return;
         }
     }
 }
 
-/// Whether each member on this agent has stopped or is moving away, or will for its maintenance window.
+/// Whether each member on this agent is already paused or moving away, or will be before the
+/// agent's maintenance window.
 #[must_use]
 pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
     let Some(agent) = model
@@ -77,7 +80,7 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
     })
 }
 
-/// Ends a pause that was made for a window.
+/// Resumes a member that was paused for a maintenance window, and forgets that window.
 fn come_back(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot_mut(index);
     slot.note(|place| place.left_for = None);
@@ -95,7 +98,8 @@ fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
     slot.votes() && slot.paused().is_none() && !is_being_replaced && !is_held
 }
 
-/// Moves or stops a member, if that is possible and due. Returns whether it does.
+/// Requests the replacement of a member whose agent is due for maintenance. If the member cannot
+/// move, pauses it shortly before the window. Returns whether either happened.
 fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     let now = draft.now();
     let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
@@ -116,7 +120,8 @@ fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
         replacement::request_now(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
         return true;
     }
-    // An operator has resumed it.
+    // If the member has already left for this window and its move was not given up, an operator has
+    // brought it back, so it is not paused again.
     let is_wanted_back =
         has_tried && draft.slot(index).replacement().given_up().is_none();
     let is_due = !agent.is_drained && draft.calendar().plus(STOPS_BEFORE) >= begins;

@@ -1,6 +1,6 @@
-//! How far the work of each procedure is, by the state and the members' health.
+//! Derives the progress of each procedure from the persisted state and the members' health.
 //!
-//! Operations end by this evidence, and the plans that operators see show it.
+//! This progress decides when an operation ends, and the plans that operators see display it.
 
 use etcd_launch::SlotName;
 
@@ -66,7 +66,8 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
     }
 }
 
-/// A round that only defragments is over with its last member. One that frees space also has to clear the alarm.
+/// Whether the current defragmentation round is over. A round that only defragments ends with its
+/// last member. A round that reclaims space also has to clear the NOSPACE alarm.
 fn is_round_over(model: &Assessment<'_>) -> bool {
     let Some(round) = model.state.maintenance().open() else {
         return true;
@@ -78,12 +79,14 @@ fn is_round_over(model: &Assessment<'_>) -> bool {
         })
 }
 
-/// Whether the pod has had a healthy voter. A cluster that was adopted from its volumes has yet to serve.
+/// Whether the pod has ever had a healthy voter. Returns false while a cluster that was adopted
+/// from its volumes has not served yet.
 pub(crate) fn has_been_deployed(model: &Assessment<'_>, pod: SlotName) -> bool {
     plan_order::is_deployed(&model.state, pod) && !model.state.cluster().is_unknown()
 }
 
-/// Whether the pod's task has to start, stop or be replaced. A cancelled replacement does not undo its stop.
+/// Whether the pod's task has to start, stop or be replaced. A task that was asked to stop for a
+/// replacement counts even if the replacement was then cancelled.
 pub(crate) fn needs_launch(slot: &Slot) -> bool {
     slot.is_to_be_replaced()
         || replacement::has_begun(slot)
@@ -91,7 +94,8 @@ pub(crate) fn needs_launch(slot: &Slot) -> bool {
         || !slot.runs()
 }
 
-/// Whether the pod has one member, which serves and is to stay as it is.
+/// Whether the pod has exactly one member, and that member serves and has no pending restart or
+/// replacement.
 pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slots = model.state.slots();
     slots.get(pod).is_some_and(|slot| !needs_launch(slot))
@@ -99,14 +103,16 @@ pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
         && !slots.has(pod.leaving())
 }
 
-/// Whether the pod is deployed, and not healthy now.
+/// Whether the pod has been deployed and is not healthy now. Returns false while an operator has
+/// stopped the cluster.
 pub(crate) fn needs_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
     plan_order::plan_of(&model.state, pod) == PlanName::Recovery
         && !is_at_rest(model, pod)
         && !model.state.is_stopped()
 }
 
-/// A leaving member counts for its successor, and an operator may have forced the pod's recovery to complete.
+/// Whether the `recovery` plan still waits for this pod. A leaving member is covered by its
+/// successor's step, and a step that an operator has forced to complete is not waited for.
 fn awaits_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
     !pod.is_leaving()
         && needs_recovery(model, pod)
@@ -129,7 +135,8 @@ pub(crate) fn update_failure<'m>(
     of_pod.find_map(|slot| launch_config::update_failure(model, slot))
 }
 
-/// Whether an update waits for the pod to get a voter, as after a growth or a move.
+/// Whether an update waits for the pod to get a voter, for example after a scale-out or a move to
+/// another agent.
 pub(crate) fn awaits_member(
     model: &Assessment<'_>,
     plan: PlanName,
@@ -172,7 +179,7 @@ pub(crate) fn awaits_return(
         && !model.status(pod).is_serving()
 }
 
-/// Whether a plan that goes through all members is through with this pod.
+/// Whether a plan that processes every member has finished with this pod.
 fn has_finished(model: &Assessment<'_>, plan: PlanName, pod: SlotName) -> bool {
     !awaits_member(model, plan, pod)
         && !awaits_return(model, plan, pod)

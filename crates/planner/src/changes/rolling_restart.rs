@@ -1,4 +1,5 @@
-//! Restarts all members that were launched before an operator asked for it.
+//! The `rolling-restart` plan: restarts every member whose task was launched before an operator
+//! started the plan.
 
 use crate::model::Model;
 use crate::model::overrides::PlanName;

@@ -1,4 +1,5 @@
-//! What the rollout of a target will do. `update/preview.rs` finds it out.
+//! Types that describe what rolling out a target configuration will do. `update/preview.rs`
+//! computes them.
 
 use etcd_launch::SlotName;
 
@@ -6,14 +7,14 @@ use crate::changes::update;
 use crate::model::Model;
 pub use crate::places::placing::fit::{AgentTotals, Misfit};
 
-/// What happens to one member.
+/// What a rollout does to one pod's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberChange {
-    /// Its pod.
     pub pod: SlotName,
     /// Whether the pod first gets a new member on a new volume.
     pub is_replaced: bool,
-    /// Restarts in place, at most: the last member of one round can begin the next with the same restart.
+    /// The maximum number of restarts in place. There may be fewer, because one restart can both
+    /// end one round of restarts and begin the next.
     pub restarts: usize,
 }
 
@@ -22,7 +23,7 @@ pub struct MemberChange {
 pub enum Prerequisite {
     /// Agents for added members.
     NewMembers,
-    /// A backup, before the first member gets another etcd.
+    /// A backup, before the first member gets a different etcd binary.
     Backup,
     /// More resources on a member's own agent.
     Resources,
@@ -35,7 +36,7 @@ pub enum Prerequisite {
 }
 
 impl Prerequisite {
-    /// Completes "The change waits for".
+    /// Returns the phrase that completes the sentence "The change waits for ...".
     #[must_use]
     pub fn describe(self) -> &'static str {
         match self {
@@ -55,25 +56,26 @@ impl Prerequisite {
     }
 }
 
-/// Whether clients go unserved during a rollout in which nothing fails.
+/// Whether clients see an outage during a rollout in which nothing fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outage {
     /// A quorum serves throughout.
     #[default]
     None,
-    /// The member that stays may restart before or after the others have left.
+    /// The cluster ends up with one member while its membership changes. There is an outage if that
+    /// member restarts after the other members have left.
     Possible,
     /// The only member restarts.
     Certain,
 }
 
-/// The work that a model's target leaves to do.
+/// The work that remains to bring the cluster to its target configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rollout {
     /// The members that restart or are replaced, including added ones. They are sorted by
     /// [`Circumstances::restart_order`], and then by pod.
     pub members: Vec<MemberChange>,
-    /// In the order in which they arise.
+    /// What the rollout waits for, in the order in which the waits occur.
     pub prerequisites: Vec<Prerequisite>,
     /// The ports of the target that are missing in the resources of every known agent.
     pub missing_ports: Vec<u16>,
@@ -81,20 +83,21 @@ pub struct Rollout {
     pub added: Vec<SlotName>,
     /// The pods that leave the cluster, the highest first.
     pub removed: Vec<SlotName>,
-    /// The pods whose member is about to be removed. Whether the change comes in time to keep it is not known, so each
-    /// may or may not get a new member.
+    /// The pods whose member is about to be removed. The new target may or may not take effect in
+    /// time to keep that member, so it is unknown whether these pods get a new member.
     pub undecided: Vec<SlotName>,
-    /// Whether the first round takes the order of `members`, as long as their health and the leader stay. Otherwise only
-    /// [`ORDER_RULE`] is known.
+    /// Whether the first round of restarts follows the order of `members`, provided that the
+    /// members' health and the leader do not change. If false, only the general [`ORDER_RULE`] is
+    /// known.
     pub is_order_known: bool,
-    /// Whether clients go unserved.
     pub outage: Outage,
-    /// Why the agents cannot hold the members. The other fields say what happens once they can.
+    /// Why the agents cannot hold the members, if they cannot. The other fields describe the
+    /// rollout after these problems are solved.
     pub misfits: Vec<Misfit>,
 }
 
 impl Rollout {
-    /// The most restarts in place of one member.
+    /// Returns the highest number of restarts in place that any one member goes through.
     #[must_use]
     pub fn restart_rounds(&self) -> usize {
         let restarts = self.members.iter().map(|member| member.restarts);
@@ -102,16 +105,18 @@ impl Rollout {
     }
 }
 
-/// How the next member is chosen, for operators.
+/// The order in which members restart, as text for operators.
 pub const ORDER_RULE: &str =
     "members that are down first, then followers, and the leader last";
 
-/// What a running scheduler knows besides the target, the persisted state and the list of agents.
+/// The inputs of a rollout preview that only a running scheduler has, in addition to the target,
+/// the persisted state and the list of agents.
 #[derive(Clone, Debug)]
 pub struct Circumstances {
     /// The number of members in the target that is being replaced.
     pub previous_members: u16,
-    /// The result of [`restart_order`](crate::restart_order) for the model that has the members' probes.
+    /// The result of [`restart_order`](crate::restart_order) for the live model, which has the
+    /// members' probe results.
     pub restart_order: Vec<SlotName>,
     /// The total resources of the agents.
     pub totals: AgentTotals,
@@ -123,7 +128,8 @@ pub fn preview(model: &Model, circumstances: &Circumstances) -> Rollout {
     update::preview::dry_run(model, circumstances)
 }
 
-/// A [`preview`] without a running scheduler. It needs only the target and the persisted state, and has the members by pod.
+/// Like [`preview`], but works without a running scheduler, from only the target and the persisted
+/// state. The members are sorted by pod, since the restart order is unknown.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
     let unknown = Circumstances {

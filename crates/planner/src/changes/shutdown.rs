@@ -1,7 +1,8 @@
-//! `stop` and `start`: all members stop, and later the same members start on the same volumes.
+//! The `stop` and `start` commands: all members stop, and later the same members start on the same
+//! volumes.
 //!
-//! Every acknowledged write is in the WALs of a majority, so this needs no restore, and it never bootstraps. The backup
-//! before the stop is for the case that those volumes do not survive.
+//! Every acknowledged write is in the WALs of a majority, so starting needs neither a restore nor a
+//! bootstrap. A backup is taken before the stop in case the volumes are lost meanwhile.
 
 use etcd_launch::SlotName;
 
@@ -22,19 +23,21 @@ use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::waiting::{WaitingReason, listed};
 
-/// Why the cluster is not stopped.
+/// Why a request to stop the cluster is refused or fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopError {
     /// The cluster is being deployed, restored or adopted.
     #[error("the cluster has not formed yet")]
     NotFormed,
-    /// A member that is half added or removed would have to be sorted out without a quorum.
+    /// This pod's member is being added or removed. After a stop, the unfinished membership change
+    /// would have to be resolved without a quorum.
     #[error("the member of {0} is being changed. Wait until that has ended")]
     MemberChanging(SlotName),
     /// An operation that changes members is running.
     #[error("another operation is changing the members. Wait until it has ended")]
     OtherOperation,
-    /// The cluster would start with fewer members that have all writes.
+    /// These voters are unhealthy, so fewer members would have all writes when the cluster starts
+    /// again.
     #[error("not every voter is healthy: {}. Repair that first, or use --force", listed(.0))]
     VotersDown(Vec<SlotName>),
     /// The backup before the stop has failed, for this reason.
@@ -44,7 +47,8 @@ pub enum StopError {
     BackupFailed(String),
 }
 
-/// Returns what the operator should know of the stop. To stop a stopped cluster changes nothing.
+/// Checks a request to stop the cluster, and returns the text that tells the operator what will
+/// happen. Stopping a cluster that is already stopped succeeds and changes nothing.
 pub(crate) fn validate_stop(
     model: &Assessment<'_>,
     force: bool,
@@ -87,7 +91,7 @@ fn is_changing(slot: &Slot) -> bool {
     slot.name().is_leaving() || slot.is_to_be_replaced() || slot.membership().joins()
 }
 
-/// Returns what the operator should know of the start.
+/// Returns the text that tells the operator what `start` will do.
 pub(crate) fn describe_start(model: &Model) -> String {
     let state = &model.state;
     match state.cluster().shutdown().map(|shutdown| shutdown.stage) {
@@ -114,7 +118,8 @@ pub(crate) fn describe_start(model: &Model) -> String {
     text
 }
 
-/// A master that has restarted lists each agent that it remembers, but without an address until that agent registers again.
+/// Whether Mesos cannot reach the pod's host. This includes an agent that is listed without an
+/// address, which is how a restarted master lists the agents that have not re-registered yet.
 fn is_host_missing(model: &Model, pod: SlotName) -> bool {
     let agents = model.observed.agents.as_ref().zip(model.placement(pod));
     let listed = agents.and_then(|(agents, placement)| agents.get(&placement.agent_id));
@@ -154,7 +159,8 @@ pub(crate) fn request_start(state: &mut PersistedState, now: Timestamp) {
     };
     (shutdown.stage, shutdown.since) = (ShutdownStage::Starting, now);
     for slot in state.slots_mut().values_mut() {
-        // The time of the stop counts neither as downtime for `service.replace_after`, nor as a backoff.
+        // The time that the cluster was stopped must not count as downtime for
+        // `service.replace_after`, and no launch backoff carries over.
         slot.track_downtime(false, now);
         slot.clear_failures();
         if !slot.runs() {
@@ -163,7 +169,8 @@ pub(crate) fn request_start(state: &mut PersistedState, now: Timestamp) {
     }
 }
 
-/// Lets the members stop, or ends the stop with its cause. During the backup, a voter may have failed, and
+/// Handles the result of the backup before a stop: either lets the members stop, or fails the stop
+/// operation. The stop is validated again, because during the backup a voter may have failed or
 /// another operation may have been accepted.
 pub(crate) fn record_backup(
     model: &mut Model,
@@ -219,8 +226,9 @@ pub(crate) fn back_up(draft: &mut Draft<'_>) -> bool {
     true
 }
 
-/// The whole pass of a stopped cluster. It stops the tasks that the state has launched, and no others: a task that it
-/// does not know may be a member that a later `start` has launched, if this state is an older copy.
+/// Runs the entire planner pass for a stopped cluster. It stops only the tasks that are in the
+/// persisted state. If that state is an outdated copy, an unknown task may be a member that a later
+/// `start` has launched, and must not be killed.
 pub(crate) fn keep_stopped(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         if draft.slot(pod).runs() {
@@ -231,7 +239,8 @@ pub(crate) fn keep_stopped(draft: &mut Draft<'_>) {
     draft.service_waiting = reason(draft.model);
 }
 
-/// Why nothing happens to a stopped cluster.
+/// Returns the waiting reason of a cluster that is stopping or stopped, or `None` if no operator
+/// has stopped it.
 pub(crate) fn reason(model: &Assessment<'_>) -> Option<WaitingReason> {
     let by = model.state.cluster().stopped()?.by.clone();
     Some(match still_running(model) {
@@ -240,8 +249,9 @@ pub(crate) fn reason(model: &Assessment<'_>) -> Option<WaitingReason> {
     })
 }
 
-/// The pods whose tasks have to end before the stop is complete. A minority on hosts that Mesos does not reach serves
-/// nobody, and is stopped when those hosts return.
+/// Returns the pods whose tasks have to end before the stop is complete. A minority of the members
+/// on unreachable hosts is not waited for: it cannot serve clients, and is stopped when those hosts
+/// return.
 pub(crate) fn still_running(model: &Assessment<'_>) -> Vec<SlotName> {
     let running: Vec<SlotName> = model.pods().filter(|pod| model.runs(*pod)).collect();
     let is_minority = running.len() < quorum::majority(quorum::voter_count(&model.state));
@@ -252,7 +262,8 @@ pub(crate) fn still_running(model: &Assessment<'_>) -> Vec<SlotName> {
     }
 }
 
-/// Ends a start once there is a quorum, and each other member serves or has a fault. A restore or reseed ends it too.
+/// Marks a `start` as complete once there is a quorum and every other member either serves or has
+/// failed. A restore or reseed also ends the start.
 pub(crate) fn finish_start(draft: &mut Draft<'_>) {
     let model = draft.model;
     if model
@@ -281,8 +292,10 @@ pub(crate) fn finish_start(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether this member has to start as it was stopped, before it gets the changes that were accepted meanwhile. Otherwise
-/// all members would get an untried change at once. One that cannot start as it was may need that change.
+/// Whether this member must start with the configuration that it had at the stop, and get later
+/// changes only afterwards. Without this rule, all members would get an untested change at once. A
+/// member that cannot start with its old configuration is exempt, because the change may be its
+/// fix.
 pub(crate) fn starts_unchanged(draft: &Draft<'_>, pod: SlotName) -> bool {
     if draft
         .state

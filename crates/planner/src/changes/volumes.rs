@@ -1,5 +1,6 @@
-//! The work on the data that no member uses: [`readers`] list it, [`export`] saves it, and operators [`save`] or
-//! [`release`] the volumes that pods have left. What it finds is in the table of volumes.
+//! Handles data on volumes that no member uses: [`readers`] list it, [`export`] saves it as
+//! backups, and operators [`save`] or [`release`] the volumes that pods have left. The results are
+//! recorded in the table of volumes.
 
 pub(crate) mod export;
 pub(crate) mod readers;

@@ -1,4 +1,5 @@
-//! What clients notice when members move to other hosts.
+//! Warnings for command previews about how clients are affected when members stop or move to other
+//! hosts.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +11,18 @@ use crate::model::state::{PersistedState, Slot};
 use crate::model::target::Network;
 use crate::waiting::RENEWS_LEASES;
 
-/// Where clients reach a voter, unless that is a name which moves with the pod.
+/// Returns the `host:port` at which clients reach a voter. Returns `None` on a virtual network,
+/// where the name moves with the pod.
 fn address(slot: &Slot) -> Option<String> {
     let place = slot.placement().filter(|_| slot.votes())?;
     let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
-    // That of a member that was found on an unreachable agent is not known.
+    // The address is empty if the member was found on an unreachable agent.
     (is_of_host && !place.address.is_empty())
         .then(|| format!("{}:{}", place.address, place.needs.client_port))
 }
 
-/// The addresses from before the moves that still work. If none does, clients must have the current ones.
+/// Returns the members' addresses that clients presumably use: those from before any moves that
+/// still work. If none of them works, clients must have been given the current addresses.
 fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
     let current: BTreeSet<String> = state.slots().values().filter_map(address).collect();
     match &current & state.client_addresses() {
@@ -28,7 +31,8 @@ fn known_to_clients(state: &PersistedState) -> BTreeSet<String> {
     }
 }
 
-/// Remembers the addresses while a member is about to move.
+/// Persists the addresses that clients know while a member is about to move, so that later previews
+/// can warn before the last of them goes away.
 pub(crate) fn note_addresses(state: &mut PersistedState) {
     if state
         .slots()
@@ -39,7 +43,8 @@ pub(crate) fn note_addresses(state: &mut PersistedState) {
     }
 }
 
-/// A sentence to append to the preview of a command that stops the members of these pods, if one of them leads.
+/// Returns a sentence to append to the preview of a command that stops these pods' members, if one
+/// of them is the leader. Otherwise returns an empty string.
 pub(super) fn of_stop(model: &Model, mut pods: impl Iterator<Item = SlotName>) -> String {
     if pods.any(|pod| quorum::leads(model, &model.state, pod)) {
         format!(" {RENEWS_LEASES}")

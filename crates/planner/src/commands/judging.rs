@@ -1,4 +1,5 @@
-//! What operators ask for through the API, and whether they may have it now.
+//! Validates the commands that operators send through the API against the current state of the
+//! cluster.
 
 use std::collections::BTreeMap;
 
@@ -30,19 +31,19 @@ use crate::model::state::{
 use crate::waiting::WouldLoseQuorum;
 
 impl Command {
-    /// Judges the command. Returns the event that carries it out, and what the operator should
-    /// know.
+    /// Validates the command. Returns the event that carries it out, and an optional message for
+    /// the operator.
     ///
     /// # Errors
     ///
-    /// Why it is refused. Nothing changes then.
+    /// Returns why the command is refused. A refused command changes nothing.
     pub fn judge(
         self,
         model: &Model,
         by: String,
     ) -> Result<(Event, Option<String>), CommandRefusal> {
         let model = &assess(model);
-        // A part of a plan may name a pod that is not there yet.
+        // A plan command may name a pod that does not exist yet, so its pod is not checked here.
         let pod = match self {
             Command::TellPlan { .. } => None,
             _ => self.pod(),
@@ -55,13 +56,15 @@ impl Command {
                 let own_name = model.target.service.clone();
                 return Err(CommandRefusal::OtherService(own_name));
             }
-            // A save has its own refusal during an uninstall.
+            // During an uninstall, `SaveVolumes` is refused further down, with a more specific
+            // error.
             Command::SaveVolumes { .. } if model.state.uninstall().is_some() => {}
             Command::Uninstall { .. } => {}
             Command::FreeReservation { id, .. } if may_be_ours(model, id) => {
                 return Err(CommandRefusal::ReservationInUse(id.clone()));
             }
-            // The master frees it afterwards, and may refuse.
+            // The planner has nothing to do: the Mesos master frees the reservation afterwards, and
+            // may still refuse.
             Command::FreeReservation { .. } => return Ok((Event::Tick, None)),
             _ if model.state.uninstall().is_some() => {
                 return Err(CommandRefusal::Uninstalled);
@@ -88,10 +91,11 @@ impl Command {
     }
 }
 
-/// Whether a command has to wait until a stopped cluster has been started.
+/// Whether the command is refused while an operator has stopped the cluster.
 fn needs_members(command: &Command) -> bool {
     if let Command::TellPlan { part, .. } = command {
-        // These say how the options are rolled out after the start.
+        // Commands for the `update` plan are allowed, because they control how options are rolled
+        // out after the cluster starts.
         return part.plan != PlanName::Update;
     }
     !matches!(
@@ -104,16 +108,17 @@ fn needs_members(command: &Command) -> bool {
     )
 }
 
-/// The refusal of whatever needs members, from an operator's `stop` until the next `start`.
+/// The error for any request that needs running members, between an operator's `stop` and the next
+/// `start`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{by} has stopped the cluster. Run `start` first")]
 pub struct ClusterStopped {
-    /// The operator.
+    /// The operator who stopped the cluster.
     pub by: String,
 }
 
 impl ClusterStopped {
-    /// Returns the refusal if an operator has stopped the cluster.
+    /// Returns the error if an operator has stopped the cluster, and `None` otherwise.
     #[must_use]
     pub fn of(state: &PersistedState) -> Option<Self> {
         let shutdown = state.cluster().stopped().filter(|_| state.is_stopped())?;
@@ -123,7 +128,7 @@ impl ClusterStopped {
     }
 }
 
-/// Adds to a refusal the operation that has caused it.
+/// If a running operation is the reason for a refusal, adds that operation to the refusal.
 fn name_operation(
     model: &Assessment<'_>,
     command: &Command,
@@ -182,7 +187,8 @@ fn name_operation(
     }
 }
 
-/// The commands that `status` may advise for a pod and that would be refused now, each with the reason.
+/// Returns the pod commands that `status` might suggest for this pod but that would be refused now,
+/// each mapped to the reason.
 pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> {
     let commands = [
         ("replace", Command::replace(pod, NewPlace::Any)),
@@ -198,7 +204,8 @@ pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> 
         .collect()
 }
 
-/// Asks the procedure that would carry out a command. Returns what the operator should know.
+/// Validates a command with the procedure that would carry it out, and returns an optional message
+/// for the operator.
 fn judge(
     model: &Assessment<'_>,
     asked: &Command,
@@ -321,11 +328,11 @@ fn judge(
     Ok(None)
 }
 
-/// The answer to a dry run of [`Command::SaveVolumes`].
+/// Returns the response to a dry run of [`Command::SaveVolumes`].
 ///
 /// # Errors
 ///
-/// Why the command would be refused.
+/// Returns why the command would be refused.
 pub fn preview_save(model: &Model, pod: SlotName) -> Result<String, CommandRefusal> {
     let hosts = hosts_to_save(model, pod)?;
     Ok(format!(
@@ -368,7 +375,8 @@ fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
     looks_around || state.has_reservation(id)
 }
 
-/// What it means for these pods that their host is gone for good.
+/// Returns the text that tells the operator what declaring a host permanently gone means for its
+/// pods.
 fn meaning_of_gone(pods: &[SlotName]) -> String {
     let pods: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     format!(
@@ -379,7 +387,7 @@ fn meaning_of_gone(pods: &[SlotName]) -> String {
     )
 }
 
-/// What becomes of the pods of an agent that is drained.
+/// Returns the text that tells the operator what draining an agent does to each of its pods.
 fn meaning_of_drain(model: &Assessment<'_>, pods: &[(SlotName, Drained)]) -> String {
     let pods = pods.iter().map(|(pod, drained)| match drained {
         Drained::Moves if replacement::is_restarting(model, *pod) => {
@@ -403,86 +411,78 @@ fn may_be_deleted(host: &Hostname) -> String {
 /// Why a command is refused. A refused command changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandRefusal {
-    /// There is no such pod.
     #[error("Pod {0} not found")]
     UnknownPod(SlotName),
-    /// A plan command that changes nothing.
+    /// A `plan` command is refused.
     #[error(transparent)]
     Plan(#[from] PlanRefusal),
-    /// A member that cannot be replaced.
     #[error("Cannot replace {0}: {1}")]
     Replace(SlotName, #[source] ReplaceRefusal),
-    /// An agent that is not gone, or cannot be drained.
+    /// The agent cannot be declared gone, or cannot be drained.
     #[error("Nothing was changed: {0}")]
     Agent(#[from] AgentRefusal),
-    /// A host that is not known to be empty.
+    /// The host cannot be deleted, because the service may still need it.
     #[error("Do not delete this host yet: {0}")]
     HostNeeded(#[from] HostNeeded),
-    /// A replacement that cannot be cancelled.
     #[error("Cannot cancel the replacement of {0}: {1}")]
     CancelReplace(SlotName, #[source] CancelRefusal),
-    /// A member that cannot be paused.
     #[error("Cannot pause {0}: {1}{hint}", hint = shutdown_hint(.1))]
     Pause(SlotName, #[source] PauseRefusal),
-    /// A member that cannot be restarted.
+    /// Restarting the pod's member would lose the quorum.
     #[error("Cannot restart {0}: {1}")]
     Restart(SlotName, #[source] WouldLoseQuorum),
-    /// The same for another reason than the quorum.
+    /// The pod's member cannot be restarted, for a reason other than the quorum.
     #[error("Cannot restart {0}: {1}")]
     CannotRestart(SlotName, #[source] restart::RestartError),
-    /// Databases that cannot be defragmented.
+    /// The members' databases cannot be defragmented now.
     #[error("Cannot defragment: {0}")]
     Maintain(#[source] MaintenanceRefusal),
-    /// A backup that cannot be restored now.
     #[error("Cannot restore data: {0}")]
     Restore(#[from] RestoreRefusal),
-    /// A cluster that cannot be stopped now.
     #[error("Cannot stop the cluster: {0}")]
     Stop(#[from] StopError),
-    /// The command needs members, and an operator has stopped them.
+    /// The command needs running members, and an operator has stopped the cluster.
     #[error("Nothing was changed: {0}")]
     Stopped(#[from] ClusterStopped),
-    /// A start would take the members that run for stray tasks, and kill them.
+    /// The persisted state is out of date. A `start` would mistake the running members for stray
+    /// tasks, and kill them.
     #[error(
         "Nothing was started: members run that the scheduler's state does not know. Follow the next step of `status`"
     )]
     OutdatedState,
-    /// Retained volumes that cannot be released.
     #[error("Nothing is released: {0}")]
     Release(#[from] ReleaseError),
-    /// Retained volumes that cannot be saved.
     #[error("Nothing is saved: {0}")]
     Save(#[from] SaveError),
-    /// The command needs members, and a restore has stopped them or is about to.
+    /// The command needs running members, and a restore has stopped them or is about to.
     #[error("Cannot {command}: {restore}")]
     #[expect(missing_docs, reason = "the sentence says it")]
     Restoring {
         command: String,
         restore: RunningRestore,
     },
-    /// Another refusal, which a running operation has caused.
+    /// Wraps another refusal, together with the running operation that caused it.
     #[error("{refusal}. In the way: {operation}")]
     #[expect(missing_docs, reason = "the sentence says it")]
     BehindOperation {
         refusal: Box<CommandRefusal>,
         operation: String,
     },
-    /// Nothing can be stored now.
+    /// The state store is unavailable, so the command could not be persisted.
     #[error("Cannot accept commands now: {0}")]
     NoStore(String),
-    /// Members could get no certificates.
+    /// The members would not be able to get TLS certificates.
     #[error("No certificates: {0}")]
     NoAuthorities(String),
-    /// A reservation that this service needs.
+    /// The reservation cannot be freed, because this service needs it.
     #[error("Reservation {0} stays: this service uses it, or may still take it over.")]
     ReservationInUse(ReservationId),
-    /// The service is being removed.
     #[error("The service is being uninstalled. This cannot be cancelled.")]
     Uninstalled,
-    /// The scheduler manages a service of another name.
+    /// The command names another service than the one that this scheduler manages.
     #[error("This scheduler manages the service {0}. Give the name of that service.")]
     OtherService(String),
-    /// Another target was set meanwhile.
+    /// The command was based on a target configuration that has been replaced meanwhile.
     #[error(
         "The target has changed to {}. Compare it with `config diff`, then try again.",
         .0.0
@@ -491,7 +491,7 @@ pub enum CommandRefusal {
 }
 
 impl CommandRefusal {
-    /// The refusal without the operation that has caused it.
+    /// Returns the underlying refusal, without the operation that caused it.
     #[must_use]
     pub fn inner(&self) -> &CommandRefusal {
         match self {
@@ -501,7 +501,8 @@ impl CommandRefusal {
     }
 }
 
-/// Whoever pauses a second member may want to stop them all.
+/// Returns a hint about `stop` if a pause is refused for the quorum's sake, since an operator who
+/// pauses a second member may really want to stop them all.
 fn shutdown_hint(refusal: &PauseRefusal) -> &'static str {
     match refusal {
         PauseRefusal::WouldLoseQuorum(_) => ". To stop all members, run `stop`",

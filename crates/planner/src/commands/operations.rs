@@ -1,7 +1,8 @@
-//! Gives each accepted command an operation, and each operation its result.
+//! Tracks each accepted command as an operation, and determines the result of each operation.
 //!
-//! A command that cancels or supersedes an operation ends it in the same write. All other results follow from the
-//! state and the members' health, so a scheduler that takes over reaches the same ones.
+//! A command that cancels or supersedes an operation ends it in the same write to the state store.
+//! All other results are derived from the persisted state and the members' health, so a scheduler
+//! that takes over arrives at the same results.
 
 mod goals;
 pub mod in_the_way;
@@ -25,7 +26,8 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// Records the operation of a command that has been applied to `state`. `before` is the state that it has met.
+/// Records the operation for a command that has been applied to `state`, and ends the operations
+/// that the command cancels or supersedes. `before` is the state before the command.
 pub(crate) fn start(
     state: &mut PersistedState,
     before: &PersistedState,
@@ -39,7 +41,8 @@ pub(crate) fn start(
     for earlier in state.operations_mut().running_mut() {
         let result = match &mut earlier.goal {
             Goal::Restore { stopped_by, .. } if stops_restore(command) => {
-                // A rollback takes time, and the operation lasts until it has ended.
+                // Stopping a restore may start a rollback, which takes time. The restore's
+                // operation lasts until that rollback has ended.
                 *stopped_by = Some(author.to_owned());
                 is_restore_withdrawn.then(|| stopped(PlanName::Restore, author))
             }
@@ -105,7 +108,8 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
             verb: PlanVerb::Start | PlanVerb::Restart,
             part,
         } => Goal::Plan(part.plan),
-        // The plan `decommission` lasts as long as any volume is retained.
+        // Resuming `decommission` does not wait for the plan to complete, because that plan lasts
+        // as long as any volume is retained.
         Command::TellPlan {
             verb: PlanVerb::Continue,
             part,
@@ -148,7 +152,8 @@ fn goal_of(command: &Command, before: &PersistedState, after: &PersistedState) -
     }
 }
 
-/// How a new command, which becomes the operation `id`, ends one that still runs.
+/// Returns the result with which a new command ends the running operation `earlier`, or `None` if
+/// that operation continues. `id` is the ID of the new command's operation.
 fn interruption(
     state: &PersistedState,
     earlier: &Operation,
@@ -234,8 +239,12 @@ fn interruption(
     }
 }
 
-/// A later update that keeps the changes of an earlier one rolls out both. An operation that only waits for a target, or
-/// has approved it, ends with that target: its author has not seen the next one.
+/// Returns the result with which a later update ends an earlier operation, or `None` if that
+/// operation continues.
+///
+/// An earlier update continues if the later update keeps its changes, since both are then rolled
+/// out together. An operation that only waits for a target or has approved it is superseded,
+/// because its author has not seen the new target.
 fn interrupted_by_update(
     earlier: &Goal,
     later: &UpdateGoal,
@@ -274,7 +283,7 @@ fn stopped(plan: PlanName, author: &str) -> OperationResult {
     }
 }
 
-/// Records a change that is no [`Command`].
+/// Records an operation for a change that does not come from a [`Command`], and returns its ID.
 pub fn add(model: &mut Model, request: String, author: &str, goal: Goal) -> OperationId {
     let now = model.clock;
     let operations = model.state.operations_mut();
@@ -283,7 +292,7 @@ pub fn add(model: &mut Model, request: String, author: &str, goal: Goal) -> Oper
     id
 }
 
-/// Records the result that a controller reports of its [`Goal::Job`].
+/// Records the result of a [`Goal::Job`] operation, as reported by the controller that ran the job.
 pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>) {
     let result =
         result.map_or_else(OperationResult::Failed, |()| OperationResult::Succeeded);
@@ -291,8 +300,9 @@ pub fn finish_job(model: &mut Model, id: OperationId, result: Result<(), String>
     model.state.operations_mut().finish(id, result, now);
 }
 
-/// Records the result of the prefix restore that began at this time. Without a time, the scheduler cannot read which
-/// one it was.
+/// Records the result of a prefix restore. `ended` identifies that restore by its start time in
+/// milliseconds. It is `None` if the scheduler cannot tell which restore has ended, and the result
+/// then applies to every running prefix restore.
 pub fn finish_prefix_restore(
     model: &mut Model,
     ended: Option<u64>,
@@ -305,7 +315,8 @@ pub fn finish_prefix_restore(
         };
         match begun_at_ms.zip(ended).map(|(own, ended)| own.cmp(&ended)) {
             None | Some(Ordering::Equal) => operation.finish(result.clone(), now),
-            // Only one runs at a time, so it has ended, and a restart of the scheduler has lost its result.
+            // This operation's restore is older than the one that has ended. Only one runs at a
+            // time, so it has ended too, and its result was lost in a scheduler restart.
             Some(Ordering::Less) => {
                 let cause =
                     "it has ended, and its result is not known. See `events`".to_owned();
@@ -316,19 +327,21 @@ pub fn finish_prefix_restore(
     }
 }
 
-/// What a scheduler's start means for the options.
+/// How the options and binaries that a scheduler starts with compare to those of the previous
+/// start.
 #[derive(Clone, Debug)]
 pub enum StartedWith {
-    /// The options and binaries of the last start.
+    /// The options and binaries are unchanged.
     SameOptions,
-    /// Other options or binaries, which the scheduler has accepted.
+    /// The options or binaries have changed, and the scheduler has accepted them.
     Update(UpdateGoal),
-    /// Other options or binaries, which the scheduler has refused for these reasons.
+    /// The options or binaries have changed, and the scheduler has refused them for these reasons.
     Refusals(Vec<String>),
 }
 
-/// Records what a scheduler finds at its start, and ends the jobs that have ended with its predecessor. `source` is the
-/// author of an update that no operator has announced.
+/// Updates the operations when a scheduler starts: records any change of options as an update, and
+/// fails the jobs that the restart has interrupted. `source` is recorded as the author of an update
+/// that no operator has announced.
 pub fn record_start(
     state: &mut PersistedState,
     started: StartedWith,
@@ -345,7 +358,8 @@ pub fn record_start(
                     reasons.join("; ")
                 )
             }
-            // Another package version need not bring other options or binaries.
+            // An update of only the package version may leave the options and binaries unchanged,
+            // and has then succeeded.
             (Goal::AnnouncedUpdate(options), StartedWith::SameOptions)
                 if options.is_empty() =>
             {
@@ -388,8 +402,8 @@ pub fn record_start(
     }
 }
 
-/// Ends the operations that have a result. A pass that changes anything else leaves that to the next one, so that no
-/// result rests on the middle of a transition.
+/// Ends the running operations that have reached a result. If this planner pass has changed the
+/// state, that is left to the next pass, so that no result is based on a half-finished transition.
 pub(crate) fn settle(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     let mut running = model.state.operations().running().peekable();
@@ -406,7 +420,7 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     }
 }
 
-/// Who has cancelled the pod's last replacement.
+/// Returns who cancelled the pod's most recent replacement, or `None` if it was not cancelled.
 pub fn replacement_cancelled_by(model: &Model, pod: SlotName) -> Option<&str> {
     for operation in model.state.operations().all().iter().rev() {
         match &operation.goal {

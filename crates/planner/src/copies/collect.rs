@@ -1,4 +1,5 @@
-//! Finds the copies in what the table of volumes has, and in what members and the backup store have reported.
+//! Collects all known copies of the data from the table of volumes, and from the reports of members
+//! and the backup store.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::model::time::Timestamp;
 /// flags, Mesos has noticed a dead host by then.
 pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
 
-/// A volume is given up after so many attempts in a row to read or save it have failed.
+/// The scheduler stops trying to read or save a volume after this many consecutive failures.
 pub(crate) const READER_ATTEMPTS: u32 = 3;
 
 pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
@@ -41,7 +42,8 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
     copies
 }
 
-/// How far a member's data goes, as its executor or its etcd has reported.
+/// Returns the position of a member's last Raft entry: the end of its WAL as its executor reports
+/// it, or else the commit position that its etcd reports.
 pub(crate) fn last_entry(model: &Model, pod: SlotName) -> Option<LogPosition> {
     let end_of_wal = model.seen(pod).disk_room.and_then(|report| report.log_end);
     let committed = model.readings(pod).map(|readings| readings.committed());
@@ -81,7 +83,8 @@ fn set_aside(volume: Volume, access: Access, kept: &KeptData) -> KnownCopy {
     }
 }
 
-/// Only a safety backup gets at a database whose WAL is damaged.
+/// Marks a copy as unreadable if its WAL is damaged. No member can start from such a copy, and only
+/// a safety backup can extract its database.
 fn with_damage(access: Access, kept: &KeptData) -> Access {
     if kept.lacks_wal && access == Access::Readable {
         Access::Unreadable("WAL damaged".to_owned())
@@ -104,7 +107,8 @@ fn has_no_wal(model: &Model, pod: SlotName) -> bool {
     report.is_some_and(|report| report.has_no_log)
 }
 
-/// The data of a voter of the cluster that the state knows.
+/// Returns the copy of the data that a voter of the current cluster has, or `None` if the slot has
+/// no voter or no data.
 fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let (state, pod) = (&model.state, slot.name());
     let ids = state.ids_of(pod).filter(|_| slot.votes())?;
@@ -120,7 +124,8 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         _ if slot.notes().host_gone => Access::Gone,
         Some(fault) => Access::Unreadable(fault.as_str().to_owned()),
         None if is_away => Access::Unreachable,
-        // An initial member may not have met the others before its host moved.
+        // An initial member has no WAL, and thus no data, if its host moved before it had contacted
+        // the other members.
         None if has_no_wal(model, pod) => return None,
         None => Access::Readable,
     };
@@ -132,7 +137,8 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     })
 }
 
-/// The data in a member slot while the state does not know the cluster.
+/// Returns the copy of the data in a member's slot during an adoption, while the persisted state
+/// does not identify the cluster yet.
 fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let pod = slot.name();
     slot.membership().enrolled()?;
@@ -171,7 +177,8 @@ fn runs_etcd(model: &Model, slot: &Slot) -> bool {
     is_unpaused && slot.paused().is_none() && model.task(slot.name()).is_some()
 }
 
-/// The access to a volume on a listed agent that no executor has reported.
+/// Returns the access state of a volume whose agent is up but that no executor has reported yet:
+/// `Reading` until the timeout, and `Unreadable` afterwards.
 fn unread(model: &Model, wanted_since: Timestamp) -> Access {
     let since = wanted_since.max(model.inventory.grown_at);
     if model.clock.since(since) < READ_WITHIN {
@@ -181,7 +188,8 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
     }
 }
 
-/// What the volume of a slot keeps of former members, unless a reader has listed it.
+/// Returns the former members' data that is set aside on a slot's volume. Returns nothing if a
+/// reader has listed the idle volume, since `on_idle_volume` covers that case.
 fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let is_read = |row: &&state::Volume| {
         idle::is_idle(slot)
@@ -229,7 +237,8 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
         .map(|kept| set_aside(volume.clone(), access.clone(), &kept))
         .collect();
     if let Some(holds) = row.placement().notes.holds {
-        // The data that was in place keeps the time of its last start after an export has set it aside.
+        // An export sets the live data directory aside. Keep the time of that data's last start,
+        // which the ranking of clusters needs.
         for copy in &mut copies {
             if copy.cluster == Some(holds.cluster_id) {
                 copy.used_at_ms = Some(holds.started_ms);
@@ -240,7 +249,8 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
         let is_in_place = |copy: &KnownCopy| {
             (copy.cluster, copy.member) == (Some(holds.cluster_id), Some(member))
         };
-        // The data in place is listed last, and not at all if its cluster has had no leader.
+        // A reader lists the live data directory last, and omits it if its cluster never had a
+        // leader.
         let listed = copies.pop_if(|copy| is_in_place(copy));
         let copy = KnownCopy {
             member: Some(member),
@@ -256,7 +266,8 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
     copies
 }
 
-/// What the task on a volume says in its label, while the state does not know the cluster.
+/// Returns the cluster ID and start time from the labels of the Mesos task on a volume. Returns
+/// `None` if the persisted state already identifies the cluster.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
     if !model.state.cluster().is_unknown() {
         return None;
@@ -305,7 +316,8 @@ fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
         .filter(is_ours)
         .flat_map(|stored| &stored.installation)
         .collect();
-    // Another installation's cluster has replaced none of these volumes.
+    // Leave out the backups of other installations. Their clusters never replaced the data on these
+    // volumes, so they must not rank as newer.
     let is_foreign = |stored: &StoredBackup| {
         stored
             .installation

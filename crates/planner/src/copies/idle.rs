@@ -1,4 +1,5 @@
-//! The volumes that may have data and no member, and when a reader is needed for them.
+//! Finds idle volumes, which may hold data but have no running member, and decides when reader
+//! tasks have to inspect them.
 
 use std::time::Duration;
 
@@ -10,11 +11,12 @@ use crate::model::state::{
     DataCopy, Lifecycle, PersistedState, Slot, SwitchStep, Volume,
 };
 
-/// An election or a restart of the scheduler has ended after this time, and should not cause any reader task.
+/// How long the cluster must lack a quorum before readers are launched. An election or a scheduler
+/// restart takes less time, and should not cause any reader task.
 const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
 
-/// The volumes whose contents only a reader task can report, each with its pod: those that wait in a member slot for
-/// the next cluster, and those that pods have left.
+/// Returns the volumes whose contents only a reader task can report, each with its pod: volumes in
+/// a slot that has no running member, and volumes that pods have left.
 pub(crate) fn volumes(
     state: &PersistedState,
 ) -> impl Iterator<Item = (SlotName, &Volume)> {
@@ -34,7 +36,8 @@ pub(super) fn is_idle(slot: &Slot) -> bool {
     (has_lost_member || slot.is_being_compared()) && !slot.runs()
 }
 
-/// Whether the next cluster may have to start from an idle volume, since no voter has its data.
+/// Whether the next cluster may have to start from an idle volume, because no current voter has the
+/// data.
 pub(crate) fn are_candidates(model: &Model) -> bool {
     let state = &model.state;
     match state.lifecycle() {
@@ -45,10 +48,12 @@ pub(crate) fn are_candidates(model: &Model) -> bool {
     }
 }
 
-/// For how long a known cluster has had no quorum. A recovery may be advised then.
+/// Returns how long the current cluster has been without a quorum, or `None` if it has one. During
+/// an outage, `status` may advise a recovery.
 ///
-/// A state that is out of date does not know which volumes have the newest writes, and nothing shows that it is. So the
-/// idle ones are read before any recovery, even if a voter has its data.
+/// If the persisted state is out of date, it is wrong about which volumes have the newest writes,
+/// and nothing reveals that. So the idle volumes are read before any recovery, even if a voter
+/// still has its data.
 fn outage(model: &Model) -> Option<Duration> {
     let state = &model.state;
     let is_running = matches!(state.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
@@ -62,7 +67,7 @@ pub(crate) fn is_outage_lasting(model: &Model) -> bool {
     outage(model).is_some_and(|outage| outage >= READ_AFTER_OUTAGE_OF)
 }
 
-/// Whether the ranking is incomplete until the idle volumes have been read.
+/// Whether the ranking of copies is incomplete until the idle volumes have been read.
 pub(crate) fn are_awaited(model: &Model) -> bool {
     are_candidates(model) || outage(model).is_some()
 }
@@ -72,7 +77,8 @@ pub(crate) fn need_readers(model: &Model) -> bool {
     are_candidates(model) || is_outage_lasting(model)
 }
 
-/// Whether Mesos lists volumes of this service that the state lacks, and that will be retained and read if the outage lasts.
+/// Whether, during an outage, Mesos lists volumes of this service that the persisted state does not
+/// have. If the outage lasts, these become retained volumes and are read.
 pub(crate) fn are_some_unknown(model: &Model) -> bool {
     model.inventory.has_unknown_volumes && outage(model).is_some()
 }

@@ -1,12 +1,15 @@
-//! The one ranking of all copies of the data: members' volumes, retained volumes, data that is set aside, and backups.
+//! Ranks all copies of the data by recency: members' volumes, retained volumes, data that is set
+//! aside, and backups.
 //!
-//! Adoption, advice, reseed and rollback all ask it, so they cannot disagree on what is newest.
+//! Adoption, recovery advice, reseed and rollback all use this ranking, so they cannot disagree on
+//! which copy is the newest.
 //!
 //! * Within one cluster, the last Raft entry decides, as in an election.
-//! * Between clusters, Raft positions mean nothing. The order in which the scheduler has replaced them decides. After
-//!   the loss of its state, only the clocks of the hosts are left, and [`Ranking::rests_on_clocks`] says so.
-//! * A copy that is known to exist is in the list even if it cannot be read. Leaving it out would make an older copy
-//!   look like the newest.
+//! * Raft positions of different clusters cannot be compared, so the order in which the scheduler
+//!   has replaced the clusters decides. If the scheduler has lost its state, only the hosts' clocks
+//!   may be left, which [`Ranking::rests_on_clocks`] reports.
+//! * A copy that is known to exist is in the list even if it cannot be read. Leaving it out would
+//!   make an older copy look like the newest.
 
 mod collect;
 pub(crate) mod idle;
@@ -21,26 +24,27 @@ use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::PersistedState;
 
-/// One copy of the data.
+/// One copy of etcd's data, on a volume or in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownCopy {
     pub(crate) location: Location,
     pub(crate) access: Access,
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) member: Option<MemberId>,
-    /// Its last Raft entry.
+    /// The position of the copy's last Raft entry, if known.
     pub(crate) position: Option<LogPosition>,
-    /// When its cluster was last known to run, by the clock of some host.
+    /// When the copy's cluster was last known to run, in milliseconds by the clock of whichever
+    /// host recorded it.
     pub(crate) used_at_ms: Option<u64>,
-    /// How many members its cluster had then.
+    /// How many members the copy's cluster had at `used_at_ms`.
     pub(crate) members: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Location {
-    /// The data directory that etcd would start on.
+    /// The volume's live data directory, which etcd would start from.
     InPlace(Volume),
-    /// A directory beside it, from a former member.
+    /// A directory on the volume to which a former member's data was moved.
     SetAside(Volume),
     /// A backup or a recovery point, by its ID.
     Backup(String),
@@ -59,15 +63,15 @@ pub(crate) struct Volume {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Readable,
-    /// An executor is about to report it.
+    /// An executor is expected to report the copy soon.
     Reading,
-    /// Nobody reads it, because a member has newer data.
+    /// No reader task inspects the copy, because a member has newer data.
     NotRead,
-    /// Its host may return.
+    /// The copy's host is unreachable, but may return.
     Unreachable,
-    /// An operator has declared its host gone.
+    /// An operator has declared the copy's host permanently gone.
     Gone,
-    /// Why it cannot be read although its host is up.
+    /// The copy cannot be read although its host is up, for this reason.
     Unreadable(String),
 }
 
@@ -79,7 +83,7 @@ impl KnownCopy {
         }
     }
 
-    /// Its volume, if etcd would start on this copy there.
+    /// Returns the copy's volume if the copy is that volume's live data directory.
     pub(crate) fn in_place(&self) -> Option<&Volume> {
         match &self.location {
             Location::InPlace(volume) => Some(volume),
@@ -94,37 +98,40 @@ impl KnownCopy {
         })
     }
 
-    /// Whether etcd is known to have written no entry.
+    /// Whether the copy is known to have no Raft entry.
     pub(crate) fn is_empty(&self) -> bool {
         self.position.is_some_and(|position| position.index == 0)
     }
 
-    /// Whether etcd would start on it, and has seen no leader of its cluster.
+    /// Whether the copy is a live data directory whose member has never seen a leader.
     pub(crate) fn has_had_no_leader(&self) -> bool {
         self.in_place().is_some() && self.position.is_some_and(|it| it.term <= 1)
     }
 
-    /// The term and index of its last entry, which order the copies of one cluster.
+    /// Returns the term and index of the copy's last Raft entry, by which the copies of one cluster
+    /// are ordered.
     pub(crate) fn entry(&self) -> Option<(u64, u64)> {
         self.position
             .map(|position| (position.term, position.index))
     }
 }
 
-/// How recent a cluster is, the oldest first.
+/// The sort key for how recent a cluster is. An older cluster compares as less.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Recency {
-    /// Its place in the scheduler's own history, or 0 if it is not in it.
+    /// The cluster's 1-based position in the sequence of clusters that the scheduler has run, or 0
+    /// if it is not in that sequence.
     in_history: usize,
-    /// False if a cluster that has had a leader keeps this one's data aside, which proves the order without a clock.
+    /// False if this cluster's data is set aside on a volume of another cluster that has had a
+    /// leader. That proves this cluster to be older, without relying on clocks.
     is_unreplaced: bool,
     used_at_ms: Option<u64>,
 }
 
-/// All copies, the newest first.
+/// All known copies of the data, the newest first.
 pub(crate) struct Ranking {
     copies: Vec<KnownCopy>,
-    /// Copies whose cluster is not known count as one cluster.
+    /// The recency of each cluster. All copies whose cluster is unknown share the key `None`.
     recency: BTreeMap<Option<ClusterId>, Recency>,
 }
 
@@ -137,7 +144,8 @@ fn history(state: &PersistedState) -> Vec<ClusterId> {
     let replaced = state.replaced().iter().map(|entry| entry.cluster_id);
     let current = state.cluster().reported_id();
     let history: Vec<ClusterId> = replaced.chain(current).collect();
-    // Before an adoption that never learned its cluster, nothing is known.
+    // Cluster ID 0 stands for an adopted cluster that was never identified. The order of the
+    // clusters before it is unreliable, so keep only the later ones.
     let mut after_unknown = history.rsplit(|cluster| *cluster == ClusterId(0));
     after_unknown.next().unwrap_or_default().to_vec()
 }
@@ -210,7 +218,8 @@ impl Ranking {
         }
     }
 
-    /// Whether only the clocks of hosts tell the two newest clusters apart, or nothing does.
+    /// Whether the order of the two newest clusters is based only on the hosts' clocks, or on no
+    /// evidence at all.
     pub(crate) fn rests_on_clocks(&self) -> bool {
         let known = self.recency.iter().filter(|(cluster, _)| cluster.is_some());
         let mut known: Vec<Recency> = known.map(|(_, recency)| *recency).collect();
@@ -225,8 +234,11 @@ impl Ranking {
     }
 }
 
-/// A backup has only committed entries, so a longer WAL of an earlier term ends with entries that never were. A backup
-/// of etcd 3.4 has no term, so the index alone may decide too.
+/// Whether `backup` is newer than `copy`, which belongs to the same cluster.
+///
+/// A higher term is enough: a backup has only committed entries, so a longer WAL of an earlier term
+/// ends with entries that were never committed. A higher index is enough too, because a backup of
+/// etcd 3.4 records no term.
 fn has_less_than(copy: &KnownCopy, backup: &KnownCopy) -> bool {
     match (copy.position, backup.position) {
         (Some(own), Some(saved)) => saved.index > own.index || saved.term > own.term,
@@ -235,7 +247,8 @@ fn has_less_than(copy: &KnownCopy, backup: &KnownCopy) -> bool {
     }
 }
 
-/// Whether a volume keeps this cluster's data aside, beside that of another cluster that has had a leader.
+/// Whether this cluster's data is set aside on a volume whose live data belongs to another cluster
+/// that has had a leader, which proves that this cluster was replaced.
 fn is_replaced(copies: &[KnownCopy], cluster: Option<ClusterId>) -> bool {
     let has_successor = |volume: &Volume| {
         copies.iter().any(|copy| {

@@ -39,7 +39,8 @@ fn used_at(ms: u64, copy: KnownCopy) -> KnownCopy {
     }
 }
 
-/// `newest_first` has to come out in this order, whichever order it goes in.
+/// Asserts that the copies are ranked in the order of `newest_first`, whether they are passed in
+/// that order or in reverse, and returns the ranking.
 #[track_caller]
 fn ranked(newest_first: &[KnownCopy], history: &[ClusterId]) -> Ranking {
     let reversed = newest_first.iter().rev().cloned().collect();
@@ -59,7 +60,8 @@ fn within_a_cluster_the_last_entry_decides() {
         ],
         &[OLD],
     );
-    // A backup wins by a later term, or by its index alone. A volume wins a tie, since a reseed reads no archive.
+    // A backup ranks first if it has a later term or a higher index. In a tie the volume ranks
+    // first, since a reseed from it does not have to read a backup archive.
     ranked(&[backup(OLD, 3, 10), in_place(0, OLD, 2, 30)], &[OLD]);
     ranked(&[backup(OLD, 0, 31), in_place(0, OLD, 2, 30)], &[OLD]);
     ranked(&[in_place(0, OLD, 2, 30), backup(OLD, 2, 30)], &[OLD]);

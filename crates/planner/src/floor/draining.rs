@@ -1,7 +1,8 @@
-//! Takes a member out of load balancers before its removal, or early so that its stop need not wait for that.
+//! Drains a member from load balancers before it is removed, or ahead of a planned stop so that the
+//! stop is not delayed by the drain.
 //!
-//! An executor that misses the message drains when it is told to stop, and one that is not stopped after all ends the
-//! drain by itself.
+//! An executor that misses the drain message drains when it is asked to stop. An executor whose
+//! member is not stopped after all ends the drain by itself.
 
 use etcd_launch::{DRAIN_EXPIRES_AFTER, DRAIN_TIME, SlotName};
 
@@ -14,7 +15,8 @@ use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
-/// Drains the member that stops next during the last seconds of settling.
+/// Drains the member that stops next during the last seconds of the wait for the previously
+/// restarted member to settle.
 pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
     let (model, now) = (draft.model, draft.now());
     let answering = quorum::voters(&draft.state)
@@ -27,7 +29,7 @@ pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
         return;
     };
     draft.wake_at(newest.plus(SETTLED_AFTER));
-    // By then, load balancers have the previous member again.
+    // By this time, the previously restarted member is back in the load balancers.
     let begin = newest.plus(SETTLED_AFTER.saturating_sub(DRAIN_TIME));
     if now < begin {
         draft.wake_at(begin);
@@ -36,7 +38,8 @@ pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
     }
 }
 
-/// Drains the member that stops next, once for each task, if a majority of the voters stays in the load balancers.
+/// Drains the member that stops next ahead of its stop, at most once per task. Does nothing unless
+/// all voters serve and a majority of them stays in the load balancers.
 pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
     let voters = quorum::voters(&draft.state);
     let all_serve = voters.iter().all(|voter| draft.status(*voter).is_serving());
@@ -46,7 +49,8 @@ pub(crate) fn begin_early(draft: &mut Draft<'_>, pod: SlotName) {
     }
 }
 
-/// When load balancers have a member again that was drained and has not stopped. `None` if they have it now.
+/// Returns when a member that was drained but not stopped will be back in the load balancers, or
+/// `None` if it is in them now.
 pub(crate) fn returns_at(model: &Model, pod: SlotName) -> Option<Timestamp> {
     let returns_at = model
         .seen(pod)
@@ -65,8 +69,9 @@ fn leaves_majority(draft: &Draft<'_>, pod: SlotName) -> bool {
     backends.count() >= quorum::majority(voters.len())
 }
 
-/// Lets a serving member wait while the drain of another one would leave the load balancers without a majority of the
-/// voters. That happens if the next member changes after its early drain. Returns whether the member waits.
+/// Makes a serving member wait if draining it would leave the load balancers without a majority of
+/// the voters, because another member is still drained. That happens if the restart order changes
+/// after an early drain. Returns whether the member has to wait.
 pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let is_backend =
         draft.status(pod).is_serving() && returns_at(draft.model, pod).is_none();
@@ -84,8 +89,8 @@ pub(crate) fn wait_for_others(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     false
 }
 
-/// Ends the drain of a member that load balancers need for a majority, because another voter has failed since. The
-/// quorum guard does not let it stop then.
+/// Ends a member's drain if another voter has failed since, and the load balancers need the drained
+/// member for a majority. The quorum guard would not let that member stop anyway.
 pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
     let voters = quorum::voters(&draft.state);
     if voters.iter().all(|voter| draft.status(*voter).is_serving()) {
@@ -106,7 +111,8 @@ pub(crate) fn end_if_needed(draft: &mut Draft<'_>) {
     }
 }
 
-/// Drains a member, unless that is done and has not expired. Returns whether it needs more time.
+/// Drains a member from the load balancers, unless an earlier drain is still in effect. Returns
+/// whether the drain needs more time.
 pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let drained = draft.model.seen(pod).drained;
     let is_due =
@@ -123,7 +129,8 @@ pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     true
 }
 
-/// Whether an early drain needs more time. The executor of a drained member stops it at once.
+/// Whether an early drain needs more time. The stop has to wait for it, because the executor of an
+/// already drained member stops etcd without delay.
 pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let end = draft
         .model

@@ -20,33 +20,35 @@ use crate::model::state::{MembersPhase, RestartRequest, Slot, StopCause};
 use crate::turn::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
-/// Why a stop costs no quorum.
+/// The reason why the quorum guard permits stopping a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopGround {
-    /// The other voters that serve are a majority.
+    /// The other serving voters are a majority.
     QuorumKept,
-    /// Whoever runs one member accepts an outage during its restart.
+    /// The member is the only voter. An operator who runs a single member accepts an outage during
+    /// its restart.
     SoleVoter,
     /// The member is a learner, or has been removed.
     NoVoter,
     /// The task is paused or has ended, or its etcd keeps crashing.
     NoEtcd,
-    /// There is no quorum, and a restart may bring it back.
+    /// The cluster has no quorum anyway, and a restart may restore it.
     NobodyIsServed,
-    /// The cluster has not formed, or the volumes have to show which one it is.
+    /// The cluster has not formed, or an adoption has yet to identify it from the volumes.
     NoCluster,
     /// A restore or another bootstrap replaces the cluster.
     ClusterEnding,
     Uninstall,
     /// An operator stops the whole cluster, which ends the quorum on purpose.
     Shutdown,
-    /// An earlier permit is in the state.
+    /// The task's stop was permitted earlier, and is recorded in the persisted state.
     AlreadyStopping,
-    /// The task is no pod's, and no member of a cluster that may be the current one.
+    /// The task belongs to no pod, and is not a member of any cluster that could be the current
+    /// one.
     StrayTask,
 }
 
-/// The permission to kill one task in this pass.
+/// The quorum guard's permission to kill one task in this planner pass.
 #[must_use]
 pub(super) struct StopPermit {
     pod: Option<SlotName>,
@@ -70,7 +72,7 @@ impl StopPermit {
         &self.task_id
     }
 
-    /// The only way to an [`Effect::Kill`].
+    /// Converts the permit into an [`Effect::Kill`]. No other code may create that effect.
     pub(super) fn into_effect(self) -> Effect {
         Effect::Kill {
             pod: self.pod,
@@ -81,7 +83,8 @@ impl StopPermit {
     }
 }
 
-/// The permission to remove one member in this pass. Its ground is a serving majority before and after the removal.
+/// The quorum guard's permission to remove one member in this planner pass. It is granted only if a
+/// majority of the voters serves both before and after the removal.
 #[must_use]
 pub(crate) struct RemovalPermit {
     pod: SlotName,
@@ -89,14 +92,16 @@ pub(crate) struct RemovalPermit {
 }
 
 impl RemovalPermit {
-    /// The only way to an [`Effect::RemoveMember`].
+    /// Converts the permit into an [`Effect::RemoveMember`]. No other code may create that effect.
     pub(crate) fn into_effect(self) -> Effect {
         let RemovalPermit { pod, member_id } = self;
         Effect::RemoveMember { pod, member_id }
     }
 }
 
-/// etcd's list of `members` says who votes, since a lost member may have been a learner.
+/// Returns a permit to remove the pod's member, or why the removal is not safe now. Voters are
+/// counted from etcd's member list `members`, because a member that the persisted state has as lost
+/// may have been only a learner.
 pub(crate) fn request_removal_permit(
     draft: &Draft<'_>,
     pod: SlotName,
@@ -107,13 +112,16 @@ pub(crate) fn request_removal_permit(
     let member_id = member_id.ok_or(Cause::NoMemberList)?;
     let voters = members.iter().filter(|member| !member.is_learner).count();
     let others = draft.count_without(pod).serving;
-    // A serving member votes on its own removal, so a majority afterwards is one before, too. Of one that is down,
-    // the reverse holds. The last voter has no others.
+    // A majority must serve both before and after the removal, and checking the stricter case
+    // covers both. If the member serves, that is the majority afterwards, since the member votes on
+    // its own removal. If it is down, that is the majority before. The last voter is never removed,
+    // because `others` is 0.
     let serves = draft.status(pod).is_serving();
     if others < quorum::majority(voters.saturating_sub(serves.into())) {
         return Err(Cause::TooFewHealthyVoters { others, voters });
     }
-    // A pod's two members become one.
+    // A pod in the middle of a replacement has two voters but will keep only one, so each such pair
+    // needs one extra voter in the count.
     let pairs = slots.iter().filter(|(name, old)| {
         name.is_leaving() && old.votes() && draft.status(old.pod().slot()).is_serving()
     });
@@ -129,17 +137,19 @@ pub(crate) fn request_removal_permit(
     Ok(RemovalPermit { pod, member_id })
 }
 
-/// Whose word counts that a member serves.
+/// Whose observations the quorum guard accepts as evidence that a member serves.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Witnesses {
     Scheduler,
-    /// For `pod restart --force`, and for an update that replaces expired certificates.
+    /// The executors' reports count in addition to the scheduler's probes. Used for `pod restart
+    /// --force`, and for an update that replaces expired certificates.
     AlsoExecutors,
 }
 
 impl Witnesses {
     fn see_membership_change(self, model: &Model) -> bool {
-        // Members that no longer answer have shown its result while they still did.
+        // If a member kept responding until after the last membership change had settled, that
+        // change's result has been seen, even though the member no longer responds.
         let settled_at = model
             .observed
             .membership_asked
@@ -159,7 +169,8 @@ impl Witnesses {
             || self == Witnesses::AlsoExecutors
                 && !model.responds(pod)
                 && model.is_seen_serving(pod)
-                // Its last word may be from before its host died.
+                // Require current reports, because the executor's last report may be from before
+                // its host died.
                 && links::is_reporting(model, pod)
     }
 }
@@ -177,7 +188,8 @@ pub(super) fn permits_for_stray_tasks(
     })
 }
 
-/// A permit that holds whatever state the other members are in.
+/// Returns a stop permit that does not depend on the other members' health, or `None` if stopping
+/// this member needs the quorum check.
 pub(super) fn unconditional_permit(
     draft: &Draft<'_>,
     pod: SlotName,
@@ -203,7 +215,7 @@ pub(super) fn unconditional_permit(
     StopPermit::for_pod(draft, pod, ground)
 }
 
-/// The permit for a voluntary stop, or why the member has to keep running for now.
+/// Returns the permit for a voluntary stop, or why the member has to keep running for now.
 pub(super) fn request_permit(
     draft: &Draft<'_>,
     pod: SlotName,
@@ -213,7 +225,7 @@ pub(super) fn request_permit(
     let has_failed = draft
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now());
-    // A failed member is repaired whether or not Mesos reports its task.
+    // A failed member may be restarted or replaced even if Mesos has not reported its task yet.
     let is_repair =
         has_failed && matches!(cause, StopCause::Replace | StopCause::Restart);
     if model.task(pod).is_none() && !is_repair {
@@ -244,8 +256,9 @@ pub(super) fn request_permit(
     StopPermit::for_pod(draft, pod, ground).ok_or(WaitingReason::Reconciling)
 }
 
-/// Whether the target has other certificate files in place of the member's expired ones. The scheduler cannot see such
-/// members serve, so an update that waited for that would never begin.
+/// Whether the target replaces the member's expired certificate with other certificate files. The
+/// scheduler cannot connect to members with expired certificates, so an update that waited to see
+/// them serve would never begin.
 fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
     let wanted = &draft.model.target.tuning.certificate;
     let has_other_files = draft
@@ -255,12 +268,14 @@ fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
     has_other_files && certificates::has_expired(draft.model, pod)
 }
 
-/// Why a member may not be kept from serving now, as by a defragmentation.
+/// Returns why the member must not be taken out of service now, for example for a defragmentation,
+/// or `None` if that is safe.
 pub(crate) fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
     quorum_ground(draft, pod, Witnesses::Scheduler).err()
 }
 
-/// A member that was told to stop counts as down from then on.
+/// Checks that the cluster can do without this member, and returns the reason why it can, or what
+/// to wait for. Any other member that has been asked to stop counts as down, even if it still runs.
 fn quorum_ground(
     draft: &Draft<'_>,
     pod: SlotName,
@@ -313,7 +328,8 @@ fn quorum_ground(
     })
 }
 
-/// Whether the scheduler has taken the member out, and will bring it in without help.
+/// Whether the member is restarting or joining under the scheduler's control, and is expected to
+/// serve again without an operator's help.
 pub(super) fn returns_by_itself(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -334,7 +350,8 @@ fn is_being_worked_on(
             && !slot.is_to_be_replaced();
         launch.stop_asked.is_some() || is_relaunch && !witnesses.see_serving(model, pod)
     });
-    // Otherwise two members that fail after their restarts would each wait for the other.
+    // A member that has failed after its restart no longer counts as restarting. Otherwise two such
+    // members would each wait for the other.
     let has_fault_of_its_own = || {
         let status = model.status(pod);
         witnesses == Witnesses::Scheduler
@@ -359,8 +376,8 @@ fn operation(status: MemberStatus) -> Option<Operation> {
     }
 }
 
-/// Whether neither the scheduler nor its executor gets an answer from a member, and no quorum depends on it.
-/// Its restart may be what everything else waits for.
+/// Whether a member responds neither to the scheduler nor to its executor, and stopping it cannot
+/// cost a quorum. Restarting such a member may be what all other work is waiting for.
 pub(crate) fn is_unresponsive(draft: &Draft<'_>, pod: SlotName) -> bool {
     unresponsive_ground(draft, pod).is_some()
 }
@@ -371,7 +388,8 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
         .status(pod)
         .has_failed_for(member_status::DOWN_AFTER, draft.now())
         && model.finding(pod).is_inactive();
-    // These serve without it, whatever their links report.
+    // Count the members that serve while this member is silent. They evidently do not depend on it,
+    // whatever their peer links report.
     let serving = draft.state.slots().iter().filter(|(other, slot)| {
         !slot.is_told_to_stop() && draft.status(*other).is_serving()
     });
@@ -384,7 +402,8 @@ fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
     }
 }
 
-/// Whether nobody is served, and no other member is about to start. With that one, this one may make a quorum.
+/// Whether no quorum can exist, and no other member is about to start. If another member were
+/// starting, it might form a quorum together with this member, which then must not be stopped.
 fn is_idle_without_quorum(draft: &Draft<'_>, pod: SlotName) -> bool {
     let mut others = draft
         .state

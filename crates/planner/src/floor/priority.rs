@@ -1,15 +1,16 @@
-//! The order of changes that meet. It holds for the agents that they need, and for their turn at the quorum guard.
+//! The priority among concurrent changes to members. It decides which change gets a contested
+//! agent, and which passes the quorum guard first.
 
 use etcd_launch::SlotName;
 
 use crate::model::state::Membership;
 use crate::turn::draft::Draft;
 
-/// The earlier variant goes first.
+/// The priority of a change to a pod's member, from the highest to the lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Priority {
-    /// The pod has had a voter, which is down or gone. etcd adds no member until that is resolved, so any other change
-    /// that went first could wait forever.
+    /// The pod's voter is down or lost. etcd adds no member until that is resolved, so any other
+    /// change that went first could wait forever.
     Repair,
     /// A member of the pod is joining or leaving.
     InProgress,

@@ -1,4 +1,4 @@
-//! A member is not stopped if it is known that it could not start again.
+//! Prevents stopping a member that is known to be unable to start again.
 
 use etcd_launch::SlotName;
 
@@ -7,7 +7,8 @@ use crate::model::Model;
 use crate::model::state::StopCause;
 use crate::waiting::WaitingReason;
 
-/// Why the member would stay down. One that `is_unresponsive` has nothing left to lose.
+/// Returns why the member could not start again after a stop, or `None` if no obstacle is known.
+/// Most checks are skipped if the member `is_unresponsive`, since stopping it loses nothing.
 pub(crate) fn obstacle(
     model: &Model,
     pod: SlotName,
@@ -41,7 +42,8 @@ pub(crate) fn obstacle(
         let why = format!("etcd could not start again, since {}", error.cause);
         return Some(WaitingReason::NoCertificates { why });
     }
-    // The other causes may bring another launch configuration.
+    // Check the current launch configuration only for a plain restart. After any other kind of
+    // stop, the member may get a different configuration.
     if let Some(launch_config) =
         launch_config.filter(|_| cause == StopCause::Restart && !is_unresponsive)
     {

@@ -1,4 +1,5 @@
-//! What a probe's answer is believed for. Any one answer may be outdated, or come from another etcd.
+//! Decides how far a member's response to a probe can be trusted. Any single response may be
+//! outdated, or come from a different etcd cluster.
 
 use etcd_launch::{MemberId, SlotName};
 
@@ -9,7 +10,8 @@ use crate::model::assessment::Assessment;
 use crate::model::observed::{MemberAnswer, Probe};
 use crate::model::time::Timestamp;
 
-/// The newest answer of a pod's etcd, unless it has expired. Outside `health`, there are only `Readings`.
+/// Returns the latest probe response of a pod's etcd, unless it has expired. Code outside `health`
+/// sees only the `Readings` derived from it.
 pub(super) fn current(model: &Model, pod: SlotName) -> Option<&MemberAnswer> {
     current_with_time(model, pod).map(|(_, answer)| answer)
 }
@@ -25,7 +27,7 @@ pub(super) fn current_with_time(
     Some((probe.at, probe.answer.as_ref().ok()?))
 }
 
-/// The current answers of all members.
+/// Returns the unexpired probe responses of all members.
 pub(super) fn all(
     model: &Model,
 ) -> impl Iterator<Item = (SlotName, &MemberAnswer)> + Clone {
@@ -34,8 +36,10 @@ pub(super) fn all(
         .filter_map(|pod| Some((pod, current(model, pod)?)))
 }
 
-/// Before a probe is stored. The answer of another cluster says only that the member's address leads there. Its
-/// leader, alarms, version and size must not count, and the member itself may well serve.
+/// Checks a probe result before it is stored, and turns a response from another cluster into an
+/// error. Such a response only shows that the member's address leads to that cluster: its leader,
+/// alarms, version and size must not be used, and the member itself may well be serving. Also
+/// records whether the member list has changed.
 pub(crate) fn validate(model: &mut Model, pod: SlotName, probe: &mut Probe) {
     let expected = model.state.cluster().incarnation();
     let foreign = probe.answer.as_ref().ok().filter(|answer| {
@@ -81,14 +85,16 @@ fn lists(answer: &MemberAnswer, member_id: MemberId) -> bool {
         .any(|member| member.member_id == member_id)
 }
 
-/// Whether a second answer has the same member list: another member's, or this member's previous one.
+/// Whether a second probe response confirms the member list in `answer`: either another member's
+/// response, or this member's previous response.
 pub(super) fn is_repeated(model: &Model, pod: SlotName, answer: &MemberAnswer) -> bool {
     !model.history(pod).has_new_list
         || all(model)
             .any(|(other, second)| other != pod && have_same_members(answer, second))
 }
 
-/// The pods whose members a list lacks, although the scheduler is not removing them.
+/// Returns the pods whose members are missing from the member list in `answer`, although the
+/// scheduler is not removing them.
 fn unlisted(model: &Model, answer: &MemberAnswer) -> Vec<SlotName> {
     let slots = model.state.slots().iter();
     let missing = slots.filter(|(pod, slot)| {
@@ -105,8 +111,12 @@ fn is_majority(model: &Model, pods: &[SlotName]) -> bool {
     voters.count() >= quorum::majority(quorum::voters(&model.state).len())
 }
 
-/// The pods whose removal by hand a list claims, and other sources do not bear out. etcd exits when its member is
-/// removed, so one that serves was not. A majority of the voters has to be seen not to serve.
+/// Returns the pods whose members the list in `answer` shows as removed by hand, where other
+/// evidence does not support that.
+///
+/// etcd exits when its member is removed, so a member that serves was not removed. If the list
+/// lacks a majority of the voters, each missing member is disputed until it has been seen not to
+/// serve.
 fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName> {
     let mut pods = unlisted(model, answer);
     let needs_proof = !pods.is_empty() && is_majority(model, &pods);
@@ -117,7 +127,8 @@ fn disputed_pods(model: &Assessment<'_>, answer: &MemberAnswer) -> Vec<SlotName>
     pods
 }
 
-/// Whether an answer has a member list of this cluster that nothing contradicts.
+/// Whether a probe response comes from this cluster, and has a member list that no other evidence
+/// contradicts.
 pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -> bool {
     let cluster = model.state.cluster().incarnation();
     cluster.is_some_and(|cluster| cluster.cluster_id == answer.cluster_id)
@@ -125,7 +136,8 @@ pub(super) fn has_credible_list(model: &Assessment<'_>, answer: &MemberAnswer) -
         && disputed_pods(model, answer).is_empty()
 }
 
-/// A member whose list lacks most voters, and those of them that may still serve.
+/// Finds a member whose member list lacks a majority of the voters. Returns that member, and the
+/// missing members that may still serve.
 pub(crate) fn disputed_majority(
     model: &Assessment<'_>,
 ) -> Option<(SlotName, Vec<SlotName>)> {

@@ -11,13 +11,14 @@ use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::member_status::Symptom;
 use crate::model::state::Slot;
 
-/// A task that still runs this long after a kill gets another one, since the first may not have reached its agent.
+/// The kill is repeated if a task still runs after this long, since the first kill may not have
+/// reached the agent.
 pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// A member that keeps failing and returning counts as down once its replacement has waited this long.
 const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Derives the health of all members from what was seen of them.
+/// Derives the health of all members from the observations in the model.
 pub fn assess(model: &Model) -> Assessment<'_> {
     let slots = model.state.slots().iter();
     let members = slots.map(|(pod, slot)| (pod, health(model, pod, slot)));
@@ -32,7 +33,8 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     let is_unprobed = finding::awaits_first_probe(&table, finding);
     // An etcd may well serve although Mesos does not reach its agent.
     let is_unreachable = model.is_unreachable(pod) && !is_unprobed;
-    // A member that has failed has no clients to drain.
+    // The kill of a failed member is overdue sooner than that of a healthy member, because a failed
+    // member has no clients to drain.
     let is_late =
         |since| status.is_fault() && model.clock.since(since) >= KILL_AGAIN_AFTER;
     let ignores_kill = slot.is_told_to_stop()
@@ -42,7 +44,8 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
             || planned::is_stop_overdue(model, pod));
     let has_lasted = status.has_failed_for(member_status::DOWN_AFTER, model.clock)
         || status.is_fault() && slot.is_to_be_replaced() && has_waited(model, pod);
-    // Otherwise a replacement would remove the member between its two tasks, before its successor has joined.
+    // A member in a planned restart does not count as down while it has no task. Otherwise a
+    // replacement would remove it between its two tasks, before its successor has joined.
     let is_out = is_unreachable
         || !slot.runs() && !planned::is_restarting(slot, status)
         || !slot.membership().has_vote()
@@ -50,7 +53,8 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     MemberHealth {
         status,
         finding,
-        // The quorum guard has counted a member as down since its kill.
+        // A member that was asked to stop and is hung or unreachable is down even if it still
+        // serves, because the quorum guard has counted it as down since the kill.
         is_down: ignores_kill
             || slot.is_told_to_stop() && is_unreachable
             || !status.is_serving()
@@ -64,7 +68,8 @@ fn has_waited(model: &Model, pod: SlotName) -> bool {
     wait.is_some_and(|wait| wait.elapsed.values().sum::<Duration>() >= STABILITY_TIMEOUT)
 }
 
-/// Without a quorum, a member that answers may only be waiting for the others.
+/// Whether the member responds but no member has a quorum. Such a member may be healthy and only
+/// waiting for the others.
 fn awaits_quorum(model: &Model, pod: SlotName) -> bool {
     model.responds(pod) && !answers::all(model).any(|(_, answer)| answer.linearizable)
 }

@@ -1,4 +1,5 @@
-//! Certificates with which no new client connects, while their members may well take part in Raft.
+//! Detects expired or unusable certificates that keep new clients from connecting to a member, even
+//! though the member may still take part in Raft.
 
 use etcd_launch::SlotName;
 use etcd_launch::health::CertificateError;
@@ -10,7 +11,8 @@ use crate::model::Model;
 pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
     let seen = model.seen(pod).certificates.as_ref();
     let certificate = seen.and_then(|seen| seen.clients.as_ref());
-    // An answer shows that it has been renewed since it was seen.
+    // If the member responds to probes, its certificate must have been renewed since the scheduler
+    // last saw it.
     certificate.is_some_and(|certificate| {
         certificate.expires < model.to_calendar(model.clock)
             && !clocks::is_in_future_there(model, pod, certificate.expires)
@@ -18,13 +20,14 @@ pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
         && answers::current(model, pod).is_none()
 }
 
-/// What the executor has found in the pre-issued files.
+/// Returns the error that the pod's executor has found in the pre-issued certificate files, if any.
 pub(crate) fn file_error(model: &Model, pod: SlotName) -> Option<&CertificateError> {
     let (_, report) = links::report(model, pod)?;
     report.diagnostics.certificate_error.as_ref()
 }
 
-/// What the executor has found in the pre-issued files, unless an answer of the member refutes it.
+/// Returns the error that the pod's executor has found in the pre-issued certificate files, unless
+/// the member responds to probes, which shows that its certificate works.
 pub(crate) fn unusable_files(model: &Model, pod: SlotName) -> Option<&CertificateError> {
     if answers::current(model, pod).is_some() {
         return None;
@@ -32,7 +35,8 @@ pub(crate) fn unusable_files(model: &Model, pod: SlotName) -> Option<&Certificat
     file_error(model, pod)
 }
 
-/// Returns the first running voter, if none of them has a certificate with which clients can connect.
+/// Returns the first running voter if every running voter has an expired or unusable certificate,
+/// so that clients can connect to none of them.
 pub(crate) fn rejected_on_all(model: &Model) -> Option<SlotName> {
     let mut running = quorum::voters(&model.state);
     running.retain(|pod| !model.is_unreachable(*pod) && model.runs(*pod));

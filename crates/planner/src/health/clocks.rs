@@ -1,4 +1,5 @@
-//! Clocks that differ. Certificates then look expired, or are refused, although nothing is wrong with them.
+//! Detects clock skew between the scheduler and the members' hosts. With skewed clocks, valid
+//! certificates look expired or are rejected.
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use crate::model::Model;
 use crate::model::time::Timestamp;
 use crate::waiting::ClockSkew;
 
-/// The clock of a pod's host at its executor's last report, and the scheduler's when that came.
+/// Returns the time on the pod's host in its executor's last report, and the scheduler's time when
+/// that report arrived.
 fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
     let (received, report) = model.seen(pod).health.as_ref()?;
     Some((
@@ -18,7 +20,8 @@ fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
     ))
 }
 
-/// Whether the clock of a pod's host says that this moment is still far off.
+/// Whether `moment` is further in the future than the maximum clock skew, according to the clock of
+/// the pod's host.
 pub(crate) fn is_in_future_there(
     model: &Model,
     pod: SlotName,
@@ -27,7 +30,8 @@ pub(crate) fn is_in_future_there(
     readings(model, pod).is_some_and(|(there, _)| moment.since(there) > MAX_CLOCK_SKEW)
 }
 
-/// How the scheduler's clock relates to that of a pod's host. `None` if they agree.
+/// Returns the skew between the scheduler's clock and that of the pod's host, or `None` if it is
+/// within the tolerance or unknown.
 pub(crate) fn skew(model: &Model, pod: SlotName) -> Option<ClockSkew> {
     let (there, here) = readings(model, pod)?;
     let difference = Duration::from_millis(here.0.abs_diff(there.0));

@@ -1,4 +1,5 @@
-//! How long the answer of each witness counts. An answer that has expired is the same as none.
+//! How long each kind of observation about a member stays valid. An expired observation is treated
+//! as missing.
 
 use std::time::Duration;
 
@@ -8,35 +9,37 @@ use etcd_launch::room::{TOLD_EVERY, TOLD_WITHOUT_QUORUM_EVERY};
 
 use crate::model::Model;
 
-/// The kinds of answers that expire. Mesos reports only changes of a task's status, so that counts until the next one.
+/// The kinds of observations that expire. A Mesos task status is not among them: Mesos reports only
+/// changes, so a status is valid until the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
     Probe,
-    /// An executor's read that has succeeded.
+    /// A successful read by an executor from its own member.
     ExecutorRead,
     ExecutorFailure,
-    /// An executor's health report, as a sign that its host is alive now.
+    /// An executor's health report, used as evidence that its host is alive now.
     ExecutorHeartbeat,
     /// The links and diagnostics in an executor's health report.
     HealthReport,
-    /// The master's list of the agents that have not registered with it.
+    /// The Mesos master's list of the agents that have not re-registered with it.
     AgentList,
 }
 
 impl Source {
     pub(crate) const fn lifetime(self) -> Duration {
         match self {
-            // Members are probed every second or two, so at least five attempts have failed by then.
+            // Members are probed every second or two, so at least five probes have failed within
+            // this time.
             Self::Probe => Duration::from_secs(10),
-            // One message may be lost.
+            // Twice the report interval, to tolerate one lost message.
             Self::ExecutorRead => TOLD_EVERY.saturating_mul(2),
             Self::ExecutorFailure => TOLD_WITHOUT_QUORUM_EVERY.saturating_mul(2),
             Self::ExecutorHeartbeat => {
                 REPORT_INTERVAL.saturating_add(Duration::from_secs(2))
             }
-            // Two reports in a row may be lost.
+            // Three times the report interval, to tolerate two lost reports in a row.
             Self::HealthReport => REPORT_INTERVAL.saturating_mul(3),
-            // It is read at least every 30 s.
+            // The scheduler fetches the agent list at least every 30 s.
             Self::AgentList => Duration::from_secs(90),
         }
     }
@@ -46,21 +49,23 @@ impl Source {
     }
 }
 
-/// The age of a member's answer to a probe at the time of a pass.
+/// The age of a member's latest probe response at the time of a planner pass.
 ///
-/// The event loop may hang after that pass, so whoever reads its result later has to apply the expiry again.
+/// The event loop may hang after that pass, so code that reads the published state later has to
+/// check the expiry again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerAge(Duration);
 
 impl AnswerAge {
-    /// `None` if the member has no answer that counts.
+    /// Returns the age of the member's latest probe response, or `None` if it has no unexpired
+    /// response.
     #[must_use]
     pub fn of(model: &Model, pod: SlotName) -> Option<Self> {
         let readings = model.readings(pod)?;
         Some(AnswerAge(model.clock.since(readings.at)))
     }
 
-    /// Whether the answer no longer counts this long after the pass.
+    /// Whether the probe response has expired once `elapsed` has passed since the planner pass.
     #[must_use]
     pub fn has_expired_after(self, elapsed: Duration) -> bool {
         Source::Probe.has_expired(self.0.saturating_add(elapsed))

@@ -1,10 +1,14 @@
-//! The one function that says whether a member serves. It reads the member's [`WitnessTable`], and nothing else.
+//! Decides whether a member serves, and whether it counts as up or down. The only input is the
+//! member's [`WitnessTable`], which has the observations of four witnesses: the scheduler's probe,
+//! the member's executor, its peers, and Mesos.
 //!
-//! A probe fails alike whether the member is dead or the scheduler is cut off from it. Mesos is little better, since
-//! its master often shares the scheduler's network. So silence proves nothing, and nothing automatic happens to a silent
-//! member until its executor or its peers miss it too.
+//! A probe fails in the same way whether the member is dead or the scheduler is cut off from it.
+//! Mesos is hardly more reliable, since its master often shares the scheduler's network. So a failed
+//! probe proves nothing, and the scheduler takes no automatic action against a silent member until
+//! its executor or its peers cannot reach it either.
 //!
-//! Answers that have expired are dropped first. In each table, the first row that applies decides.
+//! Expired observations are dropped first. In each table, the first row that applies decides. The
+//! first table determines whether the member serves, and the second whether it is up or down.
 //!
 //! | Witness | Answer | Reason | Serves |
 //! |---|---|---|---|
@@ -14,25 +18,25 @@
 //! | Probe | Authentication rejects the read | `RejectsScheduler` | yes |
 //! | Mesos | The agent is unreachable | `AgentUnreachable` | unknown |
 //! | Mesos | etcd has not been started, or has crashed | `NotStarted` | no |
-//! | Executor | Its read has succeeded since the probes fail | `ServesExecutor` | yes |
+//! | Executor | Its read has succeeded since the probes began to fail | `ServesExecutor` | yes |
 //! | Executor | Its read fails, and the WAL does not grow | `Unresponsive` | no |
 //! | Mesos | etcd has been started, and has never answered | `NotStarted` | no |
 //! | | | `Silent` | unknown |
 //!
 //! | Witness | Answer | Standing |
 //! |---|---|---|
-//! | Probe, executor | It serves, by the first table | `Up` |
+//! | Probe, executor | The member serves, according to the first table | `Up` |
 //! | Mesos | Its task has ended, and a new master still waits for its agent | `Unconfirmed` |
-//! | Mesos | It is stopped | `Down` |
-//! | Peers | They serve, and it is their leader | `Up` |
-//! | Executor | It has served without a gap | `Up` |
-//! | Mesos | A new master still waits for its agent, or that has returned within the last 10 s | `Unconfirmed` |
-//! | Probe | The first one is still due | `Unconfirmed` |
-//! | any | It does not serve, by the first table | `Down` |
+//! | Mesos | The member is stopped | `Down` |
+//! | Peers | They serve, and the member is their leader | `Up` |
+//! | Executor | The member has served without interruption | `Up` |
+//! | Mesos | A new master still waits for its agent, or the agent has returned within the last 10 s | `Unconfirmed` |
+//! | Probe | The first probe is still pending | `Unconfirmed` |
+//! | any | The member does not serve, according to the first table | `Down` |
 //! | Executor | Its read fails | `Down` |
-//! | Peers | None has a link to it, or one gets no answers | `Down` |
-//! | Peers | They are connected to it | `Unconfirmed` |
-//! | Mesos | Its agent is unreachable, not again and again, and the master is not cut off itself | `Down` |
+//! | Peers | No peer has a link to the member, or a peer gets no responses from it | `Down` |
+//! | Peers | They are connected to the member | `Unconfirmed` |
+//! | Mesos | The agent is unreachable and not flapping, and the master itself is not cut off | `Down` |
 //! | | | `Unconfirmed` |
 
 use std::time::Duration;
@@ -45,7 +49,8 @@ use crate::model::finding::{
 };
 use crate::model::member_status::Symptom;
 
-/// A member has this long to answer after Mesos has reached its agent again.
+/// How long a member has to respond after its agent becomes reachable again, before it can count as
+/// down.
 pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
 
 pub(super) fn derive(table: &WitnessTable) -> Finding {
@@ -62,7 +67,8 @@ pub(super) fn derive(table: &WitnessTable) -> Finding {
     finding
 }
 
-/// Whether whatever depends on the member's health has to wait for its first probe.
+/// Whether the member's health is still unknown because its first probe is pending. Any decision
+/// that depends on its health has to wait.
 pub(super) fn awaits_first_probe(table: &WitnessTable, finding: Finding) -> bool {
     table.probe() == Some(ProbeAnswer::Due) && !finding.is_ruled_out()
 }

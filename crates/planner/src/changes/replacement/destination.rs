@@ -1,7 +1,7 @@
-//! `pod replace --to HOST`: a replacement that takes only that agent.
+//! `pod replace --to HOST`: a replacement whose new member may only be placed on the named agent.
 //!
-//! The old member stays until the agent has offered enough, even if it is down. `places/placing/elsewhere.rs` refuses
-//! the offers of all other agents meanwhile.
+//! The old member stays, even if it is down, until that agent has offered enough resources.
+//! Meanwhile `places/placing/elsewhere.rs` refuses the offers of all other agents.
 
 use etcd_launch::SlotName;
 
@@ -13,11 +13,12 @@ use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
 use crate::model::time::Timestamp;
 use crate::places::placing;
 
-/// Returns the options with which the replacement runs.
+/// Checks a request to move the pod's member to `host`, and returns the options for the
+/// replacement.
 ///
 /// # Errors
 ///
-/// If the agent can never hold the new member, or the member cannot be replaced at all.
+/// Fails if the agent can never hold the new member, or if the member cannot be replaced at all.
 pub(crate) fn validate(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -57,7 +58,7 @@ pub(crate) fn validate(
     result.map(|_| how)
 }
 
-/// Takes a request that [`validate`] has accepted.
+/// Records a request to move the pod's member to `host`. [`validate`] must have accepted it.
 pub(crate) fn request(
     model: &mut Model,
     pod: SlotName,

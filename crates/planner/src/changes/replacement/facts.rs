@@ -1,4 +1,4 @@
-//! Collects the [`Facts`] from which a strategy is chosen.
+//! Collects the [`Facts`] from which the strategy for a member's replacement is chosen.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ use crate::model::target::Network;
 use crate::places::{exclusion, fallback, offers_refused, placing};
 use crate::turn::draft::Draft;
 
-/// The facts before any offer has been looked at. The pod must have a slot.
+/// Returns the facts for a replacement request before any offer has been evaluated. The pod must
+/// have a slot.
 pub(super) fn of_new_request(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -30,7 +31,8 @@ pub(super) fn of_new_request(
     without_offers(model, &model.state, pod, how, cause, volume.copied())
 }
 
-/// The facts with the offers of this pass, and why each agent was refused when it last made an offer.
+/// Returns the facts for a pending replacement, including the offers of this planner pass, and for
+/// each agent the reason why its latest offer was refused.
 pub(super) fn of_search(
     draft: &Draft<'_>,
     pod: SlotName,

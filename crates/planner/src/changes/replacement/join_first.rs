@@ -1,4 +1,8 @@
-//! The successor joins in a second slot, while the old member serves as `etcd-2-leaving`. Then one of them leaves.
+//! Replacement in which the new member joins before the old one leaves.
+//!
+//! The successor joins in a second slot, while the old member keeps serving under a name like
+//! `etcd-2-leaving`. Then the old member is removed, or the successor if the replacement is
+//! cancelled.
 
 use std::time::Duration;
 
@@ -18,10 +22,12 @@ use crate::places::giving_back;
 use crate::turn::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
-/// Whichever of the two voters stays down for this long leaves.
+/// While a pod has both an old and a new voter, either one is removed after it has been down for
+/// this long.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Adds or removes the second slot. This happens between passes, so that a name means one slot during a pass.
+/// Adds or removes the second slot, which holds a pod's successor. This happens between planner
+/// passes, so that a slot name refers to the same slot throughout a pass.
 pub(crate) fn update_slots(model: &mut Model) {
     let find = |is_due: fn(&Model, &Slot) -> bool| {
         let mut slots = model.state.slots().values();
@@ -49,7 +55,8 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
         && assess(model).status(old.pod().slot()).is_serving()
 }
 
-/// Whether the replacement was cancelled or has found no agent, and nothing is in progress for the successor.
+/// Whether the successor's slot can be dropped: the replacement was cancelled or has found no
+/// agent, and the successor has no member, task or effect in flight.
 fn may_remove_slot(model: &Model, old: &Slot) -> bool {
     let is_over = |new: &Slot| match *old.replacement() {
         Replacement::HandingOver(_, since) => {
@@ -84,7 +91,8 @@ fn remove_slot(model: &mut Model, pod: SlotName) {
     }
 }
 
-/// Whether the last replacement's volume is still needed. Another replacement would make such volumes pile up.
+/// Whether the old volume of the previous replacement is still retained. Starting another
+/// replacement meanwhile would let retained volumes pile up.
 pub(super) fn retains_volume(state: &PersistedState) -> bool {
     state
         .left_volumes()
@@ -105,7 +113,8 @@ fn has_effect_in_flight(model: &Model, name: SlotName) -> bool {
     })
 }
 
-/// Of a pod's two members, the one that is removed while it runs.
+/// Returns the running members that are due for removal from pods with two members: the old member
+/// once its successor has proved healthy, or the successor if the replacement was cancelled.
 pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
     let mut due = DueRemovals::new();
     for (old, slot) in draft.state.slots().iter() {
@@ -128,7 +137,8 @@ pub(crate) fn due_removals(draft: &Draft<'_>) -> DueRemovals {
     due
 }
 
-/// Ends the old member's slot after its removal. Until then, deals with a cancellation and with either's failure.
+/// Deletes the old member's slot once that member has left the cluster. Until then, handles a
+/// cancelled replacement and the failure of either the old or the new member.
 pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     let (slot, new, now) = (draft.slot(old), old.current(), draft.now());
     if giving_up::has_left(draft, old) {
@@ -148,7 +158,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
             && slot.down_since().map(|since| now.since(since)) >= Some(DOWN_TIMEOUT)
     };
     let successor = draft.state.slots().get(new);
-    // etcd refuses to add the successor while this voter is down.
+    // etcd refuses to add the successor while the old voter is down.
     let is_in_the_way = has_failed(slot)
         && successor.is_some_and(|new| {
             new.placement().is_some() && !new.membership().is_learner()
@@ -177,7 +187,8 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     }
 }
 
-/// After a cancellation. A successor that serves is among the [`due_removals`].
+/// Gets rid of the successor of a cancelled replacement if it is a learner or does not serve. A
+/// successor that serves is removed through [`due_removals`] instead.
 fn dismiss_successor(draft: &mut Draft<'_>, pod: SlotName) {
     let Some(slot) = draft.state.slots().get(pod) else {
         return;

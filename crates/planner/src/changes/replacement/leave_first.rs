@@ -1,4 +1,5 @@
-//! The old member stops and is given up. `members/joining.rs` then removes it, and adds its successor.
+//! Replacement in which the old member leaves first: it is stopped and marked as lost.
+//! `members/joining.rs` then removes it from the cluster, and adds its successor.
 
 use etcd_launch::SlotName;
 
@@ -16,7 +17,8 @@ use crate::waiting::{StopWouldCostQuorum, WaitingReason};
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_up, obstacle) =
         (draft.slot(pod), is_up(draft, pod), obstacle(draft, pod));
-    // The successor's resources may be gone after a wait, and a member that is down may go first.
+    // If a healthy member has to wait, its strategy is chosen again: the resources offered for the
+    // successor may be gone by then, and a member that is down may need to be replaced first.
     let may_change =
         is_up && (strategy == ReplaceMethod::LeaveFirst || obstacle.is_some());
     let unsettled = if slot.membership().is_learner()
@@ -24,7 +26,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
     {
         Some(Cause::LearnerUnconfirmed { pod })
     } else if is_up && strategy == ReplaceMethod::JoinFirst {
-        // `update_slots` begins this.
+        // `update_slots` starts a join-first replacement, by adding the successor's slot.
         Some(Cause::SuccessorJoinsElsewhere)
     } else {
         member_list::unsettled(draft).filter(|_| is_up)
@@ -42,13 +44,15 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
     }
 }
 
-/// Whether the task was told to stop for a replacement.
+/// Whether the slot's task has been asked to stop for a replacement.
 pub(crate) fn has_begun(slot: &Slot) -> bool {
     let launch = slot.launch();
     launch.is_some_and(|launch| launch.stop_asked == Some(StopCause::Replace))
 }
 
-/// Stops the task, and then gives the member up. One that cannot be stopped is ignored by etcd once it is removed.
+/// Stops the old member's task, and then marks the member as lost so that it is removed. A task
+/// that cannot be stopped is not waited for, because the cluster ignores a member once it is
+/// removed.
 pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
     let cost = draft.count_without(pod).allows_stop().err();
@@ -63,8 +67,8 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
         };
         draft.wait(pod, cost.into());
     } else if draft.has_task_to_stop(pod) && !is_hung {
-        // Without a quorum for its removal, a crashing member would only be launched again, and its executor
-        // would never get to report damaged data.
+        // Do not stop a crashing member while there is no quorum to remove it. It would only be
+        // launched again, and its executor would never get to report damaged data.
         let crashes = stopping::runs_no_etcd(draft.model, &draft.state, pod);
         match cost {
             Some(cost) if crashes && !slot.is_told_to_stop() => {
@@ -73,7 +77,8 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
             _ => stopping::stop(draft, pod, StopCause::Replace),
         }
     } else if slot.runs() && strategy == ReplaceMethod::InPlace && !is_hung {
-        // The volume is in use until the task has ended. Another agent may be suitable.
+        // The volume cannot be reused until the old task has ended. Choose the strategy again,
+        // since another agent may be suitable.
         let hostname = slot.hostname();
         draft.wait(pod, WaitingReason::NoAgentLeft { hostname });
         draft
@@ -95,7 +100,8 @@ fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: boo
         }
     }
     let slot = draft.slot_mut(pod);
-    // In place, the successor waits until the old etcd has ended.
+    // In a replacement in place, keep the launch of a hung task, so that the successor waits until
+    // the old etcd has exited.
     if !(is_hung && is_in_place) {
         slot.forget_launch();
     }
@@ -110,13 +116,14 @@ fn abandon(draft: &mut Draft<'_>, pod: SlotName, is_in_place: bool, is_hung: boo
         .apply_replacement(ReplaceInput::MemberLeft);
 }
 
-/// Why the member is replaced, for operators.
+/// Returns why the member is replaced, in the form that operators see.
 pub(super) fn reason(slot: &Slot) -> LossCause {
     let cause = slot.replacement().cause();
     cause.map_or_else(|| "its data is rebuilt".into(), LossCause::Replaced)
 }
 
-/// A voter that was given up in place returns if the others lose their quorum before etcd has removed it.
+/// Reinstates a voter that was marked as lost for a replacement in place, if the other members lose
+/// their quorum before etcd has removed that voter.
 pub(crate) fn roll_back_without_quorum(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         if let Membership::Lost {

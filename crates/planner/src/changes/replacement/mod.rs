@@ -1,18 +1,24 @@
-//! `pod replace`: gives a pod a new member. Its states and their transitions are in `model/state/replacement.rs`.
+//! `pod replace`: gives a pod a new member. The states of a replacement and their transitions are
+//! in `model/state/replacement.rs`.
 //!
 //! # Guarantees
 //!
-//! * One member is replaced at a time. Members that are down come first, then a replacement that has begun.
-//! * A serving member leaves after its successor has served for 10 s, unless the successor needs its volume or agent,
-//!   or the operator forces it. A member that is down leaves first, since etcd adds no member until then.
-//! * Only an operator's request removes a silent member whose downtime has no witness.
+//! * One member is replaced at a time. Members that are down come first, then a replacement that
+//!   has begun.
+//! * A serving member leaves after its successor has served for 10 s, unless the successor needs
+//!   its volume or agent, or the operator uses `--force`. A member that is down leaves first, since
+//!   etcd adds no member while a voter is down.
+//! * If a member does not answer the scheduler and no other source confirms that it is down, only
+//!   an operator's request removes it.
 //! * A request can be cancelled until the old member's removal is decided.
-//! * Nothing here kills a task, removes a member or destroys a volume: each needs a permit of its guard.
+//! * Nothing here kills a task, removes a member or destroys a volume directly: each of these needs
+//!   a permit from the quorum guard or the release guard.
 //!
 //! # Assumptions
 //!
-//! A transition is persisted before its effects are issued, and any step may be repeated. "Down" may be wrong: it
-//! chooses the order, and the quorum guard counts only the other members.
+//! A transition is persisted before its effects are issued, and any step may be repeated. A member
+//! may wrongly be considered down. That is safe, because "down" only decides which member goes
+//! first, and the quorum guard counts only the other members.
 
 pub(crate) mod destination;
 mod facts;
@@ -49,10 +55,10 @@ use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
-/// How long offers of other agents are awaited.
+/// How long a replacement waits for a suitable offer from another agent.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes a request that [`validate`] has accepted.
+/// Records a replacement request that [`validate`] has accepted.
 pub(crate) fn request(
     slot: &mut Slot,
     how: ReplaceOptions,
@@ -62,7 +68,8 @@ pub(crate) fn request(
     slot.apply_replacement(ReplaceInput::Request(ReplaceRequest { since, how, cause }));
 }
 
-/// The same during a pass. Its offers are kept for the new member, which is placed in the next one.
+/// Records a replacement request during a planner pass. The offers of this pass are not declined,
+/// because the new member is placed in the next pass.
 pub(crate) fn request_now(
     draft: &mut Draft<'_>,
     pod: SlotName,
@@ -75,12 +82,14 @@ pub(crate) fn request_now(
     draft.wake_in(Duration::from_secs(1));
 }
 
-/// Replaces a member that is of no use, with a fixed strategy.
+/// Starts to replace an unusable member, such as a corrupt member or a stuck learner, with the
+/// given strategy and without a request.
 pub(crate) fn repair(slot: &mut Slot, strategy: ReplaceMethod) {
     slot.apply_replacement(ReplaceInput::Choose(strategy));
 }
 
-/// Keeps the old member. If it has stopped, it is launched again.
+/// Cancels the pod's replacement and keeps the old member. If that member has already stopped, it
+/// is launched again.
 pub(crate) fn cancel(state: &mut PersistedState, pod: SlotName) {
     for slot in state
         .slots_mut()
@@ -91,7 +100,7 @@ pub(crate) fn cancel(state: &mut PersistedState, pod: SlotName) {
     }
 }
 
-/// Stops a member that has to leave its agent, and cannot move.
+/// Pauses a member that has to leave its agent but cannot move, and drops its replacement.
 pub(crate) fn pause_instead(slot: &mut Slot, by: Initiator, now: Timestamp) {
     slot.apply_replacement(ReplaceInput::PauseInstead);
     slot.pause(by, now);
@@ -110,7 +119,8 @@ fn give_up(draft: &mut Draft<'_>, pod: SlotName, why: &str) {
     }
 }
 
-/// Ends the replacements that this pass's member list has made pointless.
+/// Ends the replacements that etcd's latest member list has made unnecessary, because the member is
+/// already gone or a stuck learner has been promoted.
 pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
     let is_formed = draft.state.cluster().is_formed();
     for slot in draft.state.slots_mut().values_mut() {
@@ -129,7 +139,7 @@ pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
     }
 }
 
-/// Does the next step of the current replacement.
+/// Takes the next step of the replacement with the highest priority. All other replacements wait.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     for old in draft
         .slot_names()
@@ -165,7 +175,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether the pod's planned restart has to end before its replacement begins.
+/// Whether the pod's member is in a planned restart, which has to finish before a replacement
+/// begins.
 pub(crate) fn is_restarting(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod);
     slot.is_some_and(|slot| planned::is_restarting(slot, model.status(pod)))
@@ -175,7 +186,9 @@ fn is_up(draft: &Draft<'_>, pod: SlotName) -> bool {
     draft.status(pod).is_serving() && !draft.model.health(pod).is_down
 }
 
-/// Why it is not this member's turn. One that is down waits for no joining member, which needs its removal.
+/// Returns why this member's replacement has to wait, or `None` if it may proceed. A member that is
+/// down does not wait for a joining member, because that member cannot join until the down member
+/// is removed.
 fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
     let (status, is_down) = (draft.status(pod), draft.model.health(pod).is_down);
     if !is_down && is_restarting(draft.model, pod) {

@@ -1,4 +1,4 @@
-//! `service.replace_after`.
+//! Automatically replaces a member that has been down for longer than `service.replace_after`.
 
 use std::time::Duration;
 
@@ -12,10 +12,12 @@ use crate::model::state::{ReplaceCause, ReplaceOptions, Slot};
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// Requests one replacement at a time, and only while the other members have a quorum.
+/// Requests the replacement of a member whose downtime exceeds `service.replace_after`: one member
+/// at a time, and only while the other members have a quorum.
 pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
     keep_returned_members(draft);
-    // The replacement of a serving member waits for all voters, so a repair must not wait for it.
+    // Wait only for another repair. The replacement of a serving member itself waits until all
+    // voters are healthy, so waiting for it would deadlock.
     let is_repair = |(pod, slot): (SlotName, &Slot)| {
         slot.is_to_be_replaced() && Priority::of(draft, pod) == Priority::Repair
     };
@@ -37,7 +39,8 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
     }
 }
 
-/// A request may wait long for an agent. If its member serves again meanwhile, the reason for it is gone.
+/// Cancels an automatic replacement that has not begun if its member is up again. This can happen
+/// because a request may wait a long time for an agent.
 fn keep_returned_members(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
@@ -50,8 +53,10 @@ fn keep_returned_members(draft: &mut Draft<'_>) {
     }
 }
 
-/// When `service.replace_after` ends for a member that is down. `None` while its downtime does not count, because it
-/// has no witness or the scheduler sees no majority.
+/// Returns when a down member's downtime reaches `service.replace_after`.
+///
+/// Returns `None` if the member is not down, the option is not set, or the downtime is not being
+/// counted because no other source confirms it or the scheduler sees no majority.
 #[must_use]
 pub fn due_at(model: &Model, slot: &Slot) -> Option<Timestamp> {
     slot.down_since()?;

@@ -1,4 +1,5 @@
-//! A repair that has no agent gets one that another change has reserved and not used yet.
+//! If the replacement of a failed member finds no agent, it takes an agent that a less urgent
+//! change has reserved but not used yet.
 
 use etcd_launch::SlotName;
 
@@ -8,7 +9,8 @@ use crate::model::state::Membership;
 use crate::places::placing;
 use crate::turn::draft::Draft;
 
-/// Releases at most one reservation. No etcd has voted there, so no data is at stake.
+/// Releases at most one unused reservation, so that the replacement of a failed member can have its
+/// agent. No voter has ever run on that reservation, so no data is lost.
 pub(crate) fn free_agent_for_repair(draft: &mut Draft<'_>) {
     let Some(repair) = placing::repair_without_agent(draft) else {
         return;
@@ -40,7 +42,8 @@ fn has_unused_reservation(draft: &Draft<'_>, pod: SlotName) -> bool {
         && !draft.accept_in_flight(pod)
 }
 
-/// Whether the placement constraints allow the repair an agent once `pod` has left its own.
+/// Whether the placement constraints would allow an agent for the pod `repair` if `pod` released
+/// its reservation.
 fn would_help(draft: &Draft<'_>, pod: SlotName, repair: SlotName) -> bool {
     let mut state = draft.state.clone();
     state.slots_mut().remove(pod);

@@ -1,6 +1,8 @@
-//! Says how a member will be replaced. The dry run and the command itself both answer with this text.
+//! Describes how a member will be replaced. Both the dry run and the real command respond with this
+//! text.
 //!
-//! Offers are not known in advance. So each outcome is what [`choose`] returns for the facts as they may turn out.
+//! Offers are not known in advance, so the text lists what [`choose`] returns for each way in which
+//! the facts may turn out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +26,8 @@ pub(crate) struct Preview {
     pub(crate) may_move: bool,
 }
 
-/// For an operator's request that the validation has accepted.
+/// Describes how an operator's replacement request will be carried out. The request must have
+/// passed validation.
 pub(crate) fn preview(
     model: &Assessment<'_>,
     pod: SlotName,
@@ -36,7 +39,7 @@ pub(crate) fn preview(
     let allowed =
         placing::free_agents(model, &model.state, pod, facts.request.leaves_first());
     let ahead = WorkAhead::of(model, pod, facts);
-    // The agent that another member leaves may be free by this one's turn.
+    // An agent that another member is leaving may be free by the time this replacement starts.
     if !ahead.replaced.is_empty() && facts.other_agent == OtherAgent::BeingVacated {
         facts.other_agent = OtherAgent::Allowed;
     }
@@ -81,12 +84,14 @@ pub(crate) fn preview(
     }
 }
 
-/// The changes of other pods that a new replacement waits for. That of a member that is down waits for none of them.
+/// The replacements and additions of other pods that a new replacement has to wait for. Empty if
+/// the member to be replaced is down, because its replacement goes first.
 #[derive(Default)]
 struct WorkAhead {
     replaced: BTreeSet<SlotName>,
     added: BTreeSet<SlotName>,
-    /// Those of either set whose work has begun. The others have no precedence.
+    /// The pods in `replaced` or `added` whose change has begun. Only these are certain to go
+    /// before the new replacement.
     begun: BTreeSet<SlotName>,
 }
 
@@ -147,7 +152,8 @@ impl WorkAhead {
     }
 }
 
-/// Why a serving member is not rebuilt where it is, and what the operator can do.
+/// Returns the message that a placement constraint prevents rebuilding a serving member on its
+/// current host, and how the operator can override that.
 pub(super) fn excluded_host(
     model: &Model,
     state: &PersistedState,
@@ -165,7 +171,8 @@ fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<Str
     Some(format!("{constraint} excludes the member's host {host}"))
 }
 
-/// Only offers tell their free resources.
+/// Lists the agents that the placement rules allow. Their free resources are not shown, because
+/// only offers reveal them.
 fn describe_agents(agents: &[&AgentFacts]) -> String {
     const NAMED: usize = 10;
     let mut hosts: Vec<&str> = agents
@@ -235,7 +242,8 @@ fn describe(choice: Choice, facts: Facts, destination: Option<&Hostname>) -> Vec
     }
 }
 
-/// One sentence for each offer that would end the search, and one for the case that none comes.
+/// Returns one sentence for each kind of offer that would end the search for an agent, and one for
+/// the case that no such offer arrives.
 fn outcomes_of_search(facts: Facts, destination: Option<&Hostname>) -> Vec<String> {
     let mut sentences = Vec::new();
     let expired = Facts {

@@ -1,4 +1,4 @@
-//! The step of a replacement that has no strategy yet: it looks at offers until one can be stored.
+//! The first step of a replacement: evaluates offers until a strategy can be chosen and persisted.
 
 use std::time::Duration;
 
@@ -15,14 +15,16 @@ use crate::waiting::{Cause, WaitingReason};
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequest) {
     let (now, is_down) = (draft.now(), draft.model.health(pod).is_down);
     let searched = now.since(request.since);
-    // The last replacement may need the successor of a member that is down.
+    // A member that is down does not wait for the previous replacement, which may itself be unable
+    // to finish until the down member has a successor.
     let unsettled = join_first::retains_volume(&draft.state)
         .then_some(Cause::LastReplacement)
         .or_else(|| member_list::unsettled(draft))
         .filter(|_| !is_down)
         .map(|why| WaitingReason::MembershipUnsettled { why });
     if let Some(reason) = obstacle(draft, pod).or(unsettled) {
-        // The search begins with the member's turn. Coarse steps spare the state store.
+        // Time spent waiting for other members does not count towards the search timeout. The timer
+        // is reset only every half timeout, to limit writes to the state store.
         if searched > SEARCH_TIMEOUT / 2 && (is_down || is_up(draft, pod)) {
             draft
                 .slot_mut(pod)
@@ -35,7 +37,8 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
     let choice = strategy::choose(facts);
     let refusals = offers_refused::explained(draft, &refused);
     if !matches!(choice, Choice::Use(strategy) if strategy.needs_other_agent()) {
-        // An agent's offer is there for one pass, and its refusal has to last.
+        // An offer is only visible for one pass, so remember for later passes why each agent was
+        // refused.
         draft.refusals.insert(pod, refused);
     }
     match choice {
@@ -43,7 +46,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
             draft
                 .slot_mut(pod)
                 .apply_replacement(ReplaceInput::Choose(strategy.method()));
-            // The new member is placed in the next pass.
+            // Keep the offers, because the new member is placed in the next pass.
             draft.keeps_offers |= strategy != Strategy::InPlace;
             draft.wake_in(Duration::from_secs(1));
         }
@@ -71,7 +74,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
         ) => {
             let reason = WaitingReason::OffersRefused(refusals);
             if request.cause == ReplaceCause::Update {
-                // The update gives its own advice.
+                // Record only the cause, because a failed update adds its own remedies.
                 let (cause, _) = reason.cause_and_remedies();
                 draft
                     .slot_mut(pod)

@@ -1,44 +1,47 @@
-//! Chooses how a member is replaced: where the new member goes, and who goes first.
+//! Chooses how a member is replaced: where the new member goes, and whether it joins before the old
+//! member leaves.
 //!
-//! [`choose`] is the only place with these rules. The validation of a request, its preview and the planner all call it,
-//! so they cannot disagree. It takes the first strategy that is possible:
+//! Only [`choose`] has these rules. The validation of a request, its preview and the planner all
+//! call it, so they cannot disagree. It takes the first strategy that is possible:
 //!
 //! | Strategy | The new member gets | Needs |
 //! |---|---|---|
 //! | `JoinFirst` | another agent | an offer, and an old member that stays meanwhile |
 //! | `Evict` | another agent | an old member that is down, or an offer and `--force` |
-//! | `TakeOverAgent` | the agent of a member that is leaving | an old member that is down, on a host that is away |
-//! | `InPlace` | the old volume | the end of the search for another agent |
-//! | `OtherVolume` | a new volume on the old agent | the same, and capacity there |
+//! | `TakeOverAgent` | the agent of a member that is leaving | an old member that is down, on an unreachable host |
+//! | `InPlace` | the old volume | the search for another agent has ended |
+//! | `OtherVolume` | a new volume on the old agent | the search has ended, and the old agent has capacity |
 
 use std::time::Duration;
 
 use super::SEARCH_TIMEOUT;
 use crate::model::state::{NewPlace, ReplaceMethod, ReplaceOptions};
 
-/// How long a request without an alternative waits for a port that is in use.
+/// How long a replacement that cannot fall back to the member's own agent waits for a temporary
+/// obstacle to end, such as a port that is in use.
 const PORT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The request, and the member that it is about.
+/// A replacement request, together with the state of the member to be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) how: ReplaceOptions,
     pub(super) is_by_operator: bool,
-    /// Whether only one agent will do. The old member then stays until that has made its offer.
+    /// Whether the request names the agent for the new member (`--to`). If so, the old member stays
+    /// until that agent has made an offer.
     pub(super) has_destination: bool,
     pub(super) health: Health,
     /// Whether `node.placement_constraint` would refuse the member's host for a new member.
     pub(super) is_host_excluded: bool,
     /// How many pods have a voter.
     pub(super) voters: usize,
-    /// Whether the member is one of them.
+    /// Whether the member to be replaced is a voter.
     pub(super) is_voter: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Serving,
-    /// It does not serve now, and may return in a moment.
+    /// The member does not serve now, but may be back shortly.
     Uncertain,
     Down,
 }
@@ -48,38 +51,43 @@ pub(super) struct Facts {
     pub(super) request: Request,
     pub(super) other_agent: OtherAgent,
     pub(super) own_agent: OwnAgent,
-    /// Whether Mesos does not list or reach the member's agent.
+    /// Whether the member's agent is unreachable, or missing from the Mesos master's list.
     pub(super) is_host_away: bool,
-    /// Whether the member's task can be stopped, or its volume is offered.
+    /// Whether the old volume can be freed for the new member: the member's task can be stopped, or
+    /// Mesos offers the volume.
     pub(super) can_vacate: bool,
-    /// Whether an agent was refused for a reason that ends by itself, such as a port that is in use.
+    /// Whether an agent's offer was refused for a temporary reason, such as a port that is in use.
     pub(super) refusal_may_end: bool,
-    /// For how long offers have been awaited. `None` for a request that has not been accepted yet.
+    /// How long the replacement has waited for offers. `None` for a request that has not been
+    /// accepted yet.
     pub(super) searched: Option<Duration>,
 }
 
-/// The best of the agents that have no member.
+/// Whether another agent could take the new member. Describes the most promising of the agents that
+/// have no member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OtherAgent {
-    /// The placement rules allow none.
+    /// The placement rules allow no other agent.
     Unavailable,
-    /// The placement rules allow none now, but another member is about to leave its agent.
+    /// The placement rules allow no other agent now, but another member is about to leave its
+    /// agent.
     BeingVacated,
-    /// The placement rules allow one, which has not offered enough resources yet.
+    /// The placement rules allow another agent, but it has not offered enough resources yet.
     Allowed,
     Offered,
 }
 
-/// What the member's own agent has for its successor.
+/// What the old member's agent can provide for the new member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OwnAgent {
-    /// The old volume suits the options.
+    /// The old volume meets the current options, so the new member can reuse it.
     Volume,
-    /// The old volume does not suit the options, and the agent has offered enough for another one.
+    /// The old volume does not meet the current options, but the agent has offered enough resources
+    /// for a new volume.
     OtherVolume,
-    /// The old volume does not suit the options, and the agent has made no offer yet.
+    /// The old volume does not meet the current options, and the agent has made no offer yet.
     NoOffer,
-    /// The old volume does not suit the options, and the agent's offer does not either.
+    /// Neither the old volume nor the agent's offer meets the current options.
     Refused,
 }
 
@@ -90,7 +98,7 @@ pub(super) enum Choice {
     Refuse(Refusal),
 }
 
-/// See the table at the top of this file.
+/// How a member is replaced. The table in the module documentation describes each strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strategy {
     JoinFirst,
@@ -102,9 +110,11 @@ pub(super) enum Strategy {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// The order depends on whether the old member returns.
+    /// The old member's health is uncertain. Whether it leaves before or after the new member joins
+    /// depends on whether it recovers.
     Health,
-    /// An offer may still change the choice, until the search has lasted this long.
+    /// The search for offers continues until it has lasted this long, because an offer may still
+    /// change the strategy.
     Offers(Duration),
     /// The old member is down, and neither its agent nor another one can take the new member.
     Agent,
@@ -112,13 +122,14 @@ pub(super) enum Wait {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The only voter has to serve, and needs another agent, since the new member copies its data.
+    /// The only voter can be replaced only while it serves and another agent is available, since
+    /// the new member copies its data.
     SoleVoter,
     /// The request asks for another agent, and the placement rules allow none.
     NoOtherAgent,
     /// No other agent is suitable, and the constraint excludes the host of a member that serves.
     ExcludedHost,
-    /// The search has ended without a suitable offer.
+    /// The search for an agent has timed out without a suitable offer.
     NoCapacity,
 }
 
@@ -127,8 +138,9 @@ impl Request {
         self.is_voter && self.voters == 1
     }
 
-    /// Whether the old member leaves before the new one joins on another agent. The only voter never does, and etcd
-    /// adds no member while a voter is down.
+    /// Whether the old member leaves before the new member joins on another agent. A member that
+    /// does not serve leaves first, because etcd adds no member while a voter is down. The only
+    /// voter never leaves first.
     pub(super) fn leaves_first(self) -> bool {
         !self.is_sole_voter() && (self.how.force || self.health != Health::Serving)
     }
@@ -143,8 +155,9 @@ impl Request {
             && !self.must_leave_host()
     }
 
-    /// An operator who replaces a serving member on an excluded host wants it to move. Repairs and updates take the
-    /// old volume nonetheless, since they would otherwise not end.
+    /// Whether the new member must go to another host, because an operator replaces a serving
+    /// member whose host the placement constraint excludes. Repairs and updates may reuse the old
+    /// volume on such a host, since they might otherwise never finish.
     fn must_leave_host(self) -> bool {
         self.is_by_operator
             && self.is_host_excluded
@@ -155,7 +168,8 @@ impl Request {
 }
 
 impl Facts {
-    /// Whether the request and the placement rules allow an agent that has no member now.
+    /// Whether both the request and the placement rules allow moving to an agent that currently has
+    /// no member.
     pub(super) fn may_move(self) -> bool {
         self.request.allows_other_agent()
             && matches!(self.other_agent, OtherAgent::Allowed | OtherAgent::Offered)
@@ -207,7 +221,8 @@ pub(super) fn choose(facts: Facts) -> Choice {
     }
 }
 
-/// What is hopeless now is refused at once. An accepted request outlasts these states, which may end again.
+/// Refuses a new request that cannot succeed in the current state. A request that was already
+/// accepted is not refused here, because the obstacle may be temporary.
 fn refusal_of_new_request(facts: Facts) -> Option<Refusal> {
     let request = facts.request;
     if facts.searched.is_some() || !request.is_voter {
@@ -228,7 +243,7 @@ fn on_other_agent(facts: Facts) -> Option<Strategy> {
     if !request.allows_other_agent() {
         return None;
     }
-    // A member that is down waits for no offer.
+    // A member that is down is removed without waiting for an offer for its successor.
     let is_urgent = request.leaves_first()
         && request.health == Health::Down
         && !request.has_destination;
@@ -236,7 +251,8 @@ fn on_other_agent(facts: Facts) -> Option<Strategy> {
         OtherAgent::Offered if request.leaves_first() => Some(Strategy::Evict),
         OtherAgent::Offered => Some(Strategy::JoinFirst),
         OtherAgent::Allowed if is_urgent => Some(Strategy::Evict),
-        // The member that is leaving is removed only after the one that is down.
+        // The down member cannot wait until that agent is free, because the leaving member is only
+        // removed after the down member.
         OtherAgent::BeingVacated if is_urgent && facts.is_host_away => {
             Some(Strategy::TakeOverAgent)
         }
@@ -255,7 +271,8 @@ fn on_own_agent(facts: Facts) -> Option<Strategy> {
     }
 }
 
-/// How long offers are awaited before the choice is final. Zero if none could change it.
+/// Returns how long to wait for offers before the strategy is final. Zero if no offer could change
+/// the strategy.
 fn search_limit(facts: Facts, on_own_agent: Option<Strategy>) -> Duration {
     let lacks_own_agent = on_own_agent.is_none();
     let awaits_own_agent = lacks_own_agent && facts.request.allows_own_agent();

@@ -1,4 +1,5 @@
-//! A restore stops a serving cluster only if the disks let it go forward or back.
+//! Disk space checks for a restore. A restore stops a serving cluster only if the disks have enough
+//! space to either complete the restore or roll it back.
 
 use std::time::Duration;
 
@@ -16,10 +17,12 @@ use crate::model::target::Target;
 use crate::places::{proof_requests, spare_copy};
 use crate::turn::draft::Draft;
 
-/// The request for a report can be lost, so this allows for two of the periodic ones.
+/// How long a restore waits for an executor's report. The request for a report can be lost, so this
+/// covers two of the executor's periodic reports.
 const REPORTED_WITHIN: Duration = Duration::from_secs(70);
 
-/// The size of the largest backup that the members of a target restore without a second copy, in bytes.
+/// Returns the size in bytes of the largest backup that members with this target configuration can
+/// restore without making a second copy of it.
 pub(super) fn largest_in_place(target: &Target) -> u64 {
     volume_jobs::largest_in_place(
         target.program.version,
@@ -27,8 +30,9 @@ pub(super) fn largest_in_place(target: &Target) -> u64 {
     )
 }
 
-/// The disk of a pod as a restore finds it. Data that is set aside and has a backup is deleted if the restore needs its
-/// space, and so counts as free.
+/// Returns the disk space that a restore can use on a pod's volume, or `None` if the executor has
+/// not reported it. Old data that is set aside and has a backup counts as free, because it is
+/// deleted if the restore needs the space.
 #[must_use]
 pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
     let mut disk = model.seen(pod).disk_room?;
@@ -42,7 +46,8 @@ pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
     Some(disk)
 }
 
-/// The volume of a pod, if its executor can be expected to delete all that is set aside there within seconds.
+/// Returns the pod's volume if its executor can be expected to delete all the set-aside data on it
+/// within seconds.
 fn reclaimable_volume(model: &Model, pod: SlotName) -> Option<&Volume> {
     let slot = model.state.slots().get(pod)?;
     let (volume, known) = (slot.volume()?, &model.inventory.known_backups);
@@ -79,7 +84,8 @@ pub(super) fn awaits_deletion(draft: &Draft<'_>) -> bool {
     })
 }
 
-/// If the sandbox is on the volume's disk, the download takes half of what is freed.
+/// Returns how many copies of the backup a restore writes to the volume's disk. It is two if the
+/// Mesos sandbox is on the same disk, since the download then takes half of any freed space.
 fn copies_on_disk(disk: &DiskRoom) -> u64 {
     if disk.snapshot_bytes < disk.free_bytes {
         2
@@ -88,11 +94,12 @@ fn copies_on_disk(disk: &DiskRoom) -> u64 {
     }
 }
 
-/// Checks the disks for the restore of a backup of this size. The dry run and the restore both ask this.
+/// Checks that the disks have enough space to restore a backup of `bytes` bytes. Both the dry run
+/// and the restore call this.
 ///
 /// # Errors
 ///
-/// What is missing, and what to do.
+/// Returns a message that says which pod lacks space, and what to do about it.
 pub fn validate_all(
     target: &Target,
     disks: impl IntoIterator<Item = (SlotName, DiskRoom)>,
@@ -100,7 +107,7 @@ pub fn validate_all(
     flags: Flags<'_>,
     is_served: bool,
 ) -> Result<(), String> {
-    // A cluster that is down loses nothing by trying.
+    // If the cluster is down and its data may be deleted, nothing is lost by trying.
     if !is_served && flags.deletes_old {
         return Ok(());
     }
@@ -108,7 +115,8 @@ pub fn validate_all(
         .into_iter()
         .filter(|(pod, _)| !flags.fenced.contains(pod))
         .try_for_each(|(pod, mut disk)| {
-            // The download goes to the volume, and becomes the database.
+            // In a restore in place, the backup is downloaded to the volume and becomes the
+            // database, so all free space is usable.
             if bytes <= largest_in_place(target) {
                 disk.snapshot_bytes = disk.free_bytes;
             }
@@ -116,7 +124,7 @@ pub fn validate_all(
         })
 }
 
-/// The flags of `restore`.
+/// The flags of the `restore` command that affect the disk space check.
 #[derive(Clone, Copy, Debug)]
 pub struct Flags<'a> {
     /// `--fenced`.
@@ -134,7 +142,7 @@ fn validate_disk(
     deletes_old: bool,
     without_saving: bool,
 ) -> Result<(), String> {
-    // A safety backup needs that even before any data is restored.
+    // Taking the safety backup needs space for new WAL files, even before any data is restored.
     if disk.free_bytes < NEW_WAL_BYTES {
         return Err(format!(
             "the volume of {pod} has {} MB free, and a restore needs at least {} MB, even if it deletes the current data. Free space on its disk",
@@ -171,7 +179,8 @@ fn validate_disk(
     ))
 }
 
-/// Just before the members stop. Staged data has the space that it needs.
+/// Checks disk space one last time before a restore stops the members. Pods whose restored data is
+/// already staged are skipped, because that data has its space.
 pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     if awaits_deletion(draft) {
         return Verdict::Wait;

@@ -1,4 +1,5 @@
-//! Tells executors which jobs to do on their volumes, and takes in their reports.
+//! Sends executors the jobs to run on their volumes, such as staging a restore or uploading a copy,
+//! and records their reports.
 
 use std::time::Duration;
 
@@ -17,18 +18,21 @@ use crate::places::release_guard::{self, Backups, ReleasePermit, Subject, Voters
 use crate::places::spare_copy;
 use crate::turn::draft::Draft;
 
-/// Executors report changes by themselves, so this only makes up for lost messages.
+/// How often a job request to an executor is repeated. Executors report changes unprompted, so the
+/// repetition only makes up for lost messages.
 pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
 
 /// Sends a request to each executor that has, or should have, a job.
 pub(crate) fn ask(draft: &mut Draft<'_>) {
-    // Staged data has to outlive the executor that built it.
+    // Send no request while the members stop for a restore. A request without the staging job would
+    // discard the staged data, which has to outlive the executor that built it.
     if draft.state.cluster().phase() == MembersPhase::Stopping {
         return;
     }
     for pod in draft.slot_names() {
         let releases = releases(draft, pod);
-        // Until a cluster has formed, a rollback may still start from released data.
+        // Until the new cluster has formed, a rollback may still need a copy whose deletion is
+        // permitted, so the executor is not asked to free that space yet.
         let needs_space = !releases.is_empty()
             && draft.state.cluster().is_formed()
             && spare_copy::needs_space(draft.model, pod);
@@ -49,7 +53,8 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         };
         let has_job = report(draft.model, pod)
             .is_some_and(|it| it.stage.is_some() || it.export.is_some());
-        // Each request also brings a report of the free disk space.
+        // Before a restore stops the members, send a request even without a job, because each reply
+        // also reports the free disk space.
         let is_before_stop = matches!(
             draft.state.lifecycle(),
             Lifecycle::Staging
@@ -92,12 +97,13 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
     }
 }
 
-/// The copies that the executor of a slot may delete now.
+/// Returns the set-aside copies of data that the slot's executor is permitted to delete now.
 fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     let Some(volume) = draft.state.volume_of(pod) else {
         return Vec::new();
     };
-    // A rollback needs the copies of its cluster until it has formed, even if their backup gets a proof meanwhile.
+    // A rollback needs the old cluster's copies until the rolled-back cluster has formed, even if
+    // their backup is confirmed in the backup store meanwhile.
     let is_rolling_back = matches!(draft.state.lifecycle(), Lifecycle::RollingBack(_));
     let source = draft.state.restore().and_then(Restore::member);
     let permits = volume.contents().copies.iter().filter_map(|copy| {
@@ -113,7 +119,8 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
     permits.filter_map(ReleasePermit::into_release).collect()
 }
 
-/// Whether staging or an upload has begun since the last request, or the member has started and set former data aside.
+/// Whether the last request to the executor, sent at `asked`, is out of date: since then, staging
+/// or an upload has begun, or the member has started and set the former data aside.
 fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
     let upload = draft.state.export().map(|export| export.upload.since);
     upload
@@ -128,7 +135,9 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     let Some(pod) = pod.filter(|pod| model.runs(*pod)) else {
         return;
     };
-    // A member that is being stopped has not set its own data aside, and no report has the data in place.
+    // Ignore the reported copies if the member is being stopped or its volume is being compared for
+    // an adoption. The member's own data is not set aside yet, and reports never list the live data
+    // directory, so the list would be incomplete.
     let has_data_in_place = model.state.cluster().phase() == MembersPhase::Stopping
         || model.state.slots()[pod].is_being_compared();
     if let Some(kept) = report.kept.as_ref().filter(|_| !has_data_in_place)
@@ -143,7 +152,7 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     rollback::rank_sources(model);
 }
 
-/// The newest report of the pod's current executor.
+/// Returns the latest volume report from the pod's current executor.
 #[must_use]
 pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
     let (_, report) = model.seen(pod).volume.as_ref()?;
@@ -153,7 +162,8 @@ pub fn report(model: &Model, pod: SlotName) -> Option<&VolumeReport> {
         .then_some(report)
 }
 
-/// How long an executor that was first asked at `since` has not answered this scheduler.
+/// Returns how long the pod's executor has been silent, counted from the latest of its last report,
+/// the first request at `since`, and this scheduler's subscription to Mesos.
 pub(crate) fn silence(draft: &Draft<'_>, pod: SlotName, since: Timestamp) -> Duration {
     let heard = draft.model.seen(pod).volume.as_ref().map(|(at, _)| *at);
     let connected = draft.model.session().map(|it| it.since);

@@ -1,4 +1,4 @@
-//! Judges requests to restore a backup, and to begin anew with the data of a member.
+//! Validates requests to restore a backup, and to reseed the cluster from the data of one member.
 
 use std::time::Duration;
 
@@ -16,84 +16,90 @@ use crate::model::finding::Reason;
 use crate::model::state::{Lifecycle, MembersPhase, Restore, Slot, SwitchStep};
 use crate::turn::draft::Draft;
 
-/// Members that restore a backup form a cluster within seconds.
+/// How long members usually need at most to start. After restoring a backup, they normally form a
+/// cluster within seconds.
 const USUAL_START: Duration = Duration::from_secs(60);
 
 /// After a launch, members have usually elected a leader within this time, if they can.
 const ELECTS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Why data is not restored.
+/// Why a restore or reseed is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreRefusal {
-    /// There is nothing to go back from.
+    /// The cluster has never formed, so there is no cluster to replace.
     #[error("the cluster has not formed yet. Set backup.restore_from instead")]
     NotFormed,
-    /// One at a time.
+    /// Another restore is in progress, and only one may run at a time.
     #[error("{0} is being restored. See `plan status restore`")]
     UnderWay(String),
-    /// The other members are well.
+    /// A reseed is refused because the cluster still has a quorum.
     #[error("the cluster has a quorum. Replace the pods that are down")]
     HasQuorum,
-    /// The scheduler may be the one that is cut off.
+    /// A reseed is refused because a majority of the members still runs. It may be the scheduler
+    /// that is cut off from them.
     #[error(
         "most members still run, and may serve clients that the scheduler does not see. If they do \
          not, name them with --fenced"
     )]
     MostRun,
-    /// What clients write would be lost.
+    /// These members may still serve clients, whose writes would be lost.
     #[error(
         "{0} may serve clients, and what they have written would be lost. Make the scheduler reach \
          these members, so that it can save their data first. If their hosts are permanently off, name \
          them with --fenced"
     )]
     MayServe(String),
-    /// Fencing cannot overrule what was seen.
+    /// These members were recently seen serving clients, whose writes would be lost. `--fenced`
+    /// cannot override that observation.
     #[error(
         "{0} served clients a moment ago, and what they have written would be lost. Only a restore without \
          --without-saving-present-data keeps their data, and the scheduler must reach these members for it. If \
          you have just switched their hosts off, try again in 1 min"
     )]
     Serves(String),
-    /// The request contradicts itself.
+    /// The pod is named both as the source of the reseed and in `--fenced`.
     #[error("{0} cannot be both fenced and the source of the data")]
     SourceFenced(SlotName),
-    /// The member has no data to begin with.
+    /// The source pod of the reseed does not run, so its data cannot be used.
     #[error("{0} does not run, so its newest data is not known. Bring it back first")]
     NotRunning(SlotName),
-    /// The member could not start again.
+    /// The volume of the reseed's source pod has no data that a member could start from.
     #[error("the volume of {0} has no usable data. See `status`")]
     DataUnusable(SlotName),
-    /// Others may still serve clients, or the restored members may not.
+    /// Another obstacle, which the text describes: for example, old members may still serve
+    /// clients, or the restored members might fail to serve.
     #[error("{0}")]
     Unreachable(String),
 }
 
-/// Whether a backup can be restored now. The hosts of fenced pods never come back, as those do not
-/// that an operator has called gone.
+/// Checks whether a backup can be restored now. The hosts of the `fenced` pods are assumed never to
+/// return, like hosts that an operator has declared gone.
 ///
 /// # Errors
 ///
-/// Why not. Nothing changes then.
+/// Returns why the restore is refused.
 pub fn judge(model: &Model, fenced: &[SlotName]) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Saved)
 }
 
-/// What becomes of the data of the cluster that stops.
+/// What happens to the data of the cluster that a restore or reseed stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CurrentData {
-    /// It gets a safety backup.
+    /// The data is saved in a safety backup.
     Saved,
-    /// `--without-saving-present-data`.
+    /// The data may be lost, because the operator passed `--without-saving-present-data`.
     Expendable,
-    /// The new cluster begins with one of its copies.
+    /// The new cluster starts from one member's copy of the data.
     Reseeded,
-    /// Release 1.0.0 has saved it beforehand, and blocked the clients.
+    /// The restore was started by release 1.0.0, which has already saved the data and blocked the
+    /// clients.
     AlreadySaved,
 }
 
-/// Whether the members may stop. The dry run, the request and each pass before the stop all ask this.
+/// Checks whether the members may be stopped for a restore or reseed. This runs for the dry run,
+/// for the request, and in each planner pass before the stop.
 pub(crate) fn validate_stop(
     model: &Assessment<'_>,
     fenced: &[SlotName],
@@ -113,7 +119,8 @@ pub(crate) fn validate_stop(
     match data {
         _ if !is_formed => Ok(()),
         CurrentData::AlreadySaved => Ok(()),
-        // What only others have is lost, as an operator knows. Nobody may have more since.
+        // The operator has accepted that a reseed loses the writes that only other members have.
+        // But if a member serves, the cluster may have accepted more writes since, so refuse.
         CurrentData::Reseeded => {
             who_serves(model).map_or(Ok(()), |_| Err(RestoreRefusal::HasQuorum))
         }
@@ -126,14 +133,16 @@ pub(crate) fn validate_stop(
             if let Some(members) = who_serves(model) {
                 return Err(RestoreRefusal::Serves(members));
             }
-            // The restore waits for these before it stops a member.
+            // Members whose volumes are being checked can be ignored here, because the restore
+            // waits for their results before it stops any member.
             let ignored = [fenced, &awaiting_volume_check(model)].concat();
             nobody_is_served(model, &ignored).map_err(RestoreRefusal::MayServe)
         }
     }
 }
 
-/// Whether another restore may be requested.
+/// Checks whether a new restore may be requested, given the cluster's state and any restore in
+/// progress.
 fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     let state = &model.state;
     let restore = state.restore().filter(|it| it.is_under_way());
@@ -155,12 +164,12 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     Ok(())
 }
 
-/// Whether a backup can be restored although the present data cannot be saved: only if it was seen that
-/// no client is served.
+/// Checks whether a backup can be restored without saving the current data. That is allowed only if
+/// the scheduler has observed that no client is being served.
 ///
 /// # Errors
 ///
-/// The members that may serve.
+/// Returns why the restore is refused, for example which members may still serve.
 pub fn judge_unsaved(model: &Model, fenced: &[SlotName]) -> Result<(), RestoreRefusal> {
     let model = &assess(model);
     validate_request(model)?;
@@ -171,7 +180,8 @@ fn may_serve(model: &Assessment<'_>, members: String) -> RestoreRefusal {
     who_serves(model).map_or(RestoreRefusal::MayServe(members), RestoreRefusal::Serves)
 }
 
-/// The members that may serve clients, and what is known of each.
+/// Succeeds if no group of unfenced members can have a quorum. Otherwise the error lists the
+/// members that may serve clients, with what is known about each.
 pub(crate) fn nobody_is_served(
     model: &Assessment<'_>,
     fenced: &[SlotName],
@@ -189,7 +199,8 @@ pub(crate) fn nobody_is_served(
     Err(Vec::from_iter(pods.into_iter().map(named)).join(", "))
 }
 
-/// Members that were seen to serve clients.
+/// Returns the comma-separated names of the voters that were seen serving clients, or `None` if
+/// there are none.
 pub(crate) fn who_serves(model: &Assessment<'_>) -> Option<String> {
     let voters = quorum::voters(&model.state).into_iter();
     let seen = voters.filter(|voter| model.is_seen_serving(*voter));
@@ -197,8 +208,8 @@ pub(crate) fn who_serves(model: &Assessment<'_>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// A voter that was just launched, and makes a majority with those that run. That the others have seen no
-/// quorum says nothing about the next second.
+/// Returns a voter that was just launched and would form a majority with the other running voters.
+/// The lack of a quorum so far then proves nothing, because a leader may be elected at any moment.
 pub(crate) fn may_bring_quorum_back(
     draft: &Draft<'_>,
     restore: &Restore,
@@ -224,8 +235,8 @@ pub(crate) fn may_bring_quorum_back(
     new.filter(|_| voters.len() >= majority)
 }
 
-/// Voters without usable data that were just launched to check their volumes again. Their
-/// executors will soon report whether they can serve.
+/// Returns the voters without usable data that were just launched to check their volumes again.
+/// Their executors will soon report whether these members can serve.
 pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
     let mut voters = quorum::voters(&model.state);
     voters.retain(|voter| {
@@ -237,7 +248,8 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
     voters
 }
 
-/// Members that serve clients while the scheduler cannot save their data.
+/// Returns the names of the members that serve clients, if the scheduler itself is served by none
+/// of them and so cannot save their data.
 fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
     let reached = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.state).into_iter();
@@ -245,7 +257,8 @@ fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
     who_serves(model).filter(|_| !is_reached)
 }
 
-/// Whether members cannot begin with the restored data. An operator may then choose other data.
+/// Whether the new members fail to start with the restored data. An operator may then request a
+/// restore from another source.
 fn is_stuck(model: &Model) -> bool {
     let mut slots = model.state.slots().values();
     let has_failed = slots.any(|slot| slot.failures().in_a_row > 0);
@@ -256,16 +269,17 @@ fn is_stuck(model: &Model) -> bool {
         let is_late = model.clock.since(new.since) >= USUAL_START;
         return is_late || has_failed || model.pods().any(has_crashed);
     }
-    // Failures from before the members have stopped say nothing about the restored data.
+    // Failures from before the old members stopped are unrelated to the restored data, so they do
+    // not count.
     !model.state.cluster().is_formed() && has_failed
 }
 
-/// Whether the cluster can begin anew with the data of a member. The hosts of fenced pods never come
-/// back.
+/// Checks whether the cluster can be reseeded from the data of the member in slot `index`. The
+/// hosts of the `fenced` pods are assumed never to return.
 ///
 /// # Errors
 ///
-/// Why not. Nothing changes then.
+/// Returns why the reseed is refused.
 pub fn judge_member(
     model: &Model,
     index: SlotName,
@@ -283,7 +297,7 @@ pub fn judge_member(
         };
     }
     let voters = quorum::voters(&model.state);
-    // One is enough: it has just answered a read that needs a quorum.
+    // One serving member proves a quorum, because it has just answered a linearizable read.
     if model.has_quorum() {
         return Err(RestoreRefusal::HasQuorum);
     }
@@ -300,7 +314,8 @@ pub fn judge_member(
         {
             return Err(RestoreRefusal::MostRun);
         }
-        // After a move of all hosts the members do not find each other.
+        // A majority can run without forming a quorum, for example if all hosts have changed their
+        // addresses. Allow the reseed then, but only if no client can be served.
         nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))?;
     }
     validate_request(model)?;
@@ -308,7 +323,7 @@ pub fn judge_member(
     validate_source(model, index, fenced)
 }
 
-/// Whether a pod has data that a reseed can begin with.
+/// Checks that the pod has data from which the cluster can be reseeded.
 fn validate_source(
     model: &Model,
     index: SlotName,
@@ -331,8 +346,9 @@ fn validate_source(
     }
 }
 
-/// Whether a pod's etcd runs, as far as its executor has reported. `None` if Mesos says that the
-/// task runs, and no more: it repeats no reports to a scheduler that has restarted.
+/// Whether the pod's etcd runs, according to its executor's reports. Returns `None` if only the
+/// Mesos task is known to run, which happens because Mesos does not repeat executors' reports to a
+/// restarted scheduler.
 fn has_started(model: &Model, index: SlotName) -> Option<bool> {
     let Some(launch) = model.running(index) else {
         return Some(false);
@@ -351,7 +367,8 @@ fn may_run(model: &Model, index: SlotName) -> bool {
     model.state.volume_fault(index).is_none() && has_started(model, index).unwrap_or(true)
 }
 
-/// Whether a member is there with its data: its executor or its etcd has said so.
+/// Whether the member is known to be up and to have its data, from a report of its executor or a
+/// response of its etcd.
 fn is_known_to_run(model: &Model, index: SlotName) -> bool {
     let member_id = model.state.identity_of(index).map(|it| it.member_id);
     let answers = || {
@@ -365,7 +382,8 @@ fn is_known_to_run(model: &Model, index: SlotName) -> bool {
     has_started(model, index).unwrap_or_else(|| answers() || has_log())
 }
 
-/// Members that may run where Mesos cannot stop them.
+/// Returns a refusal message if an unfenced member may still run on an unreachable agent, where
+/// Mesos cannot stop it.
 fn why_unreachable(model: &Model, fenced: &[SlotName]) -> Option<String> {
     let is_awaited = |slot: &&Slot| slot.runs() && !fencing::is_fenced(fenced, slot);
     let slots = model.state.slots().values().filter(is_awaited);

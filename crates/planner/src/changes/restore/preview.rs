@@ -1,4 +1,5 @@
-//! What a restore can promise now: a safety backup, and options with which members serve.
+//! Predicts whether a restore could take a complete safety backup, and whether the restored members
+//! would get options that are known to work.
 
 use etcd_launch::SlotName;
 
@@ -9,18 +10,20 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::target::LaunchConfig;
 
-/// What a safety backup would have, by the volumes that are known to hold the current data.
+/// How complete a safety backup would be, given the volumes that are known to hold the current
+/// data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SafetyBackup {
-    /// Every acknowledged write. The data stays on the volumes until it is saved.
+    /// The backup would have every acknowledged write. The data stays on the volumes until it is
+    /// saved.
     Complete,
-    /// What a minority of the voters has.
+    /// Only a minority of the voters' volumes is intact, so the backup may lack the newest writes.
     Partial,
     /// No volume has data to save.
     Impossible,
 }
 
-/// What a restore of a backup would save of the current data.
+/// Returns how much of the current data would be saved if a backup were restored now.
 #[must_use]
 pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
     let model = &assess(model);
@@ -45,7 +48,8 @@ fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
     voters.filter_map(launch_config::proven)
 }
 
-/// What no member has served with yet, of all that restored members would get from the target.
+/// Describes the configuration change that restored members would get from the target, if no voter
+/// has served with the target's configuration yet. Otherwise returns `None`.
 fn unproven(model: &Model) -> Option<String> {
     let wanted = model.target.launch_config(model.target.tls);
     let mut changes = proven(model)
@@ -54,7 +58,8 @@ fn unproven(model: &Model) -> Option<String> {
     changes.all(|change| change.is_some()).then_some(first)
 }
 
-/// Why a serving cluster is not restored with the options that its members would get.
+/// Returns why a serving cluster must not be restored now: the restored members would get untested
+/// options, or a failed update was to bring options that the backup may need.
 pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     let mut pods = model.state.slots().names();
     if !model.state.cluster().is_formed()
@@ -70,7 +75,8 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
             )
         });
     }
-    // Backups are checked against the target, and restored members get the options from before.
+    // After a failed update, restored members get the previous options, but backups are checked
+    // against the target. The previous options must therefore support whatever the target does.
     let target = &model.target;
     let fits = |launch_config: &LaunchConfig| {
         launch_config.program.version >= target.program.version
@@ -84,7 +90,8 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     })
 }
 
-/// What an operator has to know before the restore of a backup. `None` if it is routine.
+/// Returns the warnings that an operator should read before restoring a backup, or `None` for a
+/// routine restore.
 pub(crate) fn remarks(
     model: &Model,
     fenced: &[SlotName],

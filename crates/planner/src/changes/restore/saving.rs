@@ -26,10 +26,12 @@ use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
 use crate::turn::draft::Draft;
 use crate::waiting::{SaveProgress, WaitingReason};
 
-/// Members that wait for the space of the old data give up after this many failed attempts to save it.
+/// A restore whose new members need the old data's disk space gives up after this many failed
+/// attempts to save the old data.
 const ATTEMPTS_WHILE_DOWN: u32 = 3;
 
-/// Members that wait for the space of the old data give up once its safety backup has lacked a proof for this long.
+/// A restore whose new members need the old data's disk space gives up if the safety backup cannot
+/// be confirmed in the backup store for this long.
 const UNPROVED_WHILE_DOWN: Duration = Duration::from_secs(120);
 
 /// A cluster that a restore is about to stop, and the volumes on which its data is expected.
@@ -38,8 +40,9 @@ pub(crate) struct CurrentCluster {
     pub(crate) copies: Vec<(ReservationId, Origin)>,
 }
 
-/// The data that a restore or its rollback would replace now. A cluster that is
-/// still forming may serve clients already, unseen by the scheduler.
+/// Returns the cluster that a restore or its rollback would replace now, and the volumes with its
+/// data. A cluster that is still forming counts too, because it may already serve clients without
+/// the scheduler having seen that.
 pub(crate) fn of_current_cluster(
     draft: &Draft<'_>,
     restore: &Restore,
@@ -52,7 +55,8 @@ pub(crate) fn of_current_cluster(
         RestoreSource::Reseed(_) | RestoreSource::Rollback(_) => None,
     };
     let mut copies = copies(model, state, &model.state.fenced(), replaced_by.is_some());
-    // The operator has given up what `status` could rank, and not what turns up later.
+    // `--without-saving-present-data` gives up only the copies whose last entry or damage `status`
+    // could show to the operator. A copy that is discovered later must still be saved.
     for (volume, origin) in copies.iter_mut().filter(|_| restore.without_saving) {
         let end = state
             .slot_with(volume)
@@ -79,9 +83,11 @@ pub(super) fn copies(
         let is_empty = is_for_backup
             && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
             || state.volume_fault(*pod) == Some(VolumeFault::Missing);
-        // A learner may be being promoted, or have the last copy.
+        // Started learners count too: a learner's promotion may be in flight, or it may have the
+        // last copy of the data.
         let is_started = slot.membership().enrolled().is_some_and(|it| it.started);
-        // An initial member may have served and ended while no scheduler listened.
+        // A launched initial member counts too: it may have served clients and exited while no
+        // scheduler was running.
         let is_member = is_started
             || slot.votes() && (state.cluster().is_formed() || slot.launch().is_some());
         is_member && (serves || !is_gone && !is_empty)
@@ -108,7 +114,9 @@ pub(super) fn copies(
     copies.collect()
 }
 
-/// Enters the cluster that stops into the table. A volume that may have its data, and will not report it, is unread.
+/// Records in the table of volumes that a restore stops the current cluster. A volume that may hold
+/// this cluster's data, but from which no report is expected, is marked as unread so that it is not
+/// deleted.
 pub(crate) fn record_stop(
     draft: &mut Draft<'_>,
     current: CurrentCluster,
@@ -120,17 +128,20 @@ pub(crate) fn record_stop(
         .slots()
         .values()
         .filter(|slot| slot.membership().member_id().is_some());
-    // A removed member has nothing that the others lack, as long as enough of them are left.
+    // The volume of a replaced member has no writes that the other voters lack, provided that
+    // enough of their volumes are intact for a complete safety backup.
     let is_complete = preview::safety_backup(model, &model.state.fenced())
         == preview::SafetyBackup::Complete;
-    // Each voter has all that a superseded volume has, so one intact copy that is to be saved is enough.
+    // Each voter has all the writes on a former member's volume, so it is enough if one intact
+    // voter's copy will be saved.
     let is_intact = |origin: &Origin| {
         origin.is_voter && !origin.is_corrupt && origin.reached != u64::MAX
     };
     let saves_voter =
         !restore.without_saving && copies.iter().any(|(_, origin)| is_intact(origin));
     let may_have_more = |volume: &&Volume| {
-        // An operator can release it at any time, also after the others were lost unsaved.
+        // A volume that waits for an operator is always marked, because the operator can release it
+        // at any time, even after the other copies were lost without a backup.
         if volume.awaits_operator() || volume.fault() == Some(VolumeFault::Missing) {
             return true;
         }
@@ -156,7 +167,8 @@ pub(crate) fn record_stop(
     state.record_stop(replaced, &copies);
 }
 
-/// Why the data could not be saved after a stop: too many of its volumes get no new member that reads them.
+/// Returns why the current data could not be saved after the members stop: too many of its volumes
+/// belong to paused or leaving pods, where no new executor would run to read them.
 pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<String> {
     let state = &model.state;
     let replaced =
@@ -183,7 +195,8 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
     ))
 }
 
-/// Fencing says that hosts are off, and not that all data may be given up.
+/// Returns a refusal message if all voters with data are fenced. `--fenced` only states that hosts
+/// are off, and is no consent to losing all current data.
 pub(super) fn why_all_is_fenced(
     state: &PersistedState,
     fenced: &[SlotName],
@@ -200,15 +213,17 @@ pub(super) fn why_all_is_fenced(
     })
 }
 
-/// Whether this copy has later entries than the data that the current cluster began with. Whoever restores a cluster that
-/// is down wants its newest data, and no rollback.
+/// Whether this copy has later Raft entries than the data that the current cluster started from. An
+/// operator who recovers a cluster that is down wants its newest data, and does not intend to go
+/// back in time.
 pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
     let cluster = copy.owner.cluster_id;
     let replaced = state.replaced_cluster(cluster);
     let (Some(replaced), Some(restore)) = (replaced, state.restore()) else {
         return false;
     };
-    // The copy of a fenced member turns up only after the source's position is forgotten.
+    // A fenced member's copy is only reported after the scheduler has forgotten the Raft position
+    // of the data that the cluster started from.
     let has_turned_up =
         replaced.replaced_by.is_none() && restore.can_roll_back_to(cluster);
     let is_newer = replaced.secured.is_none_or(|end| {
@@ -220,7 +235,8 @@ pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
             || restore.rollback_sources.len() < replaced.read_quorum)
 }
 
-/// Lets the cluster that a reseed has formed supersede the copies that are no newer than its source.
+/// Once a reseeded cluster has formed, records that it supersedes the copies that are no newer than
+/// the reseed's source.
 pub(crate) fn record_reseed(state: &mut PersistedState) {
     if state.lifecycle() == Lifecycle::Joining
         && let Some(source) = state.restore().and_then(Restore::member)
@@ -230,11 +246,13 @@ pub(crate) fn record_reseed(state: &mut PersistedState) {
     }
 }
 
-/// Forgets the replaced clusters whose data the slots no longer have, and rules out a rollback to data that is deleted.
+/// Forgets the replaced clusters of which no slot has a copy any more, and disables the rollback
+/// once the old data may be deleted.
 pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     let state = &mut draft.state;
-    // Until the next cluster has formed, the list also tells which cluster was the last one.
+    // Keep the list of replaced clusters until the next cluster has formed, because until then it
+    // also records which cluster was the last one.
     if state.cluster().is_formed() {
         for replaced in state.forget_replaced() {
             if replaced.secured.is_none()
@@ -244,7 +262,8 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
             }
         }
     }
-    // The rollback ends in the pass that first permits a deletion, so the state has that before an executor is told.
+    // Disable the rollback in the same pass that first permits deleting the old data. That is then
+    // persisted before any executor is asked to delete, so no rollback can start from deleted data.
     let may_be_deleted = deletes_old_data(state)
         && state.unsaved().next().is_none()
         && unproved_backup(model, state, now).is_none();
@@ -256,8 +275,9 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
     }
 }
 
-/// The safety backup for whose proof `--delete-old-data` waits. `None` once the executors may delete any of the data to
-/// which the restore could roll back.
+/// Returns the ID of the safety backup that must be confirmed in the backup store before
+/// `--delete-old-data` can delete the old data. Returns `None` once the executors may delete any
+/// copy to which the restore could roll back.
 fn unproved_backup<'a>(
     model: &Model,
     state: &'a PersistedState,
@@ -284,7 +304,8 @@ fn unproved_backup<'a>(
     unproved
 }
 
-/// Notes since when the initial members have waited for the proof of a safety backup.
+/// Tracks since when the restored cluster's initial members have been waiting for the safety backup
+/// to be confirmed in the backup store.
 pub(crate) fn record_pass(model: &mut Model) {
     let now = model.clock;
     let is_waiting = model.state.lifecycle()
@@ -299,7 +320,8 @@ fn proof_deadline(model: &Model) -> Option<Timestamp> {
     Some(since.plus(UNPROVED_WHILE_DOWN))
 }
 
-/// Whether one of the members that the restore has stopped has left its copy behind.
+/// Whether a member that the restore stopped has left a copy of this cluster's data on a volume
+/// that its pod no longer uses.
 fn is_on_left_volume(state: &PersistedState, cluster: ClusterId) -> bool {
     let left = state
         .left_volumes()
@@ -309,7 +331,9 @@ fn is_on_left_volume(state: &PersistedState, cluster: ClusterId) -> bool {
     copies.any(|copy| copy.cluster_id == cluster && copy.is_awaited())
 }
 
-/// The last members' copies of this cluster are lost unsaved, so its former voters may have all that is left.
+/// Records that the last members' copies of a replaced cluster were lost without a backup. The
+/// volumes of its earlier members may hold all the data that is left, so they are marked as unread
+/// to keep them.
 fn record_loss(state: &mut PersistedState, replaced: &ReplacedCluster) {
     for volume in state.left_volumes_mut() {
         if !volume.is_given_up() && volume.has_had_member_of(replaced.cluster_id) {
@@ -328,7 +352,8 @@ fn record_loss(state: &mut PersistedState, replaced: &ReplacedCluster) {
     }
 }
 
-/// Whether a backup is being restored, and may take the space of the data that it replaces.
+/// Whether a backup is being restored with `--delete-old-data`, which lets the restore free the
+/// disk space of the data that it replaces.
 fn deletes_old_data(state: &PersistedState) -> bool {
     state.restore().is_some_and(|restore| restore.deletes_old)
         && matches!(state.restore_source(), Some(RestoreSource::Backup { .. }))
@@ -343,7 +368,8 @@ pub(crate) fn waits_for_space(state: &PersistedState) -> bool {
     deletes_old_data(state) && members.any(|it| !it.started)
 }
 
-/// Why initial members that wait for space will not get it.
+/// Returns why the old data cannot be deleted, if the restore's initial members are waiting for its
+/// disk space and should give up.
 pub(crate) fn why_no_space(draft: &Draft<'_>) -> Option<String> {
     if !waits_for_space(&draft.state) {
         return None;
@@ -351,7 +377,8 @@ pub(crate) fn why_no_space(draft: &Draft<'_>) -> Option<String> {
     why_unsaved(&draft.state).or_else(|| why_unproved(draft))
 }
 
-/// Why the safety backup has no proof, once the members have waited too long for one.
+/// Returns why the safety backup could not be confirmed in the backup store, once the new members
+/// have waited too long for that.
 fn why_unproved(draft: &Draft<'_>) -> Option<String> {
     if draft.now() < proof_deadline(draft.model)? {
         return None;
@@ -371,10 +398,12 @@ fn why_unproved(draft: &Draft<'_>) -> Option<String> {
     ))
 }
 
-/// Why the old data has no safety backup, once enough attempts have failed.
+/// Returns why the old data could not be saved in a safety backup, once enough attempts have
+/// failed.
 fn why_unsaved(state: &PersistedState) -> Option<String> {
     let data = state.unsaved().last()?;
-    // Expendable copies are discarded once each has had its turn.
+    // Do not give up yet if copies are expendable (`--without-saving-present-data`): they are
+    // discarded once an upload of each copy has been tried.
     let failures = data.failures.in_a_row;
     let copies = state.copies_of(data);
     let awaits_discard = copies.unsaved().any(|(_, copy)| copy.origin.is_expendable)
@@ -389,7 +418,7 @@ fn why_unsaved(state: &PersistedState) -> Option<String> {
     ))
 }
 
-/// Whether the executor on a volume has yet to say which data it has set aside.
+/// Whether the executor on a volume has yet to report which data it has set aside.
 pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
     let is_replaced = |cluster| state.replaced_cluster(cluster).is_some();
     let mut copies = volume.contents().copies.iter();
@@ -397,8 +426,9 @@ pub(super) fn awaits_report(state: &PersistedState, volume: &Volume) -> bool {
         || copies.any(|copy| copy.found.is_none() || !is_replaced(copy.cluster_id))
 }
 
-/// The pod whose step of the plan stands for the first attempt to save the data, and how far that is.
-/// After a failure the data counts as kept, and the plan does not wait for further attempts.
+/// Returns the progress of the first attempt to save the replaced data, and the pod whose step in
+/// the `restore` plan shows that progress. After a failed attempt, the data stays on the volumes,
+/// and the plan does not wait for further attempts.
 pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> {
     let persisted = &model.state;
     let data = to_be_saved(persisted)
@@ -427,7 +457,8 @@ pub(super) fn first_attempt(model: &Model) -> Option<(SlotName, WaitingReason)> 
     Some((pod.unwrap_or(SlotName::of(0)), reason))
 }
 
-/// Unsaved data, but for that from which a reseed is just starting.
+/// Returns the replaced clusters whose data is on volumes and has no backup yet, except for the
+/// cluster from which a reseed is just starting.
 pub(crate) fn to_be_saved(
     state: &PersistedState,
 ) -> impl Iterator<Item = &ReplacedCluster> {
@@ -439,7 +470,7 @@ pub(crate) fn to_be_saved(
     })
 }
 
-/// Whether the current restore begins with a copy of this data.
+/// Whether the current reseed or rollback starts from a copy of this replaced cluster's data.
 pub(crate) fn is_source(state: &PersistedState, data: &ReplacedCluster) -> bool {
     let source = state.restore().and_then(Restore::member);
     source.is_some_and(|source| source.identity.cluster_id == data.cluster_id)

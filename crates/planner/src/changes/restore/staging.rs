@@ -1,9 +1,11 @@
-//! Builds the data directories of a restore while the members serve.
+//! Stages a restore: builds the new data directories from the backup while the old members still
+//! serve.
 //!
-//! Staging only shortens the outage. An initial member that finds no directory with its own ids
+//! Staging only shortens the outage. An initial member that finds no directory with its own IDs
 //! downloads and restores the backup when it starts.
 //!
-//! It begins while the scheduler still checks the backup, and starts over if the check chooses another one.
+//! Staging begins while the scheduler is still checking the backup, and starts over if the check
+//! selects another backup.
 
 use std::time::Duration;
 
@@ -22,22 +24,23 @@ use crate::model::state::{
 use crate::turn::draft::Draft;
 use crate::waiting::StagingProgress;
 
-/// An executor answers within seconds, whatever its job does.
+/// Staging fails if an executor is silent for this long. An executor normally responds within
+/// seconds, however long its job takes.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Whether the members may stop for a restore.
 pub(crate) enum Verdict {
     Wait,
-    /// The data is staged, or cannot be.
+    /// The members may stop now, because the restored data is staged or staging is not possible.
     Stop,
     Fail(String),
 }
 
-/// The size in bytes of the largest backup that can be staged now.
+/// Returns the size in bytes of the largest backup that can be staged now.
 ///
 /// # Errors
 ///
-/// Why none can.
+/// Returns why no backup can be staged.
 pub fn capacity(model: &Model) -> Result<u64, String> {
     let model = &assess(model);
     let (state, target) = (&model.state, &model.target);
@@ -65,7 +68,8 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         if model.status(pod).is_fault() {
             return Err(format!("{pod} does not serve"));
         }
-        // Its executor and its etcdutl would write the data for other ones.
+        // A member with outdated options cannot stage: its executor and its etcdutl would build the
+        // data directory for options other than those that the restored member gets.
         let is_current =
             slot.last_launch_config() == Some(&target.launch_config(target.tls));
         if !is_current || slot.has_moved() || state.runs_as_found(slot) {
@@ -85,7 +89,8 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
     Ok(largest)
 }
 
-/// Sets the backup of a restore whose check has not ended. What was staged of another one is never used.
+/// Sets the backup that a restore expects to use while its check is still running. If that differs
+/// from the previous candidate, anything staged so far is dropped.
 pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
     let restore = model.state.restore();
     let Some(restore) = restore.filter(|restore| restore.awaits_check()) else {
@@ -98,7 +103,8 @@ pub(crate) fn set_candidate(model: &mut Model, from: &RestoreSource) {
     }
 }
 
-/// The restore of a backup, as it will be if a running check passes.
+/// Returns the current restore as it will be if the backup check in progress passes. Returns `None`
+/// unless its source is a backup.
 fn expected_restore(model: &Model, state: &PersistedState) -> Option<Restore> {
     let mut restore = state.restore().cloned()?;
     if restore.awaits_check() {
@@ -122,7 +128,7 @@ pub(crate) fn forget_unneeded(draft: &mut Draft<'_>) {
     }
 }
 
-/// Begins to stage the backup, if that has not begun and all members can.
+/// Starts staging the backup, unless staging has already started or some member cannot stage it.
 pub(crate) fn begin(draft: &mut Draft<'_>) {
     if draft.state.staging().is_none()
         && let Some(restore) = expected_restore(draft.model, &draft.state)
@@ -142,7 +148,8 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
     }
 }
 
-/// Begins or follows the staging of a backup that has passed its check.
+/// Starts or monitors the staging of a backup that has passed its check, and returns whether the
+/// members may stop.
 pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
     let Some(staging) = draft.state.staging() else {
         begin(draft);
@@ -183,7 +190,8 @@ fn pods(staging: &Staging) -> impl Iterator<Item = SlotName> + use<> {
     (0..).map(SlotName::of).take(staging.initial_members.len())
 }
 
-/// A restarted scheduler serves the snapshot with another key, so its attempts have other ids.
+/// Returns the job ID of the current staging attempt. The ID changes when the scheduler restarts,
+/// because a restarted scheduler serves the snapshot with a different key.
 fn attempt(model: &Model, staging: &Staging) -> Option<String> {
     Some(format!("{}-{}", staging.token, model.session()?.since.0))
 }
@@ -193,7 +201,7 @@ fn state<'m>(model: &'m Model, staging: &Staging, pod: SlotName) -> Option<&'m J
     (Some(&job.id) == attempt(model, staging).as_ref()).then_some(&job.state)
 }
 
-/// The job that a pod's executor has to do.
+/// Returns the staging job for the pod's executor, or `None` if the pod has nothing to stage.
 pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
     let staging = draft.state.staging()?;
     let restore = expected_restore(draft.model, &draft.state)?;
@@ -219,7 +227,7 @@ pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
     })
 }
 
-/// How far each pod is, for operators.
+/// Returns each pod's staging progress, for display to operators.
 pub(super) fn progress(model: &Model) -> Option<StagingProgress> {
     let staging = model.state.staging()?;
     let restore = expected_restore(model, &model.state)?;

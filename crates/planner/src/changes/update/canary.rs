@@ -1,4 +1,5 @@
-//! With a canary strategy, one member gets the new options, and an operator approves the others once it is healthy.
+//! The canary update strategy: one member gets the new options first. Once it is healthy, an
+//! operator has to approve the update of the other members.
 
 use super::differs;
 use crate::changes;
@@ -8,7 +9,8 @@ use crate::model::overrides::{PhaseName, PlanName, PlanPart};
 use crate::model::state::{PersistedState, Slot};
 use crate::waiting::{Cause, WaitingReason};
 
-/// Why no further member is updated: the canary has yet to prove healthy, or to be approved.
+/// Returns why no further member is updated: the canary is not healthy yet, or no operator has
+/// approved the rest of the update.
 pub(super) fn obstacle(
     model: &Assessment<'_>,
     state: &PersistedState,
@@ -27,7 +29,7 @@ pub(super) fn obstacle(
     };
     let updated = state.slots().values().filter(is_updated);
     let is_unproven = |slot: &&Slot| slot.updating().is_some() || !slot.votes();
-    // A member that has proved healthy comes first.
+    // If several members have the new options, prefer one that has proved healthy as the canary.
     let canary = updated.min_by_key(is_unproven)?;
     if is_unproven(&canary) {
         let why = Cause::Restarting(canary.name());

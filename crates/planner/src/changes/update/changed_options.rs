@@ -1,4 +1,5 @@
-//! Which options an update changes for a member, so that its failure can name them.
+//! Finds the options that an update changes for a member, so that the message of a failed update
+//! can name them.
 
 use etcd_launch::{SlotName, Tuning};
 
@@ -6,7 +7,8 @@ use crate::members::launch_config;
 use crate::model::state::{PersistedState, Placement};
 use crate::model::target::{LaunchConfig, Needs, Target};
 
-/// Appends the options in which the target differs from what the pod's member last ran with.
+/// Returns `cause`, followed by the names of the options in which the target differs from what the
+/// pod's member last ran with.
 pub(crate) fn append_to(
     cause: &str,
     state: &PersistedState,
@@ -55,7 +57,8 @@ fn changed<const N: usize>(options: [(&'static str, bool); N]) -> Vec<&'static s
 }
 
 fn of_launch_config(old: &LaunchConfig, target: &Target) -> Vec<&'static str> {
-    // Without `..`, so that a new field needs its option here.
+    // The pattern has no `..`, so that adding a field to `Tuning` fails to compile until its option
+    // is listed here.
     let Tuning {
         heartbeat_interval_ms,
         election_timeout_ms,

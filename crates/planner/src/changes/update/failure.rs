@@ -1,4 +1,5 @@
-//! How an update fails. A failure is persisted with its cause, and keeps every other member from being changed.
+//! Handles the failure of an update on a member. The failure is persisted with its cause, and
+//! blocks the update of all other members.
 
 use etcd_launch::SlotName;
 
@@ -13,7 +14,8 @@ use crate::turn::draft::Draft;
 pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let is_targets_fault = has_target_launch_config(draft, pod);
-    // Keeping an old member that still serves undoes nothing, so `service.update_rollback` does not apply.
+    // If the old member still serves, cancelling its replacement reverts no configuration, so it is
+    // done regardless of `service.update_rollback`.
     let rolls_back =
         moving::keep_old_member(draft, pod.leaving()) || can_roll_back(draft, pod);
     let input = match (is_targets_fault, rolls_back) {
@@ -25,7 +27,7 @@ pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     apply(draft, pod, input);
 }
 
-/// Ends the update of a pod whose old member has left, and whose new one has found no agent.
+/// Fails the update of a pod whose old member has left, and whose new member has found no agent.
 pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     let input = if can_roll_back(draft, pod) {
@@ -36,7 +38,7 @@ pub(super) fn fail_placement(draft: &mut Draft<'_>, pod: SlotName, cause: &str) 
     apply(draft, pod, input);
 }
 
-/// Stops the update at a member that has nothing to undo.
+/// Fails the update at a member that has not been changed, so no rollback is needed.
 pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     let why = changed_options::append_to(cause, &draft.state, &draft.model.target, pod);
     apply(
@@ -46,29 +48,33 @@ pub(super) fn reject(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
     );
 }
 
-/// Stops the update at a member that would have to move, until an agent can hold its successor.
+/// Fails the update at a member that has to move but for which no agent has capacity. The update
+/// continues once an agent can hold the new member.
 pub(super) fn reject_without_agent(draft: &mut Draft<'_>, pod: SlotName, details: &str) {
     let cause = format!("no agent can hold the new member: {details}");
     let why = changed_options::append_to(&cause, &draft.state, &draft.model.target, pod);
     apply(draft, pod, UpdateInput::Reject(FailureCause::NoAgent, why));
 }
 
-/// Another attempt would stop the member once more, with the same result.
+/// Fails the update at each member whose reservation could not be resized. A retry would only stop
+/// the member again, with the same result.
 pub(crate) fn reject_failed_resizes(draft: &mut Draft<'_>) {
     for (pod, cause) in std::mem::take(&mut draft.failed_resizes) {
         reject(draft, pod, &cause.to_string());
     }
 }
 
-/// Forgets a failed target once the member has the configuration of another one. An operator who corrects the cause,
-/// and then sets the same options again, gets a new attempt.
+/// Clears the recorded failure of an earlier target once the member has the current target's
+/// configuration. An operator who fixes the cause and then sets the failed options again thus gets
+/// a new attempt.
 pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let (model, slot) = (draft.model, draft.slot(pod));
         let failure = slot.update_failure();
         let is_of_other_target =
             failure.is_some_and(|failure| failure.target != model.target_id);
-        // Until the pod has a voter again, the update that follows is not complete.
+        // Keep the failure until the pod has a voter again, because the update to the current
+        // target is not complete before that.
         if is_of_other_target && slot.votes() && model.target.is_launch_config_of(slot) {
             apply(draft, pod, UpdateInput::ClearFailure);
         }
@@ -88,21 +94,24 @@ fn can_roll_back(draft: &Draft<'_>, pod: SlotName) -> bool {
         && upgrade::may_be_given_again(draft, pod, &previous.program)
 }
 
-/// Whether the member's configuration is that of the current target, and not left from an earlier one.
+/// Whether the member's launch configuration comes from the current target, as opposed to being
+/// left over from an earlier target.
 fn has_target_launch_config(draft: &Draft<'_>, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let Some(current) = slot.launch_config() else {
         return false;
     };
     let wanted = draft.model.target.launch_config_for(slot);
-    // A successor may have the other members' configuration. Its reservation is the target's in any case.
+    // A successor may be launched with the other members' configuration instead of the target's. It
+    // still counts, because its reservation always follows the target.
     let is_launched_for_target = slot
         .launch()
         .is_none_or(|launch| launch.target == draft.model.target_id);
     if *current == wanted || (!slot.votes() && is_launched_for_target) {
         return true;
     }
-    // A member that is down gets the target's options before it may get the target's etcd.
+    // A member that is down can get the target's options before it is allowed to get the target's
+    // etcd binary, so also accept the target's options with the old binary.
     launch_config::proven(slot).is_some_and(|previous| {
         let program = previous.program.clone();
         *current == LaunchConfig { program, ..wanted }

@@ -1,4 +1,5 @@
-//! The state `Moving`: `replacement/` gives the pod a new member, and the update follows how that goes.
+//! The `Moving` stage of an update, for changes that need a new reservation: `replacement/` gives
+//! the pod a new member, and this module monitors the outcome.
 
 use std::time::Duration;
 
@@ -16,10 +17,12 @@ use crate::places::placing;
 use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 
-/// A pod whose old member has left looks for this long for an agent that fits the new options.
+/// How long a pod whose old member has left waits for an agent that fits the new options, before
+/// the update fails.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Whether the update may replace this member now, and where.
+/// Checks whether the update may replace this member now, and returns where the new member may be
+/// placed.
 pub(super) fn validate(
     draft: &Draft<'_>,
     pod: SlotName,
@@ -45,12 +48,14 @@ pub(super) fn cancel_unneeded(draft: &mut Draft<'_>) {
     }
 }
 
-/// Cancels the update's replacement of the member in this slot. Returns false if there is none, or if it is too late.
+/// Cancels the replacement that an update has requested for the member in slot `old`. Returns false
+/// if there is no such replacement, or if it is too late to cancel.
 pub(super) fn keep_old_member(draft: &mut Draft<'_>, old: SlotName) -> bool {
     let Some(slot) = draft.state.slots().get(old) else {
         return false;
     };
-    // The model does not show yet what has left the cluster in this pass.
+    // `validate_cancel` reads the model, which does not yet show a member that has left the cluster
+    // in this pass.
     let has_left = old.is_leaving() && !slot.votes();
     let can_cancel = slot.replacement().cause() == Some(ReplaceCause::Update)
         && !has_left
@@ -74,14 +79,17 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     if let Some(why) = slot.replacement().given_up().cloned() {
         replacement::cancel(&mut draft.state, pod);
         apply(draft, pod, UpdateInput::Withdraw);
-        // A member that was only to grow elsewhere waits for capacity again, as before its move.
+        // If the member was only moving to get more resources, the update does not fail. The member
+        // goes back to waiting for capacity, as before the move.
         if is_misplaced(draft.model, draft.slot(pod)) {
             failure::reject_without_agent(draft, pod, &why);
         }
         return;
     }
     let is_cancelled = slot.replacement().request().is_none();
-    // The trial may be that of another target or scheduler, or the member may have been down at the time.
+    // Start the move over if the new configuration has not passed its trial run, or if only the
+    // scheduler misses the member. The earlier trial may have been for another target or by another
+    // scheduler, or the member may have been down at the time.
     let has_to_begin_again = !replacement::has_begun(slot)
         && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
     if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
@@ -91,17 +99,21 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     }
 }
 
-/// The successor is the trial of what no executor can try, such as a network or a disk.
+/// Fails the update if the new member cannot be placed or does not work. The new member is the
+/// first real test of options that an executor cannot try in advance, such as a network or a disk
+/// type.
 fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    // Without a quorum no learner gets data, whatever its options.
+    // Without a quorum, no learner receives data regardless of its options, so this time does not
+    // count against the update.
     if !draft.model.has_quorum() {
         return reset_timeout(draft, pod);
     }
     if let Some(cause) = successor_failure(draft, pod) {
         return failure::fail(draft, pod, &cause.to_string());
     }
-    // Beside its old member, `replacement/` limits the search.
+    // While the old member is still there, `replacement/` applies its own timeout to the search for
+    // an agent.
     let is_searching =
         placing::wants_place(draft, pod) && !draft.state.slots().has(pod.leaving());
     let Some(updating) = slot
@@ -116,7 +128,8 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
         >= PLACEMENT_TIMEOUT
     {
         let (why, _) = placing::why_no_place(draft, pod).cause_and_remedies();
-        // An agent has seemed to fit once already. If this failure ended by itself, each round would cost a voter.
+        // This failure is not retried automatically. An agent already seemed to fit before the old
+        // member left, so each retry could cost another voter.
         failure::fail_placement(
             draft,
             pod,
@@ -133,7 +146,8 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     if is_of_earlier_target || !slot.is_moved_by_update() {
         return None;
     }
-    // An executor that refuses its ports or its volume leaves no launch behind, and the pod tries another agent.
+    // If an executor refuses its ports or its volume, the slot keeps no launch and the pod tries
+    // another agent. Such failures are therefore counted here.
     if slot.launch().is_none() && slot.failures().in_a_row >= launch_config::FAILED_STARTS
     {
         let (count, last) = (slot.failures().in_a_row, slot.failures().last.as_ref()?);
@@ -148,7 +162,7 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     launch_config::failing(draft, pod)
 }
 
-/// Continues an update that has found no agent, once one offers what the target needs.
+/// Resumes an update that failed for lack of an agent, once an agent offers what the target needs.
 pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
     if !slot
@@ -171,7 +185,8 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
     }
 }
 
-/// Whether the scheduler has lost sight of a member that nobody else misses. Its move would begin with its removal.
+/// Whether the scheduler cannot reach a member, but no other source confirms that it is down. Such
+/// a member must not be moved, because its move would begin with removing it from the cluster.
 pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: SlotName) -> bool {
     let is_unseen = draft
         .status(pod)
@@ -180,9 +195,10 @@ pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: SlotName) -> bool {
     is_unseen && !draft.model.is_witnessed_down(pod)
 }
 
-/// Finding an agent and copying the database do not count towards `service.update_timeout`.
+/// Restarts the timer for `service.update_timeout`, so that finding an agent and copying the
+/// database do not count towards it.
 fn reset_timeout(draft: &mut Draft<'_>, pod: SlotName) {
-    // Coarse steps spare the state store.
+    // Reset the timer only at coarse intervals, to limit writes to the state store.
     let step = Duration::from_millis(draft.model.target.update_timeout_ms) / 10;
     let step = step.min(PLACEMENT_TIMEOUT / 4);
     let updating = draft.slot(pod).updating();

@@ -1,4 +1,5 @@
-//! The state `Observing`: a voter runs with the new configuration, and either proves healthy or fails.
+//! The `Observing` stage of an update: a voter runs with the new configuration, and either proves
+//! healthy or fails.
 
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use crate::model::state::{Slot, UpdateInput};
 use crate::turn::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
-/// No update times out this soon after a subscription, while Mesos may still be reporting the tasks.
+/// No update times out within this time after the scheduler subscribes to Mesos, because task
+/// reconciliation may still be running.
 const RECONCILIATION_TIME: Duration = Duration::from_secs(30);
 
-/// A member has failed if its peers cannot connect to it after it has answered for this long.
+/// The update fails if an updated member has been responding for this long and its peers still
+/// cannot connect to it.
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
@@ -35,8 +38,11 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
     }
 }
 
-/// A member whose peer port accepts nobody still serves, through the connections that it opens itself. If all members
-/// got that configuration, none could reach another.
+/// Completes a member's update. If the change can affect peer connections, first waits until the
+/// peers have connected to the member.
+///
+/// A member whose peer port accepts no connections still serves, through the connections that it
+/// opens itself. If all members got that configuration, no member could reach another.
 fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
     if may_affect_peers(draft.slot(pod))
         && let Some(why) = links::unconfirmed(draft.model, pod)
@@ -60,7 +66,8 @@ fn may_affect_peers(slot: &Slot) -> bool {
         || old.tuning.extra_flags != new.tuning.extra_flags
 }
 
-/// The cause of the failure, once `service.update_timeout` has passed.
+/// Returns the cause of the failure if the member is not healthy after `service.update_timeout`,
+/// and `None` otherwise.
 fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
     let (model, now) = (draft.model, draft.now());
     let limit = Duration::from_millis(model.target.update_timeout_ms);
@@ -71,7 +78,8 @@ fn timeout(draft: &mut Draft<'_>, pod: SlotName) -> Option<Cause> {
         draft.wake_at(deadline);
         return None;
     }
-    // The scheduler may have been paused or cut off for all that time.
+    // The scheduler itself may have been paused or cut off for the whole timeout. So a member that
+    // does not respond has failed only if another member responds, or if it is the only voter.
     let is_alone = quorum::voters(&draft.state) == [pod];
     let has_failed = match draft.status(pod) {
         MemberStatus::Serving

@@ -1,4 +1,4 @@
-//! The plan `update`: which members are due, what holds them back, and what operators see.
+//! The `update` plan: which members need an update, what holds them back, and what operators see.
 
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
@@ -76,7 +76,8 @@ impl Procedure for Plan {
             .or_else(|| resize::obstacle(draft, index).filter(|_| stays))
     }
 
-    /// The first updated member is healthy, and the others have not begun.
+    /// Returns the approval that a canary update waits for, once the first updated member is
+    /// healthy and the others have not begun.
     fn awaits(
         &self,
         model: &Assessment<'_>,
@@ -109,8 +110,8 @@ impl Procedure for Plan {
         is_waiver
     }
 
-    /// Tries the update again with the present target. Members that have it already are not
-    /// restarted.
+    /// Retries the update of this pod with the current target. Members that already have the
+    /// target's configuration are not restarted.
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
         for slot in slots.values_mut().filter(|slot| slot.pod().slot() == step) {
             slot.clear_failures();
@@ -129,7 +130,8 @@ impl Procedure for Plan {
     }
 
     fn preparing(&self, model: &Model) -> Option<WaitingReason> {
-        // Until the members have their options, their steps say what is waited for.
+        // Report a reason for the whole plan only once all members have their options. Until then,
+        // each member's step shows what it waits for.
         let is_rolled_out = || {
             model.state.slots().values().all(|slot| {
                 !differs(model, slot)
@@ -155,7 +157,8 @@ impl Procedure for Plan {
     }
 }
 
-/// Why no member gets another launch configuration now.
+/// Returns why no member may get a new launch configuration now: the update has failed, or
+/// authentication has to be disabled first.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
     if let Some((pod, why)) = launch_config::failed(draft.model, &draft.state) {
         return Some(WaitingReason::UpdateStopped {
@@ -168,7 +171,8 @@ pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
     })
 }
 
-/// A member that cannot move first gets the changes that are possible in place.
+/// Decides the next step for a member that has to move to a new reservation. If it cannot move now,
+/// it first restarts with the changes that are possible in place.
 fn prepare_move(
     draft: &mut Draft<'_>,
     pod: SlotName,

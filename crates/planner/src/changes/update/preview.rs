@@ -17,7 +17,8 @@ use crate::model::state::{ClusterInput, Enrolled, Membership, Slot};
 use crate::model::target::LaunchConfig;
 use crate::places::placing::fit;
 
-/// No member needs more steps in one plan.
+/// An upper bound for the steps that one member needs in one plan. It limits the loop of the dry
+/// run.
 const MAX_STEPS_PER_MEMBER: usize = 8;
 
 struct DryRun<'a> {
@@ -27,14 +28,15 @@ struct DryRun<'a> {
     added: Vec<SlotName>,
     prerequisites: Vec<Prerequisite>,
     misfits: Vec<Misfit>,
-    /// How many pods were due at the first step.
+    /// How many pods needed a change when the dry run took its first step.
     first_round: Option<usize>,
 }
 
 pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
-    // TLS is switched only in a cluster that has formed.
+    // Treat a cluster that is still forming as formed from here on, because TLS is only switched in
+    // a formed cluster.
     if run.model.state.cluster_mut().apply(ClusterInput::Quorum) {
         run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     }
@@ -46,7 +48,8 @@ pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
     run.finish(model)
 }
 
-/// A successor that the target does not accept gives way to its old member, unless that has left.
+/// Returns the slot whose member the pod will keep. That is the old member if it still votes and
+/// the successor's reservation does not suit the target, and otherwise the pod's current slot.
 fn staying_slot(model: &Model, pod: SlotName) -> Option<&Slot> {
     let slot = model.state.slots().get(pod)?;
     match model.state.slots().get(pod.leaving()) {
@@ -60,7 +63,8 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
         .is_some_and(|placement| model.suits_place(placement))
 }
 
-/// The wanted pods whose voter may be removed at any moment, for a replacement or for the scale-in of the last target.
+/// Returns the target's pods whose voter may be removed at any moment, either for a replacement or
+/// because the previous target scaled the cluster in.
 fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
     let voters = || model.state.slots().values().filter(|slot| slot.votes());
@@ -77,7 +81,8 @@ fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName>
 }
 
 impl<'a> DryRun<'a> {
-    /// Begins where the rollout does: the steps in progress have finished, and every wanted pod has a voter.
+    /// Sets up the state from which the rollout will start: the steps in progress have finished,
+    /// and every pod of the target has a voter.
     fn new(original: &Model, circumstances: &'a Circumstances) -> Self {
         let (state, target) = (&original.state, &original.target);
         let mut run = DryRun {
@@ -120,13 +125,15 @@ impl<'a> DryRun<'a> {
                 run.prerequisites.push(Prerequisite::Backup);
             }
         } else {
-            // Initial members do not join.
+            // The cluster has not formed yet, so these pods bootstrap it together and are not added
+            // to it.
             run.added.clear();
         }
         run
     }
 
-    /// Copies what the plans read of a voter. A replacement that has begun is not part of that.
+    /// Copies a voter's slot into the dry run, with only the fields that the plans read. A
+    /// replacement in progress is left out.
     fn keep(&mut self, slot: &Slot) {
         self.model
             .state
@@ -134,9 +141,11 @@ impl<'a> DryRun<'a> {
             .insert(slot.pod(), slot.clone().for_preview());
     }
 
-    /// Gives a pod a voter: its `learner`, or a new member.
+    /// Simulates that the pod gets a voter: the promoted `learner` if there is one, or else a new
+    /// member.
     fn join(&mut self, pod: SlotName, learner: Option<&Slot>) {
-        // The plans only ask whether a member votes and has been launched, and never for its identity.
+        // A placeholder identity is enough, because the plans only check whether a member votes and
+        // has been launched.
         let mut slot = learner.cloned().unwrap_or_else(|| {
             let mut slots = self.model.state.slots().values();
             let launch = slots.find_map(|slot| slot.launch().cloned());
@@ -162,14 +171,17 @@ impl<'a> DryRun<'a> {
             .insert(pod.pod(), slot.for_preview());
     }
 
-    /// It can lack the target's etcd and TLS, so that the new member restarts too.
+    /// Returns the launch configuration that a new member would start with. It can lack the
+    /// target's etcd version and TLS setting, in which case the new member has to restart later
+    /// too.
     fn launch_config_of_new_member(&self, pod: SlotName) -> LaunchConfig {
         let state = &self.model.state;
         let wanted = launch_config::launch_config_of_new_members(&self.model, state);
         launch_config::not_older_than_others(state, pod, wanted)
     }
 
-    /// Takes steps until the plan has none left, and gives it the `approval` that it may ask for.
+    /// Simulates the plan's steps until none is left. If the plan waits for an operator's approval,
+    /// grants it and records `approval` as a prerequisite.
     fn complete(&mut self, plan: PlanName, approval: Prerequisite) {
         let procedure = changes::of(plan);
         for _ in 0..MAX_STEPS_PER_MEMBER * usize::from(self.model.target.members) {
@@ -200,7 +212,8 @@ impl<'a> DryRun<'a> {
             };
             slot.set_launch_config(config);
             if state.cluster().is_formed() {
-                // The reservation is as the target needs it from now on, so nothing is left to compare.
+                // Drop the simulated reservation, so that it is not compared with the target again.
+                // After this step it would match the target.
                 slot.vacate();
             }
             self.count(slot.pod().slot(), method);
@@ -208,14 +221,15 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Pods without a member come last.
+    /// Returns the pod's position in the restart order. Pods without a member come last.
     fn rank(&self, pod: SlotName) -> usize {
         let order = &self.circumstances.restart_order;
         let position = order.iter().position(|other| *other == pod);
         position.unwrap_or(order.len())
     }
 
-    /// A member that cannot grow on its agent moves if the target allows it. Otherwise it is a misfit.
+    /// Returns how the member is updated. A member that needs more resources than its agent has
+    /// moves if the target allows that. Otherwise the shortage is recorded in `misfits`.
     fn choose_method(&mut self, slot: &Slot) -> Method {
         let method = method(&self.model, slot).unwrap_or(Method::Restart);
         let (Method::Grow, Some(placement)) = (method, slot.placement()) else {
@@ -278,7 +292,8 @@ impl<'a> DryRun<'a> {
         let has_step_in_progress =
             state.slots().values().any(|slot| slot.updating().is_some());
         let depends_on_offers = self.prerequisites.contains(&Prerequisite::Resources);
-        // If some members are ahead of others, the last update may be moving the leadership.
+        // If only some members need the change, the previous update is still in progress and may be
+        // transferring leadership, which would change the order.
         let begins_with_all = self.first_round == Some(usize::from(target.members));
         let is_order_known = begins_with_all
             && !(changes_membership || has_step_in_progress || depends_on_offers);

@@ -1,8 +1,8 @@
-//! Restarts that go through all members, one by one.
+//! Rolling restarts, which go through the members one at a time.
 //!
-//! The [`LaunchConfig`] is what a member runs with. It is recorded with the pod, and changes when
-//! the member is told to stop for it. So a member that crashes during an update restarts with
-//! its old launch configuration, and a bad change reaches one member only.
+//! The [`LaunchConfig`] is the configuration that a member runs with. It is persisted per pod, and
+//! changes only when the member is asked to stop for the update. So a member that crashes during an
+//! update restarts with its old launch configuration, and a bad change reaches only one member.
 
 use etcd_launch::SlotName;
 
@@ -30,7 +30,7 @@ pub(crate) struct Due {
     pub(crate) procedure: &'static dyn Procedure,
 }
 
-/// Does the next step of the restarts that are due.
+/// Takes the next step of the pending rolling restarts, which affects at most one pod.
 pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     let mut pods = draft.slot_names().into_iter();
     if let Some(begun) = pods.find(|index| is_stopping(draft.slot(*index))) {
@@ -50,7 +50,8 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         .pods()
         .find(|pod| awaits_first_probe(draft, *pod))
     {
-        // The order depends on each member's health, and on which one leads.
+        // Wait for the first probe of every member, because the restart order depends on each
+        // member's health and on which member leads.
         for due in &due {
             let why = Cause::NotAsked(unprobed);
             draft.poll(due.pod, WaitingReason::WaitingForOthers { why });
@@ -66,14 +67,16 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
     let (index, plan, procedure) = (next.pod, next.plan, next.procedure);
     wait_for(draft, &due, index);
     if draft.status(index).gap().is_some_and(Gap::is_transient) {
-        // One missed probe or an election must not put a healthy member first, where it would wait for nobody.
+        // Wait until the member's health is clear. Unhealthy members restart first and without
+        // waiting for the others, which must not happen to a healthy member because of one missed
+        // probe or an election.
         let why = Cause::NotHealthy(index);
         return draft.poll(index, WaitingReason::WaitingForOthers { why });
     }
     let launch_config =
         procedure.launch_config(draft.model, &draft.state, draft.slot(index));
-    // Begins the check early, since it takes some seconds in which the other members
-    // settle.
+    // Start the trial run of the new configuration early. It takes some seconds, during which the
+    // other members can settle.
     let mut tried = trial::run_trial(draft, index, plan, launch_config.as_ref());
     let mut tried_on = index;
     if !matches!(tried, Tried::Refused(_))
@@ -84,7 +87,8 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
             draft.wait(index, WaitingReason::TryingOptions { not_had: None });
         }
     }
-    // A member that moves serves until its successor has joined.
+    // A member that moves to another reservation keeps serving until its successor has joined, so
+    // it is not drained early.
     let moves = plan == PlanName::Update
         && method(draft.model, draft.slot(index)) == Some(Method::Move);
     let stops_soon = !moves && tried != Tried::LacksCertificates;
@@ -94,7 +98,8 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
                 let why = Cause::TrialRefused { why };
                 failure::reject(draft, tried_on, &why.to_string());
             }
-            // Only an operator's certificate was tried, which can be corrected.
+            // Outside the `update` plan, the trial only checks a certificate that the operator
+            // provides. The operator can correct it, so wait instead of failing.
             _ if tried_on == index => {
                 draft.poll(index, WaitingReason::NoCertificates { why })
             }
@@ -115,7 +120,8 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
             Next::Wait => {}
         }
     } else if stops_soon {
-        // Only the trial is left, and no rule makes the drain wait for it.
+        // Only the trial run is outstanding, and draining the member from load balancers need not
+        // wait for it.
         draining::begin_early(draft, index);
     }
 }
@@ -125,7 +131,8 @@ fn awaits_first_probe(draft: &Draft<'_>, pod: SlotName) -> bool {
         || draft.status(pod).gap() == Some(Gap::NotProbedYet)
 }
 
-/// From now on the pod is launched with this launch configuration, if there is one.
+/// Asks the member to stop. Once the stop is permitted, or if the member does not run, persists
+/// `launch_config` (if given) for its next launch.
 fn restart(
     draft: &mut Draft<'_>,
     index: SlotName,
@@ -152,7 +159,7 @@ fn restart(
     );
 }
 
-/// Whether the pod's task is being stopped for one of these restarts.
+/// Whether the pod's task is being stopped as part of a rolling restart or update.
 pub(crate) fn is_stopping(slot: &Slot) -> bool {
     let running = slot.running();
     running.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll))
@@ -191,9 +198,10 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
     due.procedure.held_back(draft, due.pod)
 }
 
-/// The order of the restarts. Pods without a running etcd are first, since the others may
-/// need them for quorum. Then come unhealthy members, whose restart costs nothing, then one
-/// that is drained already, then followers, then the leader.
+/// Returns the sort key for the restart order. Pods without a running etcd come first, since the
+/// others may need them for a quorum. Then come unhealthy members, whose restart costs no
+/// availability, then a member that is already drained from load balancers, then followers, and
+/// last the leader.
 fn order(
     model: &Assessment<'_>,
     state: &PersistedState,
@@ -221,8 +229,9 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         return None;
     }
     let mut slots = draft.state.slots().iter();
-    // A move, or a member without a leader, waits for a member that fails, which may need
-    // the new options to recover.
+    // Normally wait for any other member whose update is unfinished. The exception: that member is
+    // moving or lacks a leader, while `next` keeps failing. It then depends on `next`, which may
+    // need the new options to recover.
     let fails = || launch_config::failing(draft, next).is_some();
     let updating = slots.find(|(index, slot)| {
         let is_updating = *index != next && slot.votes() && slot.updating().is_some();
@@ -236,8 +245,8 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     if let Some(why) = outgrown_quota(draft, next) {
         return Some(why);
     }
-    // Restarting an unhealthy member costs nothing, and no member can join before it is
-    // healthy.
+    // An unhealthy member need not wait: restarting it costs no availability, and no member can
+    // join until it is healthy.
     if !draft.status(next).is_serving() {
         return None;
     }
@@ -260,7 +269,8 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     member_list::unsettled(draft).or_else(|| member_list::lagging(draft.model))
 }
 
-/// Whether a member runs with its new launch configuration, and answers, but has no leader.
+/// Whether the member runs with its new launch configuration and responds, but the cluster has no
+/// leader.
 fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
     let launch = slot.launch().zip(slot.updating());
@@ -269,8 +279,9 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
         && quorum::leader(draft.model).is_none()
 }
 
-/// A database that is larger than the target's new, smaller quota. With that quota etcd
-/// would take no writes. All members have about the same, so the others tell of one that is silent.
+/// Returns why the member must not restart if the target lowers the quota to the database's size or
+/// below, since etcd would then reject all writes. If the member's size is unknown, the largest
+/// size among the voters is used, as all have about the same.
 fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
     let present = alarms::quota(draft.slot(next))?;

@@ -1,7 +1,8 @@
-//! The exporter: has executors upload unsaved copies as backups, one at a time.
+//! The exporter: makes executors upload unsaved copies of the data as backups, one at a time.
 //!
-//! Data that a restore has set aside is saved unasked, by the executor of the slot that has it. A volume that its pod has
-//! left is saved by a reader, and only when an operator asks, because no member can start on its data afterwards.
+//! Data that a restore has set aside is saved automatically, by the executor of the slot that has
+//! the volume. A volume that its pod has left is saved by a reader task, and only when an operator
+//! asks, because no member can start from that data afterwards.
 
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ use crate::model::state::{
 };
 use crate::turn::draft::Draft;
 
-/// Executors report within seconds of their launch. Later, the copies that are known have to do.
+/// How long the exporter waits for executors' reports, which normally arrive within seconds of a
+/// launch. After that, it works with the copies that are known.
 const REPORTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Follows the current upload, or begins the next one.
+/// Monitors the current upload, or starts the next one if there is none.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     if draft.state.export().is_some() {
         return follow(draft);
@@ -36,7 +38,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
-/// The upload that the executor on this volume has to do. The scheduler completes its URL.
+/// Returns the upload job for the executor on this volume, if there is one. Its `url` holds only
+/// the secret, which the scheduler expands to a full URL.
 pub(crate) fn job(
     state: &PersistedState,
     volume: &ReservationId,
@@ -56,7 +59,7 @@ fn job_id(upload: &Upload) -> String {
     upload.since.0.to_string()
 }
 
-/// What the executor has last said of an upload.
+/// Returns the state of an upload as its executor last reported it.
 pub(crate) fn progress<'m>(model: &'m Model, export: Export<'_>) -> Option<&'m JobState> {
     let job = match model.state.slot_with(export.volume.id()) {
         Some(pod) => jobs::report(model, pod)?.export.as_ref()?,
@@ -70,7 +73,7 @@ pub(crate) fn progress<'m>(model: &'m Model, export: Export<'_>) -> Option<&'m J
     (job.id == job_id(export.upload)).then_some(&job.state)
 }
 
-/// Takes in what the scheduler has made of an upload.
+/// Records whether the scheduler could store an uploaded copy as a backup.
 pub(crate) fn record_result(
     model: &mut Model,
     secret: &str,
@@ -95,7 +98,7 @@ fn follow(draft: &mut Draft<'_>) {
     let Some(export) = draft.state.export() else {
         return;
     };
-    // Its URL was for an earlier scheduler.
+    // The upload began before this scheduler subscribed, so its URL points to an earlier scheduler.
     if draft
         .model
         .session()
@@ -109,7 +112,7 @@ fn follow(draft: &mut Draft<'_>) {
     }
 }
 
-/// Why an upload will not reach the scheduler.
+/// Returns why the upload has failed on the executor's side, or `None` if it may still succeed.
 fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
     let error = match progress(draft.model, export) {
         Some(JobState::Failed(why) | JobState::NoCapacity(why)) => Some(why.clone()),
@@ -141,7 +144,7 @@ fn running_pod(draft: &Draft<'_>, volume: &Volume) -> Option<SlotName> {
     (!launch.paused && draft.is_reachable(pod)).then_some(pod)
 }
 
-/// The next copy of a volume that an operator wants saved.
+/// Returns the next copy to upload from a retained volume that an operator has asked to save.
 fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
     draft.state.left_volumes().iter().find_map(|volume| {
         let Listing::Listed(failures) = &volume.contents().listing else {
@@ -151,7 +154,8 @@ fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
         if !reader.is_running() || failures.retry_at > Some(draft.now()) {
             return None;
         }
-        // The data in place is listed last, and is the newest.
+        // Take the last unsaved copy first: the volume's live data directory is listed last, and is
+        // the newest.
         let copy = volume
             .contents()
             .copies
@@ -161,7 +165,8 @@ fn next_requested(draft: &Draft<'_>) -> Option<(ReservationId, KeptData)> {
     })
 }
 
-/// The next copy that a restore has set aside, the newest cluster first.
+/// Returns the next copy to upload among those that restores have set aside, starting with the most
+/// recently replaced cluster.
 fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
     if draft.state.replaced().is_empty() || !may_save_replaced(draft) {
         return None;
@@ -174,7 +179,8 @@ fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
         .find_map(|replaced| next_of_cluster(draft, replaced))
 }
 
-/// An export would slow the start of the new members, unless they wait for the space.
+/// Whether the data that a restore has replaced may be uploaded now. An upload would slow the start
+/// of the new members, so it is postponed unless they need the old data's disk space.
 fn may_save_replaced(draft: &Draft<'_>) -> bool {
     let state = &draft.state;
     match state.cluster().phase() {
@@ -191,7 +197,8 @@ fn may_save_replaced(draft: &Draft<'_>) -> bool {
     }
 }
 
-/// A copy whose backup or cluster was lost before the executor had deleted it is unsaved again.
+/// Marks a copy as unsaved again if the backup or cluster that had its writes was lost before the
+/// executor deleted the copy.
 fn reopen_copies_without_successor(draft: &mut Draft<'_>) {
     let mut lost = Vec::new();
     for volume in draft
@@ -231,7 +238,8 @@ fn next_of_cluster(
     }
 
     let mut sources = copies.sources();
-    // The first safety backup is the one that operators take for complete.
+    // The first safety backup must come from a complete copy, because operators will assume that it
+    // has all acknowledged writes.
     sources.retain(|(volume, copy)| {
         is_readable(volume) && (replaced.secured.is_some() || copies.is_complete(copy))
     });
@@ -239,7 +247,7 @@ fn next_of_cluster(
     if sources.iter().any(is_intact) {
         sources.retain(is_intact);
     }
-    // The last attempt may have failed because of its copy.
+    // Rotate through the copies after each failure, since the copy itself may have been the cause.
     if let Some(turn) = (replaced.failures.in_a_row as usize).checked_rem(sources.len()) {
         let (volume, copy) = sources[turn];
         return Some((volume.id().clone(), copy.found?));
@@ -264,7 +272,8 @@ fn next_of_cluster(
     None
 }
 
-/// A member that joins late reports a copy that nobody knew of, and the others are asked only then.
+/// Whether executors may still report further copies. The wait restarts when a member joins late,
+/// because it may report a copy that was unknown, and only then are the other executors asked.
 fn may_get_more_reports(draft: &Draft<'_>) -> bool {
     let slots = draft.state.slots().values();
     let steady =

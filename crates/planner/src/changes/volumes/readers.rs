@@ -1,7 +1,9 @@
-//! Reader tasks: executors that report and export what is on an idle volume, and never start etcd on it.
+//! Reader tasks: executors that report and export the data on a volume without a member, and never
+//! start etcd on it.
 //!
-//! A reader uses the volume's own reservation. It is not in the state, since nothing depends on it: after a restart of
-//! the scheduler it is killed like any stray task, and another one is launched if it is still needed.
+//! A reader uses the volume's own reservation. Readers are not in the persisted state, since
+//! nothing depends on them: a restarted scheduler kills them like any stray task, and launches new
+//! ones where they are still needed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +26,7 @@ use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
 use crate::model::state::{Failures, Holds, Placement, Volume, VolumeFault};
 use crate::turn::draft::Draft;
 
-/// A reader has nothing to finish, so it needs no time to stop.
+/// The kill grace period of a reader task. It is short because a reader has no work to finish.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
 /// The volumes that need a reader now.
@@ -32,7 +34,8 @@ fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
     let are_all_wanted = idle::need_readers(model);
     let is_wanted = |(_, volume): &(SlotName, &Volume)| {
         let is_compared = model.state.compared_slot_with(volume.id()).is_some();
-        // Until an adoption has chosen, the reader also reports the WAL and the free space for a reseed or a restore.
+        // Keep a reader on the volume until the adoption has chosen its data, because the reader
+        // also reports the WAL position and the free space that a reseed or restore needs.
         is_compared
             || volume.contents().is_being_saved()
             || are_all_wanted && !model.inventory.has_read(volume.id())
@@ -40,7 +43,8 @@ fn wanted(model: &Model) -> Vec<(SlotName, &Volume)> {
     idle::volumes(&model.state).filter(is_wanted).collect()
 }
 
-/// The wanted volumes without a task, unless their readers back off.
+/// Returns the volumes that need a reader and have no reader task, except those in backoff after a
+/// failure.
 fn due(model: &Model) -> Vec<(SlotName, &Volume)> {
     let mut volumes = wanted(model);
     volumes.retain(|(_, volume)| {
@@ -52,18 +56,20 @@ fn due(model: &Model) -> Vec<(SlotName, &Volume)> {
     volumes
 }
 
-/// Whether a reader waits for the offer of its volume.
+/// Whether a reader task is waiting for Mesos to offer its volume.
 pub(crate) fn wants_offers(draft: &Draft<'_>) -> bool {
     !due(draft.model).is_empty()
 }
 
-/// Launches the readers whose volumes are offered, and repeats the requests to those that run.
+/// Launches the readers whose volumes are offered, and periodically resends the job request to each
+/// running reader.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     let model = draft.model;
     for (pod, volume) in due(model) {
         let placement = volume.placement();
         let is_idle = |(_, idle): (SlotName, &Volume)| idle.placement() == placement;
-        // This pass may have given the volume to a member.
+        // Skip the volume if this planner pass has just given it to a member, or an offer is
+        // already being accepted for its pod.
         if !idle::volumes(&draft.state).any(is_idle)
             || draft.accepts.contains_key(&pod)
             || draft.accept_in_flight(pod)
@@ -107,7 +113,8 @@ fn has_all(offer: &Offer, placement: &Placement) -> bool {
             .is_some_and(|reserved| reserved.resources.covers(&placement.amounts()))
 }
 
-/// A paused launch without an identity. Even an executor that knows no readers starts no etcd with it.
+/// Builds the launch of a reader task. The launch is paused and has no member identity, so even an
+/// executor version that does not support readers will not start etcd.
 fn launch_order(
     draft: &mut Draft<'_>,
     pod: SlotName,
@@ -163,7 +170,7 @@ fn launch_order(
     }
 }
 
-/// Notes the launches of readers, and the requests to them.
+/// Records that a reader was launched, or that a job request was sent to a reader.
 pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
     let (now, readers) = (model.clock, &mut model.inventory.readers);
     if let Some(order) = effect.reader_launch() {
@@ -190,7 +197,8 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
             {
                 task.asked_at = Some(now);
                 if request.export.is_some() {
-                    // The export sets the data aside and changes it, so no member may start on it again.
+                    // The export sets the volume's data aside and modifies it, so no member may
+                    // start from that data again.
                     reader.in_place = None;
                 }
                 break;
@@ -199,7 +207,7 @@ pub(crate) fn record_issued(model: &mut Model, effect: &Effect) {
     }
 }
 
-/// Takes in the status of a reader's task, and returns whether it is one.
+/// Records a task status if it belongs to a reader task, and returns whether it does.
 pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
     let Some(volume) = find(model, |task| task.task_id == status.task_id) else {
         return false;
@@ -229,14 +237,15 @@ pub(crate) fn record_status(model: &mut Model, status: &TaskStatus) -> bool {
             {
                 model.state.set_volume_fault(slot, Some(fault));
             }
-            // A task that returns is then a stray one.
+            // Forget the task. If it was only unreachable and comes back, it is killed as a stray
+            // task.
             forget_task(model, &volume, Some(&status.words));
         }
     }
     true
 }
 
-/// The volume whose reader has this task.
+/// Returns the volume whose reader task matches `is_task`.
 fn find(model: &Model, is_task: impl Fn(&ReaderTask) -> bool) -> Option<ReservationId> {
     let mut readers = model.inventory.readers.iter();
     let (volume, _) =
@@ -244,7 +253,8 @@ fn find(model: &Model, is_task: impl Fn(&ReaderTask) -> bool) -> Option<Reservat
     Some(volume.clone())
 }
 
-/// The slot on whose volume this reader runs for an adoption.
+/// Returns the slot whose volume this reader task examines for an adoption, or `None` if it is not
+/// such a reader.
 pub(crate) fn slot_of(
     model: &Model,
     pod: SlotName,
@@ -285,7 +295,8 @@ fn stop(model: &mut Model, volume: &ReservationId, failure: Option<&str>) {
     }
 }
 
-/// `pod restart` has the volume of a slot that an adoption holds back read again at once.
+/// Stops the reader on a slot's volume and forgets its results, so that the volume is read again at
+/// once. This implements `pod restart` for a slot that an adoption keeps from starting.
 pub(crate) fn read_again(model: &mut Model, slot: SlotName) {
     if let Some(volume) = model.state.reservation_of(slot).cloned() {
         stop(model, &volume, None);
@@ -293,7 +304,8 @@ pub(crate) fn read_again(model: &mut Model, slot: SlotName) {
     }
 }
 
-/// The member that an executor without an identity has found in its volume's guard file.
+/// Returns the member and cluster that a reader's executor has found in the guard file of its
+/// volume.
 fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
     match *phase {
         Phase::Holds {
@@ -314,7 +326,7 @@ fn member_in_place(phase: &Phase) -> Option<(MemberId, Holds)> {
     }
 }
 
-/// Takes in what a reader reports of its volume.
+/// Records a reader's report of the data on its volume.
 pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     let sender = find(model, |task| {
         task.is_running && (task.pod, task.generation) == (report.pod, report.generation)
@@ -331,10 +343,11 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
             .state
             .set_volume_fault(slot, is_missing.then_some(VolumeFault::Missing));
         if is_missing {
-            // The disk may only be unmounted, and the next reader looks again.
+            // The disk may only be unmounted, so stop this reader and let the next one check again.
             return stop(model, &volume, Some("the volume has no data"));
         }
-        // The slot's member may yet start on the data in place.
+        // Leave the live data directory out of the recorded copies, because the slot's member may
+        // still start from it.
         kept.pop_if(|copy| {
             in_place.is_some_and(|(member, holds)| {
                 (copy.owner.cluster_id, copy.owner.member_id)
@@ -346,7 +359,8 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
         && slot.is_none()
         && model.state.cluster().is_unknown()
     {
-        // An export sets the guard file aside, and only its time may show that this cluster is the newest.
+        // Persist the guard file's contents, because an export sets that file aside, and its start
+        // time may be the only evidence that this cluster is the newest.
         model
             .state
             .change_volume(&volume, |row| row.placement_mut().notes.holds = Some(holds));
@@ -362,7 +376,8 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     }
 }
 
-/// Ends the readers that are done or silent, and forgets what a member may have changed since it was read.
+/// Stops the readers that are no longer needed or do not respond, and forgets the listings of
+/// volumes that a member may have changed since they were read.
 pub(crate) fn record_pass(model: &mut Model) {
     if model.inventory.readers.is_empty() && wanted(model).is_empty() {
         return;

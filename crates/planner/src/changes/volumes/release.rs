@@ -1,4 +1,5 @@
-//! `plan resume decommission`: an operator releases retained volumes.
+//! `plan resume decommission`: an operator releases retained volumes. What happens to a volume
+//! depends on its data and on the form of the command:
 //!
 //! | The volume | Whole plan | With its pod's name | With `--discard-unsaved` |
 //! |---|---|---|---|
@@ -17,32 +18,29 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::state::{DataCopy, Decision, Volume};
 
-/// Why no retained volume of a pod is released.
+/// Why a request to release a pod's retained volumes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReleaseError {
-    /// The pod has no volume that waits for an operator.
+    /// The pod has no retained volume that an operator could release.
     #[error("{0} has no retained volume to release. `status` lists those that exist")]
     NoVolume(SlotName),
-    /// The volume has to be saved first, and no task can be launched on it.
+    /// The volume has to be saved before its deletion, but its agent is missing, so no task can
+    /// read it.
     #[error(
         "the volume of {pod} may have the only copy of a write, and cannot be saved because Mesos does not list agent \
          {host}. Bring the agent back first. Only if that data is not needed, run {discard}",
         discard = Action::DiscardVolumes { pod: Pod(*pod) }
     )]
-    AgentAway {
-        /// The pod that has left the volume.
-        pod: SlotName,
-        /// The volume's agent.
-        host: Hostname,
-    },
+    AgentAway { pod: SlotName, host: Hostname },
 }
 
 /// What a release without `--discard-unsaved` does with one volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// A save has succeeded or is in progress, and the volume is deleted on the strength of it.
+    /// Saving the volume has succeeded or is in progress, and the volume is deleted once its
+    /// backups exist.
     DeleteWithBackup,
-    /// The release guard deletes it while the voters have a quorum.
+    /// The volume is deleted without a backup, but only while the current voters have a quorum.
     DeleteWithQuorum,
     SaveThenDelete,
     /// The volume is kept: it has to be saved first, and Mesos does not list its agent.
@@ -62,7 +60,7 @@ fn outcome(model: &Model, former: &Volume, is_named: bool) -> Outcome {
     }
 }
 
-/// The volumes that an operator's command releases if it names their pod.
+/// Returns the retained volumes that an operator can release by naming their pod.
 pub(crate) fn releasable(model: &Model) -> impl Iterator<Item = &Volume> {
     let state = &model.state;
     let others = state.left_volumes().iter().filter(|volume| {
@@ -75,9 +73,11 @@ pub(crate) fn releasable(model: &Model) -> impl Iterator<Item = &Volume> {
     state.kept_for_operator().chain(others)
 }
 
-/// The volumes that wait for an operator to resume this part of a plan.
+/// Returns the volumes that are released if an operator resumes this part of the `decommission`
+/// plan.
 pub(crate) fn selected<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume> {
-    // Whoever resumes the whole plan after a scale-in may not know of the others.
+    // Resuming the whole plan releases only the routine volumes of a scale-in. The operator may not
+    // know about unsaved or unwritable volumes, so their pod has to be named.
     let is_routine = |volume: &Volume| {
         volume.awaits_operator()
             && !save::has_unsaved_data(model, volume)
@@ -89,17 +89,19 @@ pub(crate) fn selected<'m>(model: &'m Model, part: &PlanPart) -> Vec<&'m Volume>
         .collect()
 }
 
-/// Whether the resumption of this part would keep a volume, because that cannot be saved.
+/// Whether resuming this part of the plan would keep at least one volume because it cannot be
+/// saved.
 pub(crate) fn keeps_any(model: &Model, part: &PlanPart) -> bool {
     let mut volumes = selected(model, part).into_iter();
     volumes.any(|former| outcome(model, former, part.phase.is_some()) == Outcome::Stay)
 }
 
-/// What an operator should know about the volumes that the resumption of this part releases.
+/// Checks a request to resume this part of the plan, and returns any remarks for the operator about
+/// the volumes that it releases.
 ///
 /// # Errors
 ///
-/// If it selects volumes, and can release none of them.
+/// Fails if the request selects volumes and none of them can be released.
 pub(crate) fn validate(
     model: &Model,
     part: &PlanPart,
@@ -164,7 +166,8 @@ fn sentence(former: &Volume, predicate: &str) -> String {
     format!("The volume of {pod} on {host} {predicate}.")
 }
 
-/// Releases the volumes of a part of the plan, without giving up a write.
+/// Releases the volumes that this part of the plan selects, in a way that loses no acknowledged
+/// write.
 pub(crate) fn release(model: &mut Model, part: &PlanPart) {
     let outcomes: Vec<(ReservationId, Outcome)> = selected(model, part)
         .into_iter()
@@ -188,7 +191,8 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
     }
 }
 
-/// Has a volume deleted whatever the voters have. One that is saved, or being saved, is deleted only with its backups.
+/// Marks a volume for deletion, even if the current voters lack its writes. A volume that is saved
+/// or being saved is deleted only if its backups still exist at that time.
 fn delete(model: &mut Model, id: &ReservationId) {
     let decision = match model.state.volume(id).map(|volume| state(model, volume)) {
         Some(state) if state.is_in_progress() || state.has_succeeded() => {
@@ -205,11 +209,12 @@ pub(crate) fn of_pod(model: &Model, pod: SlotName) -> impl Iterator<Item = &Volu
     releasable(model).filter(move |former| former.pod().slot() == pod)
 }
 
-/// What an operator should know about the volumes that `--discard-unsaved` deletes.
+/// Checks a request with `--discard-unsaved`, and returns any remarks for the operator about the
+/// volumes that it deletes.
 ///
 /// # Errors
 ///
-/// If the pod has none.
+/// Fails if the pod has no retained volume to release.
 pub(crate) fn validate_discard(
     model: &Model,
     pod: SlotName,
@@ -234,7 +239,8 @@ pub(crate) fn validate_discard(
     Ok((!remarks.is_empty()).then(|| remarks.join(" ")))
 }
 
-/// Has a pod's retained volumes deleted, also those that may have the only copy of a write.
+/// Marks a pod's retained volumes for deletion, including those that may have the only copy of a
+/// write.
 pub(crate) fn discard(model: &mut Model, pod: SlotName) {
     let volumes: Vec<ReservationId> = of_pod(model, pod)
         .map(|former| former.id().clone())

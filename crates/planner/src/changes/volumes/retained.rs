@@ -1,4 +1,5 @@
-//! What each former volume waits for, and which commands an operator has for it.
+//! Describes retained volumes for operators: what each volume waits for, and which commands apply
+//! to it.
 
 use etcd_launch::SlotName;
 
@@ -11,7 +12,7 @@ use crate::waiting::{
     ReleaseChoice, RetainedState, RetainedVolume, SaveChoice, SaveResult,
 };
 
-/// The volumes that only an operator releases.
+/// Describes the retained volumes that are kept until an operator releases them.
 pub(crate) fn awaiting_operator(model: &Model) -> impl Iterator<Item = RetainedVolume> {
     let kept = model.state.kept_for_operator();
     kept.map(|volume| {
@@ -19,7 +20,8 @@ pub(crate) fn awaiting_operator(model: &Model) -> impl Iterator<Item = RetainedV
     })
 }
 
-/// Describes a volume whose `backup create --retained` runs or has failed.
+/// Describes a volume whose `backup create --retained` is running or has failed. Returns `None` for
+/// any other volume.
 pub(crate) fn unfinished_save(model: &Model, volume: &Volume) -> Option<RetainedVolume> {
     let state = save::state(model, volume);
     let Some(failure) = state.failure() else {
@@ -34,7 +36,7 @@ pub(crate) fn unfinished_save(model: &Model, volume: &Volume) -> Option<Retained
     })
 }
 
-/// Returns `None` unless a save of the volume has succeeded.
+/// Returns the result of saving the volume as backups, or `None` unless that has succeeded.
 pub(crate) fn save_result(model: &Model, volume: &Volume) -> Option<SaveResult> {
     match save::state(model, volume) {
         VolumeState::Empty => Some(SaveResult::Empty),

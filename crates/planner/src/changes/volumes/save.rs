@@ -1,7 +1,8 @@
-//! `backup create --retained`: an operator has the volumes that a pod has left saved as backups.
+//! `backup create --retained`: saves the volumes that a pod has left as backups.
 //!
-//! The request is in the volume's row, so the next scheduler continues it. A reader lists the copies, and the
-//! [exporter](super::export) saves each one. [`VolumeState`] is how far that is, as the row and the catalog show it.
+//! The request is persisted in the table of volumes, so it survives a scheduler restart. A reader
+//! task lists the copies of the data on the volume, and the [exporter](super::export) saves each
+//! copy. [`VolumeState`] is the progress, derived from the table of volumes and the backup catalog.
 
 use etcd_launch::SlotName;
 use etcd_launch::volume_jobs::JobState;
@@ -15,27 +16,29 @@ use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{Custody, DataCopy, Failures, Listing, Volume, VolumeBackup};
 use crate::places::release_guard::{self, Hold, Voters};
 
-/// Why the retained volumes of a pod are not saved.
+/// Why a request to save a pod's retained volumes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaveError {
-    /// The pod has left no volume behind.
+    /// The pod has no retained volume.
     #[error("{0} has no retained volume. `status` lists those that exist")]
     NoVolume(SlotName),
-    /// All its retained volumes are in backups.
+    /// All retained volumes of the pod already have backups.
     #[error("the retained data of {0} is saved already. See `backup list`")]
     AlreadySaved(SlotName),
-    /// No task can be launched on the volume.
+    /// The volume's agent is missing, so no task can be launched to read the volume.
     #[error(
         "Mesos does not list agent {0}, which has the volume. Bring the agent back first"
     )]
     AgentAway(Hostname),
-    /// A member may be about to get the volume, and an export would slow the restore.
+    /// A restore is in progress. It may be about to give the volume to a member, and an export
+    /// would slow it down.
     #[error("a restore is in progress. Try again when `plan watch restore` has ended")]
     Restoring,
-    /// The volumes are about to be deleted.
+    /// The service is being uninstalled, so the volumes are about to be deleted.
     #[error("the service is being uninstalled")]
     Uninstalling,
-    /// After an export, no member can start on the data.
+    /// An adoption may still start a member from this volume, which an export would make
+    /// impossible.
     #[error(
         "the scheduler has lost its state, and may still start a member on the volume on {0}, which an export would \
          prevent. Follow the next step of `status` first"
@@ -43,22 +46,25 @@ pub enum SaveError {
     MayStillStart(Hostname),
 }
 
-/// How far the save of a volume is.
+/// The progress of saving a retained volume as backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VolumeState {
-    /// No save was requested.
+    /// No operator has asked to save the volume.
     Unread,
     /// A reader task has yet to list the contents.
     Reading,
     /// A reader has found no data that a client could have written.
     Empty,
-    /// Its copies are exported one after the other, or their backups have yet to be found in the catalog.
+    /// The volume's copies are being exported one at a time, or their backups have not appeared in
+    /// the catalog yet.
     Saving,
-    /// The catalog can restore these backups now, one for each copy.
+    /// The volume is saved in these backups, one for each copy, and the catalog lists them as
+    /// restorable.
     Saved(Vec<VolumeBackup>),
-    /// Why it could not be read or exported.
+    /// The volume could not be read or exported, for this reason.
     Failed(String),
-    /// Why one of its backups cannot be restored. It is saved again once they all can.
+    /// One of the volume's backups cannot be restored, for this reason. The state returns to
+    /// `Saved` once all its backups are restorable.
     BackupLost(String),
     /// The volume is being deleted, or will be without a backup.
     Released,
@@ -71,17 +77,19 @@ impl VolumeState {
         matches!(self, VolumeState::Reading | VolumeState::Saving)
     }
 
-    /// Whether a save has ended with all data in backups, or has found none.
+    /// Whether saving has ended with all of the volume's data in backups, or has found no data.
     pub(crate) fn has_succeeded(&self) -> bool {
         matches!(self, VolumeState::Empty | VolumeState::Saved(_))
     }
 
-    /// Whether the volume may have data that is in no backup, and still counts.
+    /// Whether the volume may have data that is in no backup, and has not been released for
+    /// deletion.
     pub(crate) fn is_unsaved(&self) -> bool {
         !self.has_succeeded() && *self != VolumeState::Released
     }
 
-    /// Why a save that was requested has left the volume unsaved.
+    /// Returns why the volume is unsaved although an operator asked to save it, or `None` if
+    /// nothing has failed.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         match self {
@@ -91,13 +99,14 @@ impl VolumeState {
     }
 }
 
-/// The state of a volume that its pod has left.
+/// Returns the progress of saving a volume that its pod has left.
 pub(crate) fn state(model: &Model, volume: &Volume) -> VolumeState {
     let contents = volume.contents();
     match &contents.listing {
         Listing::Requested => VolumeState::Reading,
         Listing::Listed(_) if contents.is_being_saved() => VolumeState::Saving,
-        // It cannot be read or kept any more, whatever happens to its backup.
+        // The volume has been destroyed, so it can no longer be read or kept, whatever happens to
+        // its backups.
         Listing::Listed(_) if model.inventory.destroyed.contains(volume.id()) => {
             VolumeState::Released
         }
@@ -145,7 +154,8 @@ fn lost_backup(model: &Model, volume: &Volume) -> Option<String> {
     })
 }
 
-/// Whether the volume may have data that is neither its former members' nor in a usable backup.
+/// Whether the volume may have data that did not belong to its former members and that is not in a
+/// usable backup.
 pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
     volume.has_unsaved_data()
         || volume
@@ -155,12 +165,13 @@ pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
             .any(|copy| lacks_successor(model, copy))
 }
 
-/// Whether the backup or the cluster that had the writes of a copy is gone.
+/// Whether the backup or the newer cluster that had this copy's writes is gone.
 pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
     custody_hold(model, copy) == Some(Hold::SuccessorLost)
 }
 
-/// Whether the backup or the cluster that had the writes of a copy is gone, or cannot be confirmed now.
+/// Whether the backup or the newer cluster that had this copy's writes is gone, or its existence
+/// cannot be confirmed now.
 pub(crate) fn lacks_successor(model: &Model, copy: &DataCopy) -> bool {
     matches!(
         custody_hold(model, copy),
@@ -185,11 +196,11 @@ pub(crate) fn may_have_only_copy(model: &Model, volume: &Volume) -> bool {
     has_unsaved_data(model, volume) || !have_voters_its_writes(model, volume)
 }
 
-/// Has the retained volumes of a pod saved, and returns their hosts.
+/// Requests that the pod's retained volumes be saved as backups, and returns their hosts.
 ///
 /// # Errors
 ///
-/// Why none of them is. Nothing changes then.
+/// Fails, without changing anything, if none of the volumes can be saved.
 pub fn request(model: &mut Model, pod: SlotName) -> Result<Vec<Hostname>, SaveError> {
     let volumes = validate(model, pod)?.into_iter();
     let (ids, hosts): (Vec<_>, Vec<_>) = volumes
@@ -214,7 +225,7 @@ pub(super) fn begin(model: &mut Model, id: &ReservationId) {
     (reader.wanted_since, reader.failures) = (model.clock, Failures::default());
 }
 
-/// The volumes of a pod that can be saved now.
+/// Returns the pod's retained volumes that can be saved now, or why there are none.
 pub(crate) fn validate(model: &Model, pod: SlotName) -> Result<Vec<&Volume>, SaveError> {
     let persisted = &model.state;
     if persisted.uninstall().is_some() {
@@ -254,7 +265,7 @@ pub(crate) fn is_agent_listed(model: &Model, volume: &Volume) -> bool {
     !quorum_loss::is_agent_lost(model, &volume.placement().agent_id)
 }
 
-/// Whether `backup create --retained` would save this volume, which is not known to be saved or empty.
+/// Whether this volume is unsaved and `backup create --retained` would accept it now.
 pub(crate) fn can_be_saved(model: &Model, id: &ReservationId) -> bool {
     model.state.volume(id).is_some_and(|volume| {
         let accepted = validate(model, volume.pod().slot()).unwrap_or_default();
@@ -262,7 +273,8 @@ pub(crate) fn can_be_saved(model: &Model, id: &ReservationId) -> bool {
     })
 }
 
-/// Ends the saves that cannot get a reader, and forgets what was observed of rows that have changed.
+/// Fails the save requests for which no reader task can be launched, and drops observations about
+/// volumes and backups that the table of volumes no longer refers to.
 pub(crate) fn record_pass(model: &mut Model) {
     let left = model.state.left_volumes().iter();
     let being_saved = left.filter(|volume| volume.contents().is_being_saved());
@@ -282,7 +294,8 @@ pub(crate) fn record_pass(model: &mut Model) {
         .retain_checks(|id| state.backups_of_copies().any(|named| named == id));
 }
 
-/// Why further attempts to get a reader need an operator first.
+/// Returns why the scheduler gives up launching a reader on this volume until an operator asks
+/// again, or `None` if it keeps trying.
 fn reader_failure(model: &Model, volume: &Volume) -> Option<String> {
     if !is_agent_listed(model, volume) {
         return Some("Mesos has lost its agent".to_owned());
@@ -302,7 +315,8 @@ fn reader_failure(model: &Model, volume: &Volume) -> Option<String> {
     None
 }
 
-/// What the save of a volume waits for. `None` if none is in progress.
+/// Describes the current step of saving a volume, for operators. Returns `None` if the volume is
+/// not being saved.
 pub(crate) fn progress(model: &Model, volume: &Volume) -> Option<String> {
     if !state(model, volume).is_in_progress() {
         return None;

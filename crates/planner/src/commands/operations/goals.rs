@@ -19,28 +19,30 @@ use crate::model::state::OperationResult::{self, Failed, PlanFailed, Succeeded};
 use crate::model::state::{Goal, Operation, PodGoal, Slot};
 use crate::waiting::WaitingReason;
 
-/// Marathon stops a scheduler within seconds of an update, so after this long none has been sent.
+/// An announced update fails if the scheduler has not been restarted after this long. Marathon
+/// restarts a scheduler within seconds of an update, so the update was evidently never sent to
+/// Marathon.
 const ANNOUNCEMENT_EXPIRES_AFTER: Duration = Duration::from_secs(300);
 
-/// How far an operation is that still runs.
+/// The progress of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// What kind of wait it is in.
     pub stage: Stage,
-    /// The plan that shows its steps.
+    /// The plan that shows the operation's steps, if there is one.
     pub plan: Option<PlanName>,
-    /// What it waits for, if the plan does not say so.
+    /// What the operation waits for, if its plan does not show that.
     pub reason: Option<String>,
 }
 
-/// The waits that a client treats differently.
+/// The stages of a running operation that API clients need to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The scheduler is at work, or waits as the plan says.
+    /// The scheduler is working on the operation, or waits for something that the plan shows.
     Working,
     /// A restore has stopped no member yet.
     Preparing,
-    /// A switch of TLS or a rotation of the CA has paused until an operator says that the clients are ready.
+    /// A TLS switch or a CA rotation is paused until an operator confirms that the clients are
+    /// ready.
     AwaitingClients,
     /// The options are accepted, and the cluster has not formed yet.
     Deploying,
@@ -48,13 +50,15 @@ pub enum Stage {
     AwaitingQuorum,
 }
 
-/// The result, or the progress.
+/// `Break` with the result of an operation that has ended, or `Continue` with the progress of a
+/// running operation.
 type Evaluation = ControlFlow<OperationResult, Progress>;
 
 /// The progress of an operation that has no stored result yet.
 pub fn progress(model: &Model, operation: &Operation) -> Progress {
     let evaluation = evaluate(&assess(model), operation);
-    // Its result is about to be stored. Until then, nobody may conclude that a restore has stopped the members.
+    // This stage is the fallback for an operation whose result is about to be persisted. A restore
+    // reports `Preparing` until then, so that no client concludes that the members were stopped.
     let stage = match operation.goal {
         Goal::Restore { .. } => Stage::Preparing,
         _ => Stage::Working,
@@ -135,7 +139,9 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
     }
 }
 
-/// Only the scheduler that DC/OS is about to replace evaluates this, since its successor's start ends the wait.
+/// Evaluates an update that was announced but has not reached the scheduler yet, and fails it after
+/// a timeout. Only the scheduler that DC/OS is about to replace runs this, because the start of the
+/// new scheduler ends the wait.
 fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     let since = operation
         .started_at
@@ -150,7 +156,8 @@ fn of_announcement(model: &Assessment<'_>, operation: &Operation) -> Evaluation 
     })
 }
 
-/// The faults of pods on other hosts are none of this operation's business.
+/// Evaluates the operation of declaring a host gone. It succeeds once that host's pods serve
+/// elsewhere, regardless of faults of pods on other hosts.
 fn of_gone_host(
     model: &Assessment<'_>,
     host: &Hostname,
@@ -167,7 +174,7 @@ fn of_gone_host(
     if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
         return Break(Failed(step.cause_and_remedy().0));
     }
-    // `agents::note_returned` has taken the operator's word back.
+    // The host has come back, and `agents::note_returned` has cleared the mark that it is gone.
     if let Some(pod) = still_there.iter().find(|pod| {
         pods.contains(pod)
             && progress::is_at_rest(model, **pod)
@@ -192,7 +199,7 @@ fn of_pod(
     goal: &PodGoal,
 ) -> Evaluation {
     let Some(slot) = model.state.slots().get(pod) else {
-        // A restore creates the slots anew.
+        // A pod of the target can lack a slot temporarily, because a restore recreates the slots.
         return if model.target.wants(pod.current()) && !pod.is_leaving() {
             follows(PlanName::Recovery)
         } else {
@@ -201,7 +208,8 @@ fn of_pod(
     };
     let serves = model.status(pod).is_serving();
     let is_at_rest = !slot.is_to_be_replaced() && !model.state.slots().has(pod.leaving());
-    // A paused member may have become the leaving one of its pod.
+    // Check both slots of the pod, because a replacement may have moved the paused member to the
+    // pod's `-leaving` slot.
     let mut of_pod = model
         .state
         .slots()
@@ -331,7 +339,9 @@ fn failed_replacement(
     })
 }
 
-/// The scheduler takes another agent if the chosen one loses its capacity after the old member has left.
+/// Returns a failure message if the new member is not on the host that the operator chose. The
+/// scheduler uses another agent if the chosen agent loses its capacity after the old member has
+/// left.
 fn other_host(slot: &Slot, chosen: Option<&Hostname>) -> Option<String> {
     let (pod, chosen, actual) = (slot.name(), chosen?, slot.hostname()?);
     (actual != *chosen).then(|| {
@@ -371,7 +381,8 @@ fn of_retained_volumes(model: &Assessment<'_>, pod: SlotName) -> Evaluation {
     }
 }
 
-/// Ends with the procedure's errors, if it has given up.
+/// Continues with whether the plan has work left, or breaks with a failed result if the plan has
+/// errors.
 fn has_work(
     model: &Assessment<'_>,
     plan: PlanName,
@@ -393,7 +404,8 @@ fn fail_if_left_undone(
     }
 }
 
-/// The progress of a procedure that has work left, which may wait for the clients.
+/// Returns the progress of a plan that has work left. The stage is `AwaitingClients` if the plan is
+/// paused until the clients are ready.
 fn at_work(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     match changes::of(plan).awaits(model, &model.state) {
         Some(
@@ -407,7 +419,8 @@ fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     if has_work(model, plan)? {
         return at_work(model, plan);
     }
-    // A member that is about to leave is spared its restart, and stays if its departure is taken back.
+    // A rolling restart skips a member that is about to leave. Wait until it has left, because it
+    // would stay without a restart if its removal were cancelled.
     if plan == PlanName::RollingRestart
         && let Some(departure) = plan_of_departure(model)
     {
@@ -417,7 +430,8 @@ fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     Break(Succeeded)
 }
 
-/// A round is also complete if its members have left it, as all do in a restore.
+/// Evaluates a defragmentation. Its plan also counts as complete if the members have left the
+/// cluster, as all do in a restore, so the operation fails in that case.
 fn of_defragmentation(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
     let (cluster, round) = (
         model.state.cluster(),
@@ -439,7 +453,8 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
         .restore()
         .filter(|restore| restore.number == number)
     else {
-        // If a backup is rejected, the restore that it has overtaken continues, and has the cause.
+        // If this restore's backup was rejected, the earlier restore that it was to replace
+        // continues, and holds the error message.
         let overtaken = model
             .state
             .restore()
@@ -477,7 +492,8 @@ fn of_rollback(model: &Assessment<'_>) -> Evaluation {
     }
 }
 
-/// The rollout goes through up to three plans.
+/// Evaluates an update, which goes through up to three plans: `update`, `switch-tls` and
+/// `decommission`.
 fn of_update(model: &Assessment<'_>) -> Evaluation {
     for plan in [PlanName::Update, PlanName::SwitchTls] {
         if has_work(model, plan)? {
@@ -491,7 +507,7 @@ fn of_update(model: &Assessment<'_>) -> Evaluation {
     once_members_serve(model)
 }
 
-/// The plan that has yet to remove a member.
+/// Returns the plan that still has to remove a member, or `None` if no member is leaving.
 fn plan_of_departure(model: &Assessment<'_>) -> Option<PlanName> {
     if model.state.slots().names().any(SlotName::is_leaving) {
         Some(PlanName::Update)
@@ -502,7 +518,8 @@ fn plan_of_departure(model: &Assessment<'_>) -> Option<PlanName> {
     }
 }
 
-/// A member that is paused or has a fault, such as a host that is off, may never serve, and is not waited for.
+/// Succeeds once the cluster has formed and its voters serve. Members that are paused or have a
+/// fault, such as a host that is off, are not waited for, because they may never serve.
 fn once_members_serve(model: &Assessment<'_>) -> Evaluation {
     let slots = model.state.slots();
     let cluster = model.state.cluster();

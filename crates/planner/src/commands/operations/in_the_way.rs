@@ -1,4 +1,5 @@
-//! Finds the operation that a refusal or a wait is due to, so that an operator knows whom to ask.
+//! Finds the running operation that causes a command to be refused or a pod to wait, so that an
+//! operator knows whom to ask.
 
 use std::fmt;
 
@@ -19,7 +20,8 @@ use crate::waiting::{Cause, WaitingReason};
 pub struct RunningRestore {
     /// The backup or the member's data that is restored.
     pub what: String,
-    /// Its operation and that operation's author. A restore that an option has started has none.
+    /// The ID and the author of the restore's operation. `None` for a restore that was started by
+    /// an option instead of a command.
     pub operation: Option<(OperationId, String)>,
 }
 
@@ -58,8 +60,9 @@ fn defragmentation(state: &PersistedState) -> Option<&Operation> {
         .find(|operation| operation.goal == Goal::Plan(PlanName::Maintenance))
 }
 
-/// An operation that a stop of all members would interrupt. An update that was accepted during an earlier stop has not
-/// begun while the members start, and must not keep an operator from stopping them again.
+/// Returns a running operation that stopping the cluster would interrupt. An update that was
+/// accepted while the cluster was stopped does not count: it has not begun while the members start,
+/// and must not keep an operator from stopping them again.
 pub(crate) fn of_shutdown(state: &PersistedState) -> Option<&Operation> {
     let is_down = state.cluster().shutdown().is_some();
     state.operations().running().find(|operation| {
@@ -97,7 +100,8 @@ fn of_pod(state: &PersistedState, pod: SlotName) -> impl Iterator<Item = &Operat
         })
 }
 
-/// The operation that is changing this pod's member. The scheduler's own repairs have none.
+/// Returns the operation that is changing this pod's member. Returns `None` for the scheduler's
+/// automatic repairs, which have no operation.
 pub(crate) fn changing<'m>(
     model: &'m Assessment<'_>,
     pod: SlotName,
@@ -143,7 +147,8 @@ pub(crate) fn of_cause<'m>(
     changing(model, cause.awaited_pod()?)
 }
 
-/// The operation that this pod waits for, unless the pod's own step is part of it.
+/// Returns the operation that this pod waits for, or `None` if the pod's own pending change belongs
+/// to that same operation.
 pub(crate) fn of_wait<'m>(
     model: &'m Assessment<'_>,
     pod: SlotName,
@@ -168,7 +173,8 @@ pub(crate) fn of_wait<'m>(
         }
         _ => return None,
     };
-    // A pod that no operation names waits in a rollout, in a defragmentation, or for a repair.
+    // Find the operation that the pod's own change belongs to. If no operation names the pod, the
+    // change is part of a rollout or a defragmentation, or is an automatic repair.
     let own = of_pod(state, pod)
         .next()
         .or_else(|| match defragmentation(state) {

@@ -1,4 +1,5 @@
-//! What a command would mean for the operations that run, and they for it. Every preview says this.
+//! Predicts how a new command and the running operations would affect each other. The preview of
+//! every command includes this.
 
 use std::fmt;
 
@@ -14,60 +15,60 @@ use crate::model::plan_command::PlanVerb;
 use crate::model::state::{Goal, Operation, OperationResult, PersistedState, PodGoal};
 use crate::model::target::Target;
 
-/// A running operation, as a new command meets it.
+/// A running operation, and how it interacts with a new command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlap<'s> {
-    /// The operation.
     pub running: &'s Operation,
-    /// What becomes of the two.
     pub relation: Relation,
 }
 
-/// What becomes of a running operation and a new one.
+/// How a running operation and a new operation affect each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// The running one is cancelled.
+    /// The new operation cancels the running operation.
     Cancelled,
-    /// The running one is superseded.
+    /// The new operation supersedes the running operation.
     Superseded,
-    /// The running one fails unless it has finished before the new one gets in its way.
+    /// The running operation fails unless it finishes before the new operation interferes with it.
     MayFail(Setback),
-    /// The new one fails if the running one gets in its way.
+    /// The new operation fails if the running operation interferes with it.
     MayPrevent(Setback),
-    /// Either may fail, depending on which comes first. The first setback is that of the running one.
+    /// Either operation may fail, depending on timing. The first field is how the running operation
+    /// would fail, and the second how the new one would.
     Conflicts(Setback, Setback),
-    /// The new one changes no member until the running one has changed all of its own.
+    /// The new operation changes no member until the running operation has finished its changes to
+    /// members.
     GoesFirst,
-    /// The running one waits until its plan is resumed.
+    /// The new command pauses the running operation until its plan is resumed.
     Paused,
-    /// Both are updates, and one rollout has the changes of both.
+    /// Both operations are updates, and are rolled out together.
     Merged,
-    /// Neither keeps the other from succeeding.
+    /// Both operations proceed, and neither keeps the other from succeeding.
     Continues,
 }
 
-/// What becomes of an operation if another one gets in its way.
+/// How an operation fails if another operation interferes with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setback {
-    /// A restart does not happen, since the pod gets a new member.
+    /// A restart does not happen, because the pod's member is replaced first.
     NewMember,
-    /// A restore ends before it has stopped a member.
+    /// A restore fails before it has stopped any member.
     NothingRestored,
-    /// A restore gives every pod a new member before the work is done.
+    /// The operation cannot finish, because a restore replaces all members first.
     ClusterRestored,
-    /// The pod leaves the service.
+    /// The pod that the operation is about leaves the service first.
     PodLeaves,
-    /// A drained host gets a member, or keeps a member or a volume.
+    /// A drain fails, because the host gets a new member or keeps a member or a volume.
     HostNeeded,
-    /// The members leave before their defragmentation.
+    /// A defragmentation fails, because the members leave the cluster before they are defragmented.
     NotDefragmented,
-    /// An operator skips steps of the plan.
+    /// The operation fails, because an operator skips steps of its plan.
     StepsSkipped,
-    /// A prefix restore loses its cluster.
+    /// A prefix restore fails, because the cluster that it writes to is stopped.
     KeysNotRestored,
 }
 
-/// It completes the sentence "The operation ...".
+/// Formats the setback as the phrase that completes the sentence "The operation ...".
 impl fmt::Display for Setback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -111,7 +112,8 @@ impl fmt::Display for Overlap<'_> {
     }
 }
 
-/// For a command that the validation has accepted. `target` is the current one.
+/// Returns the running operations that interact with a command, and how. The command must have
+/// passed validation. `target` is the target configuration before the command.
 pub fn overlaps<'s>(
     state: &'s PersistedState,
     target: &Target,
@@ -140,7 +142,8 @@ pub fn overlaps<'s>(
     state.operations().running().filter_map(overlap).collect()
 }
 
-/// For a command that holds up or skips the steps of a running operation.
+/// Returns how a `plan` command affects a running operation, if it pauses or skips that operation's
+/// steps.
 fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
     let Command::TellPlan { verb, part } = command else {
         return None;
@@ -159,10 +162,10 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
     }
 }
 
-/// What is known of the service once the command is accepted.
+/// The state of the service as it would be once the new command is accepted.
 struct Afterwards {
     model: Model,
-    /// Whether the defragmentation, running or new, is of one member.
+    /// Whether the running or newly requested defragmentation covers only one member.
     defragments_one: bool,
 }
 
@@ -185,7 +188,8 @@ impl Afterwards {
         }
     }
 
-    /// `None` if one of the two changes no member.
+    /// Returns how the running and the new operation affect each other, or `None` if they do not
+    /// interact, for example because one of them changes no member.
     fn relation(&self, running: &Goal, new: &Goal) -> Option<Relation> {
         if matches!(running, Goal::PrefixRestore { .. })
             && matches!(new, Goal::Restore { .. } | Goal::Uninstall)
@@ -199,7 +203,8 @@ impl Afterwards {
             (running, new),
             (Goal::Update(_) | Goal::Rollout(..), Goal::Rollout(..))
         ) {
-            // Both are about the same rollout.
+            // The new command only controls the rollout that is already running, so they do not
+            // conflict.
             return None;
         }
         if matches!(
@@ -208,7 +213,8 @@ impl Afterwards {
         ) {
             return Some(Relation::Merged);
         }
-        // A drain also lasts until its old volume is gone, for which nothing waits.
+        // A new defragmentation waits for other operations, but not for a whole drain: a drain
+        // lasts until the old volume is destroyed, and nothing waits for that.
         let is_yielded_to = *new == DEFRAGMENTATION
             && *running != DEFRAGMENTATION
             && !matches!(running, Goal::Drain(_));
@@ -223,7 +229,8 @@ impl Afterwards {
         )
     }
 
-    /// How the work for one goal can keep another from being reached.
+    /// Returns how working towards the goal `work` can keep `goal` from being reached, or `None` if
+    /// it cannot.
     fn endangers(&self, work: &Goal, goal: &Goal) -> Option<Setback> {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
@@ -241,7 +248,8 @@ impl Afterwards {
                 Goal::Drain(host) | Goal::GoneHost(host, ..),
                 Goal::Pod(pod, PodGoal::Restart { .. }),
             ) => (Setback::NewMember, pods_on(host).contains(pod)),
-            // A restore needs the same members and options from its check until it stops them, and then ends them all.
+            // A restore fails if the members or options change between its check and the stop. Once
+            // it stops the members, it replaces them all, which ends other work on them.
             (_, Goal::Restore { .. }) => (
                 Setback::NothingRestored,
                 is_update || replaces_a_member(work),
@@ -253,7 +261,8 @@ impl Afterwards {
                     || matches!(goal, Goal::Pod(_, PodGoal::Keep(_))),
             ),
             (_, Goal::Pod(pod, _)) => (Setback::PodLeaves, is_update && leaves(pod)),
-            // A new member may be placed on the host, and the volume of one that leaves the service stays there.
+            // An update can defeat a drain: a new member may be placed on the drained host, and a
+            // pod that is scaled in leaves its volume there.
             (_, Goal::Drain(host)) if is_update => (
                 Setback::HostNeeded,
                 self.moves_members()

@@ -11,7 +11,8 @@ const SECONDS: [Option<u64>; 8] = [
     Some(600),
 ];
 
-/// Each of `items` with each of `values`.
+/// Replaces `items` with every combination of an item and one of `values`, which `set` applies to
+/// the item.
 fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) {
     let mut varied = Vec::new();
     for item in &*items {
@@ -24,7 +25,8 @@ fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) 
     *items = varied;
 }
 
-/// A plain `pod replace` of a serving voter, without a spare agent.
+/// Returns the facts for a `pod replace` without flags, of a serving voter, when there is no spare
+/// agent.
 fn plain(voters: usize) -> Facts {
     Facts {
         request: Request {
@@ -91,7 +93,8 @@ fn all_facts() -> Vec<Facts> {
     all
 }
 
-/// The promises of the manual, stated without the helpers of the code under test.
+/// Returns the first guarantee of the manual that `choice` violates, if any. The rules are written
+/// without the helpers of the code under test.
 fn broken_rule(facts: Facts, choice: Choice) -> Option<&'static str> {
     let Request { how, health, .. } = facts.request;
     let strategy = match choice {
@@ -204,7 +207,8 @@ fn every_combination_of_facts_keeps_the_rules() {
     }
 }
 
-/// A dry run would otherwise promise what the next pass does not do.
+/// If the two choices differed, a dry run would promise a strategy that the next planner pass does
+/// not use.
 #[test]
 fn an_accepted_request_gets_the_same_choice_from_the_planner() {
     for facts in all_facts()
