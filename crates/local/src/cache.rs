@@ -1,4 +1,4 @@
-//! What is downloaded or built once for each machine and user, and then kept.
+//! The per-user cache of downloads and builds, so that each is done only once on a machine.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -8,14 +8,15 @@ use anyhow::{Context, Result, bail};
 
 use crate::error::OrCannot;
 
-/// Names the directory of the cache, instead of the user's own cache directory.
+/// The environment variable that overrides the location of the cache.
 const CACHE_VARIABLE: &str = "ETCD_LOCAL_CACHE";
-/// Longer than all downloads and builds of another process may take.
+/// How long to wait for another process's lock. This is longer than all its downloads and builds
+/// may take.
 const LOCK_LIMIT: Duration = Duration::from_secs(1800);
 const BETWEEN_LOCK_TRIES: Duration = Duration::from_millis(100);
 
-/// Where programs are cached: `$ETCD_LOCAL_CACHE`, else `etcd-mesos` in the user's cache
-/// directory. Makes the directory.
+/// Returns the cache directory, and creates it if necessary: `$ETCD_LOCAL_CACHE` if set, and
+/// otherwise `etcd-mesos` in the user's cache directory.
 pub fn cache_directory() -> Result<PathBuf> {
     let from = |name| {
         std::env::var_os(name)
@@ -29,12 +30,16 @@ pub fn cache_directory() -> Result<PathBuf> {
             format!("no cache directory. Set {CACHE_VARIABLE}, XDG_CACHE_HOME or HOME.")
         })?;
     fs::create_dir_all(&directory).or_cannot("create", &directory)?;
-    // Absolute, since links are made to what is in it, and programs start elsewhere.
+    // The path must be absolute, because links point into the cache, and binaries run in other
+    // working directories.
     fs::canonicalize(&directory).or_cannot("find", &directory)
 }
 
-/// Makes something, unless it is there. Of several processes one makes it, and the others
-/// wait. `doing` says what another process that holds the lock does: "downloads etcd".
+/// Calls `make` under a file lock, unless `is_there` finds that the result already exists. If
+/// several processes need the result, one makes it and the others wait.
+///
+/// `doing` completes the message "waiting for another process that ...", for example with
+/// "downloads etcd".
 pub(crate) fn make_once(
     lock: &Path,
     doing: &str,
@@ -52,8 +57,9 @@ pub(crate) fn make_once(
     }
 }
 
-/// Fills a directory of the cache, unless it is complete. Afterwards it has the file `complete`:
-/// without it, an earlier process was interrupted.
+/// Calls `fill` to populate a cache directory, unless that was done before. The marker file
+/// `complete` is written last, so a directory that an interrupted process left behind is emptied
+/// and filled again.
 pub(crate) fn fill_once(
     directory: &Path,
     doing: &str,
@@ -70,7 +76,7 @@ pub(crate) fn fill_once(
     })
 }
 
-/// Locks until the returned file is dropped.
+/// Waits for an exclusive lock on `path`. The lock is held until the returned file is dropped.
 fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<File> {
     let file = File::create(path).or_cannot("create", path)?;
     let deadline = Instant::now() + LOCK_LIMIT;
@@ -95,7 +101,7 @@ fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<Fi
     }
 }
 
-/// Creates an empty directory, and deletes what was there.
+/// Creates an empty directory, and deletes any existing contents.
 pub(crate) fn fresh_directory(path: &Path) -> Result<PathBuf> {
     if path.exists() {
         fs::remove_dir_all(path).or_cannot("empty", path)?;

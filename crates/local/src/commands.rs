@@ -1,5 +1,5 @@
-//! Runs programs of the machine with a time limit. Their output goes to a file, so that
-//! no program blocks on a full pipe, and errors can show its last lines.
+//! Runs external commands with a timeout. Their output goes to a file, so that no command blocks on
+//! a full pipe, and error messages can show the last lines.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,14 +10,14 @@ use anyhow::{Context, Result, bail};
 
 use crate::error::OrCannot;
 
-/// Enough lines for the reason, which comes last.
+/// How many of a failed command's last output lines are shown. The cause is usually among them.
 const LINES_SHOWN: usize = 15;
-/// Takes seconds; minutes mean that something is stuck.
+/// The timeout for creating a Python virtual environment, which normally takes seconds.
 const ENVIRONMENT_LIMIT: Duration = Duration::from_secs(180);
-/// How often it is checked whether a command has ended.
+/// How often to check whether a command has exited.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
 
-/// Runs `command` to its end and returns its output, with errors in between.
+/// Runs `command` to completion, and returns its stdout and stderr interleaved.
 pub(crate) fn run(
     mut command: Command,
     doing: &str,
@@ -49,8 +49,8 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
             Some(status) => bail!("{status}"),
             None if Instant::now() < deadline => std::thread::sleep(BETWEEN_LOOKS),
             None => {
-                // Killing fails only if the program has just ended. wait() then returns
-                // its status.
+                // Killing fails only if the process has just exited. `wait()` then returns its
+                // status.
                 let _ = child.kill();
                 let _ = child.wait();
                 bail!("not finished within {} s", limit.as_secs());
@@ -59,7 +59,7 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
     }
 }
 
-/// Makes an empty Python environment.
+/// Creates an empty Python virtual environment.
 pub(crate) fn make_environment(environment: &Path, log: &Path) -> Result<()> {
     let mut command = Command::new("python3");
     command.args(["-m", "venv"]).arg(environment);
@@ -67,14 +67,14 @@ pub(crate) fn make_environment(environment: &Path, log: &Path) -> Result<()> {
     run(command, doing, ENVIRONMENT_LIMIT, log).map(drop)
 }
 
-/// The command line, for messages.
+/// Formats the command line for messages.
 pub(crate) fn shown(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
     words.join(" ")
 }
 
-/// The last lines of a log. Nothing if there is none.
+/// Returns the last lines of a log file, or an empty string if the file cannot be read.
 pub(crate) fn last_lines(log: &Path, shown: usize) -> String {
     let text = fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);

@@ -1,4 +1,5 @@
-//! What dcos-net and Mesos-DNS read from the state of Mesos. Shared by the DNS and VIP stand-ins.
+//! Extracts from the Mesos master's state the task information that dcos-net and Mesos-DNS use. The
+//! local DNS and VIP emulations share it.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -28,8 +29,8 @@ pub(crate) struct Task {
     pub(crate) vips: Vec<(VipKey, SocketAddrV4)>,
 }
 
-/// Polls the master until the receiver is dropped, and publishes each result after `delay`.
-/// While the master is unavailable, the last result stays.
+/// Polls the master until the receiver is dropped, and publishes each result after `delay`. While
+/// the master is unavailable, the last result stays published.
 pub(crate) fn poll(
     master: SocketAddrV4,
     period: Duration,
@@ -134,7 +135,8 @@ fn vip_key(framework: &str, label: &Value) -> Option<VipKey> {
     Some((name, port.parse().ok()?))
 }
 
-/// Makes one DNS label: dots and underscores become dashes, other punctuation is dropped.
+/// Converts a name to one DNS label: dots and underscores become dashes, and other punctuation is
+/// dropped.
 pub(crate) fn dns_label(name: &str) -> String {
     let mut label = name.to_ascii_lowercase().replace(['.', '_'], "-");
     label.retain(|it| it.is_ascii_alphanumeric() || it == '-');

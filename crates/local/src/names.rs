@@ -1,5 +1,5 @@
-//! Stands in for the DNS of DC/OS: knows the containers of tasks by `TASK.SERVICE.DOMAIN`. It answers
-//! for addresses of IPv4 and for nothing else.
+//! Emulates the DNS of DC/OS, which resolves `TASK.SERVICE.DOMAIN` to a task's address. It serves
+//! only A records.
 //!
 //! Like dcos-net and Mesos-DNS, it publishes a task only in `TASK_RUNNING`, healthy or not, and
 //! only after a delay. It also caches NXDOMAIN, as a resolver in front of them may.
@@ -22,20 +22,24 @@ use crate::vip::Vip;
 /// The usual value of `service.virtual_network_domain`.
 const DOMAIN: &str = "autoip.dcos.thisdcos.directory";
 const PORT: u16 = 53;
-/// Longer ones use TCP, and no name here is so long.
+/// The maximum size of a DNS message over UDP. Longer messages need TCP, but no name here is that
+/// long.
 const LONGEST_MESSAGE: usize = 512;
 const HEADER: usize = 12;
 /// The TTL of dcos-net, in seconds.
 const VALID_FOR: u32 = 5;
-/// Also the polling period, so a change takes 1 to 2 s. dcos-net pushes its zone once a second and
-/// then gossips it. For Mesos-DNS this is scaled down from 60 s.
+/// How long a change of a task is held back before it is published. This is also the polling
+/// period, so a change takes 1 to 2 s.
+///
+/// dcos-net pushes its zone once a second and then gossips it. For Mesos-DNS this is scaled down
+/// from 60 s.
 const PUBLICATION_DELAY: Duration = Duration::from_secs(1);
-/// Scaled down from the 60 s of Mesos-DNS. dcos-net has 1 s.
+/// How long NXDOMAIN is cached. This is scaled down from the 60 s of Mesos-DNS. dcos-net uses 1 s.
 const SCALED_NEGATIVE_TTL: Duration = Duration::from_secs(2);
-/// Of a question: the address of a host, in the internet.
+/// The DNS record type A and class IN, in wire format.
 const ADDRESS: [u8; 4] = [0, 1, 0, 1];
 
-/// Answers until the socket fails.
+/// Serves DNS queries until the socket fails.
 pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
     let socket = UdpSocket::bind((listen, PORT)).await?;
     let mut tasks = discovery::poll(master, PUBLICATION_DELAY, PUBLICATION_DELAY)?;
@@ -47,7 +51,7 @@ pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
             received = socket.recv_from(&mut question) => {
                 let (length, asker) = received?;
                 if let Some(answer) = answer(&question[..length], &mut zone) {
-                    // Who hears nothing asks again, too.
+                    // Ignore send errors: a client that gets no response retries.
                     let _ = socket.send_to(&answer, asker).await;
                 }
                 continue;
@@ -101,7 +105,7 @@ fn names(tasks: &[Task]) -> BTreeMap<String, Ipv4Addr> {
         let name = dns_label(&task.name);
         let (dashed, dotted) = (dns_label(&task.framework), dns_name(&task.framework));
         found.insert(format!("{name}.{dashed}.{DOMAIN}"), task.auto_ip);
-        // Mesos-DNS with its default `IPSources`.
+        // The name that Mesos-DNS serves with its default `IPSources`.
         found.insert(format!("{name}.{dotted}.mesos"), task.container_ip);
     }
     found
@@ -112,7 +116,8 @@ fn vip_keys(tasks: &[Task]) -> Vec<VipKey> {
     vips.map(|(key, _)| key.clone()).collect()
 }
 
-/// RFC 1035: a header, then the question, which the answer repeats.
+/// Builds the response to a DNS query (RFC 1035), or returns `None` if the query is malformed. A
+/// query has a header and a question, and the response repeats the question.
 fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
     let mut at = HEADER;
@@ -148,7 +153,8 @@ fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     Some(answer)
 }
 
-/// The words before a command that is to ask this name server and no other. The file is written for it.
+/// Returns the command prefix that makes a command use only this name server. Writes `file`, which
+/// is mounted over the command's `/etc/resolv.conf`.
 pub fn asked_by(server: Ipv4Addr, file: &Path) -> Result<Vec<OsString>> {
     fs::write(file, format!("nameserver {server}\n")).or_cannot("write", file)?;
     let script = r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#;
@@ -186,7 +192,7 @@ mod tests {
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 1]);
         assert_eq!(found[found.len() - 4..], [127, 0, 0, 1]);
 
-        // It has no address of IPv6, but it is known.
+        // An AAAA query for a known name gets an empty answer, not NXDOMAIN.
         let found = answer(&question(&name, 28), &mut known).unwrap();
         assert_eq!(found[..8], [7, 8, 0x85, 0, 0, 1, 0, 0]);
         let found = answer(&question("example.org", 1), &mut known).unwrap();

@@ -1,7 +1,8 @@
-//! Hosts with a network of their own, all on this machine.
+//! Simulates several networked hosts on one machine.
 //!
-//! A host is a network namespace with an address. A switch in one more namespace joins the hosts of a
-//! cluster and this machine, and knows the way to the containers of each host. Nothing leads further.
+//! Each host is a network namespace with an address. A bridge in another namespace connects the
+//! hosts of a cluster and this machine, and routes to the containers of each host. There is no
+//! route to any outside network.
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,18 +17,19 @@ use serde_json::{Value, json};
 use crate::commands::run;
 use crate::error::OrCannot;
 
-/// RFC 2544 keeps 198.18.0.0/15 for trials: no real network has these addresses.
+/// The first two octets of host addresses. RFC 2544 reserves 198.18.0.0/15 for benchmarking, so no
+/// real network uses these addresses.
 const HOSTS: [u8; 2] = [198, 18];
 const CONTAINERS: [u8; 2] = [198, 19];
-/// Among the hosts, this machine has the first address.
+/// The host number (last octet) of the real machine in a simulated network.
 const THIS_MACHINE: u8 = 1;
-/// A sixteenth of the range of containers belongs to one host.
+/// How many container addresses each host has: a sixteenth of the /24 range.
 const CONTAINERS_EACH: u8 = 16;
-/// Where `ip` keeps namespaces by name.
+/// The directory in which `ip netns` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// The name by which services ask for the virtual network, as on DC/OS.
+/// The name of the virtual network that services request, as on DC/OS.
 const VIRTUAL_NETWORK: &str = "dcos";
 
 const MAKE_SWITCH: &str = "
@@ -58,12 +60,12 @@ tc -n $net-$host qdisc add dev eth0 root handle 1: htb
 tc -n $net-$host class add dev eth0 parent 1: classid 1:1 htb rate ${bytes}bps
 tc -n $net-$host filter add dev eth0 parent 1: protocol ip u32 match ip dport 2380 0xffff flowid 1:1";
 
-/// One such network, by number.
+/// A network of simulated hosts, identified by the third octet of their addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostNetwork(u8);
 
 impl HostNetwork {
-    /// Makes it, if it is not there. Needs root.
+    /// Creates the network, unless it already exists. Needs root.
     pub fn make(number: u8, scratch: &Path) -> Result<Self> {
         let network = HostNetwork(number);
         if !network.has(&network.name()) {
@@ -72,18 +74,19 @@ impl HostNetwork {
         Ok(network)
     }
 
-    /// The network of a host with this address, if it is in one.
+    /// Returns the simulated network that contains `address`, or `None` if the address is outside
+    /// their range.
     pub(crate) fn of(address: Ipv4Addr) -> Option<Self> {
         let [a, b, number, _] = address.octets();
         ([a, b] == HOSTS).then_some(HostNetwork(number))
     }
 
-    /// The address of a host. This machine is number 1.
+    /// Returns the address of the host with this number. The real machine is number 1.
     pub fn ip(self, host: u8) -> Ipv4Addr {
         Ipv4Addr::new(HOSTS[0], HOSTS[1], self.0, host)
     }
 
-    /// Adds a host, if it is not there.
+    /// Adds a host to the network, unless it already exists.
     pub fn add_host(self, address: Ipv4Addr, scratch: &Path) -> Result<()> {
         let host = address.octets()[3];
         match self.has(&self.name_of(host)) {
@@ -92,7 +95,8 @@ impl HostNetwork {
         }
     }
 
-    /// The words before a command that is to run on a host.
+    /// Returns the command prefix that runs a command in the network namespace of the host at
+    /// `address`.
     pub fn enter(self, address: Ipv4Addr) -> Vec<OsString> {
         let name = self.name_of(address.octets()[3]);
         vec![
@@ -101,12 +105,13 @@ impl HostNetwork {
         ]
     }
 
-    /// What agents tell the plugin `bridge` of containers: each has an address of its host's range.
+    /// Returns a host's configuration for the CNI `bridge` plugin, which gives each container an
+    /// address from the host's range.
     pub(crate) fn for_containers(self, host: Ipv4Addr, kept: &Path) -> Value {
         let first = first_container(host.octets()[3]);
         let subnet = Ipv4Addr::new(CONTAINERS[0], CONTAINERS[1], self.0, first);
         json!({
-            // Mesos reports no addresses with a later one.
+            // With a later CNI version, Mesos reports no container addresses.
             "cniVersion": "0.2.0",
             "name": VIRTUAL_NETWORK,
             "type": "bridge",
@@ -122,19 +127,19 @@ impl HostNetwork {
         })
     }
 
-    /// What a host sends to this address is lost from now on.
+    /// Drops all packets that `host` sends to the address `to`, by adding a blackhole route.
     pub fn cut(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
         let script = format!("ip -n $net-$host route add blackhole {to}/32");
         self.run(&script, host.octets()[3], scratch)
     }
 
-    /// Ends a cut.
+    /// Removes the blackhole route that [`Self::cut`] added.
     pub fn mend(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
         let script = format!("ip -n $net-$host route delete blackhole {to}/32");
         self.run(&script, host.octets()[3], scratch)
     }
 
-    /// Lets a host send only so many bytes a second to etcd's port for peers. `None` ends that.
+    /// Limits a host's traffic to etcd's peer port to `bytes` per second. `None` removes the limit.
     pub fn limit_peers(
         self,
         host: Ipv4Addr,
@@ -148,13 +153,13 @@ impl HostNetwork {
         self.run(&script, host.octets()[3], scratch)
     }
 
-    /// Removes what there is of a network. Its processes have ended before.
+    /// Removes whatever exists of a network. All processes in it must have exited.
     pub fn remove(number: u8) -> Result<()> {
         let network = HostNetwork(number);
         let switch = network.name();
         let hosts = format!("{switch}-");
         if Path::new("/sys/class/net").join(&switch).exists() {
-            // Without this, it would be there for a moment more.
+            // Delete the link explicitly, because it would outlive its namespace for a short time.
             let mut command = Command::new("ip");
             command.args(["link", "delete", &switch]);
             command.status().or_cannot("run", "ip")?;
@@ -198,7 +203,8 @@ impl HostNetwork {
     }
 }
 
-/// Hosts begin with number 2. More than 16 would share the containers' addresses, and no test has so many.
+/// Returns the last octet at which a host's container range starts. Host numbers start at 2. With
+/// more than 16 hosts the ranges would overlap, but no test has that many.
 fn first_container(host: u8) -> u8 {
     host.wrapping_sub(2).wrapping_mul(CONTAINERS_EACH)
 }

@@ -1,7 +1,7 @@
-//! Stands in for a named VIP of DC/OS: a TCP forwarder that selects backends as dcos-net does.
+//! Emulates a named VIP of DC/OS: a TCP forwarder that selects backends as dcos-net does.
 //!
-//! Like IPVS, it neither probes backends nor retries a failed connection on another one, and
-//! open connections stay with a backend that becomes unhealthy.
+//! Like IPVS, it neither probes backends nor retries a failed connection on another one, and open
+//! connections stay with a backend that becomes unhealthy.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +17,7 @@ use crate::discovery::{self, Task, VipKey};
 /// The default `agent_poll_interval` of dcos-net.
 pub const POLL_PERIOD: Duration = Duration::from_secs(2);
 
-/// A forwarder. It accepts connections until it is dropped.
+/// An emulated VIP. It accepts and forwards TCP connections until it is dropped.
 #[derive(Debug)]
 pub struct Vip {
     address: SocketAddr,
@@ -25,8 +25,8 @@ pub struct Vip {
 }
 
 impl Vip {
-    /// Forwards from `listen` to the backends of `name:port`. There are none before the master
-    /// has answered the first poll.
+    /// Starts forwarding from `listen` to the backends of `name:port`. There are no backends until
+    /// the master has answered the first poll.
     pub async fn start(
         master: SocketAddrV4,
         name: &str,
@@ -36,7 +36,8 @@ impl Vip {
         Self::with_poll_period(master, name, port, listen, POLL_PERIOD).await
     }
 
-    /// Like [`Vip::start`]. A short period catches task states that dcos-net sees only by chance.
+    /// Like [`Vip::start`], with a custom poll period. A short period reliably catches brief task
+    /// states that dcos-net sees only by chance.
     pub async fn with_poll_period(
         master: SocketAddrV4,
         name: &str,
@@ -91,13 +92,14 @@ async fn forward(
     Ok(())
 }
 
-/// Least-connection scheduling. Closed connections break ties, so a new backend is preferred.
+/// Least-connection scheduling. A tie goes to the backend with the fewest connections in total, so
+/// a new backend is preferred.
 #[derive(Default)]
 struct Balancer(BTreeMap<SocketAddrV4, Connections>);
 
 #[derive(Default)]
 struct Connections {
-    /// Each open connection holds a clone.
+    /// Each open connection holds a clone, so the reference count tracks their number.
     open: Arc<()>,
     total: u64,
 }

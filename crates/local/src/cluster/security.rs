@@ -18,7 +18,8 @@ const MASTER_ACLS: &str =
 const AGENT_ACLS: &str =
     include_str!("../../../../config/examples/mesos-agent-acls.json");
 
-/// What agents and the tests themselves need, each with its kind of object.
+/// The permissions that agents and the tests themselves need beyond the shipped ACLs, each with the
+/// name of its ACL object field.
 const OTHER_PERMISSIONS: [(&str, &str); 6] = [
     ("mark_agents_gone", "agents"),
     ("register_agents", "agents"),
@@ -28,18 +29,19 @@ const OTHER_PERMISSIONS: [(&str, &str); 6] = [
     ("view_frameworks", "users"),
 ];
 
-/// What the certificates of masters and agents name. With TLS, both require client certificates.
+/// Whether Mesos uses TLS, and how certificates identify masters and agents. With TLS, both require
+/// client certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MesosTls {
     /// Plain HTTP.
     Off,
-    /// Their IP addresses.
+    /// Certificates contain IP addresses.
     Addresses,
-    /// Their host names, which only Mesos can resolve. Needs root.
+    /// Certificates contain host names, which only Mesos can resolve. Needs root.
     Names,
 }
 
-/// The files of a secured cluster.
+/// The credential, ACL and certificate files of a secured Mesos cluster.
 #[derive(Clone, Debug)]
 pub struct Security {
     directory: PathBuf,
@@ -63,12 +65,14 @@ impl Security {
         Ok(security)
     }
 
-    /// A scheduler needs `credential`, and with TLS `ca.crt`, `client.crt` and `client.key`.
+    /// Returns the path of one of the security files. A scheduler needs `credential`, and with TLS
+    /// also `ca.crt`, `client.crt` and `client.key`.
     pub fn file(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
 
-    /// Sets the secret of `etcd-principal`, for the next start of each master and agent.
+    /// Sets the secret of `etcd-principal`. It takes effect at the next start of each master and
+    /// agent.
     pub fn set_secret(&self, secret: &str) -> Result<()> {
         let service = json!({"principal": "etcd-principal", "secret": secret});
         let admin = json!({"principal": "admin", "secret": "admin-secret"});
@@ -79,7 +83,8 @@ impl Security {
         )?)
     }
 
-    /// Writes the shipped ACLs without these permissions, for the next start of each master and agent.
+    /// Writes the shipped ACLs with the given permissions removed. They take effect at the next
+    /// start of each master and agent.
     pub fn write_acls(
         &self,
         denied_by_masters: &[&str],
@@ -94,7 +99,8 @@ impl Security {
                 acls[*permission] = json!([]);
             }
             for (permission, objects) in OTHER_PERMISSIONS {
-                // Agents do not authenticate here, which would need SASL's modules.
+                // Agents do not authenticate in this setup, because that would need the SASL
+                // modules.
                 let principals = if permission == "register_agents" {
                     json!({"type": "ANY"})
                 } else {
@@ -131,7 +137,8 @@ impl Security {
             &[("acls", "agent-acls"), ("http_credentials", "credentials")],
         );
         if self.tls != MesosTls::Off {
-            // The agent signs their tokens with OpenSSL.
+            // Executors authenticate only with TLS, because the agent needs OpenSSL to sign their
+            // tokens.
             flags.push("--authenticate_http_executors".to_owned());
             flags.push(format!(
                 "--jwt_secret_key={}",
@@ -164,7 +171,8 @@ impl Security {
         let (subject, validation) = match self.tls {
             MesosTls::Off => return Ok(ProcessSetup::default()),
             MesosTls::Addresses => (format!("IP:{ip}"), "openssl"),
-            // Mesos dials addresses, and only this scheme looks their names up.
+            // Mesos connects by IP address, and only the `legacy` scheme does a reverse lookup of
+            // the name.
             MesosTls::Names => (format!("DNS:{}", hostname(ip)), "legacy"),
         };
         self.create_certificate(&ip.to_string(), Some(&subject))?;
@@ -200,7 +208,8 @@ impl Security {
         Ok(setup)
     }
 
-    /// A CA without `subject`. All connections on loopback come from `localhost`, so each certificate has that name too.
+    /// Creates a certificate for `subject`, or the CA if `subject` is `None`. All loopback
+    /// connections come from `localhost`, so each issued certificate includes that name too.
     fn create_certificate(&self, name: &str, subject: Option<&str>) -> Result<()> {
         let signed = subject.map_or(String::new(), |subject| {
             format!("-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName={subject},DNS:localhost")
@@ -218,7 +227,7 @@ impl Security {
             Duration::from_secs(120),
             &self.file("openssl.log"),
         )?;
-        // Executors run as another user.
+        // The key must be world-readable, because executors run as another user.
         Ok(fs::set_permissions(
             self.file(&format!("{name}.key")),
             fs::Permissions::from_mode(0o644),

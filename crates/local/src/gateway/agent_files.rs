@@ -1,8 +1,11 @@
-//! Stands in for the files API of the agent on which Marathon has run the schedulers. Only the strict gateway has it.
+//! Emulates the files API of the Mesos agent on which Marathon ran the schedulers. The gateway
+//! serves it only in strict mode.
 //!
-//! It is as strict as Mesos 1.11 (`src/files/files.cpp`): only sandboxes are attached, a path outside of them gives 404
-//! before any permission is checked, a link out of a sandbox and the download of a directory give 400, a listing is one
-//! directory, and a download ignores ranges.
+//! It enforces the rules of Mesos 1.11 (`src/files/files.cpp`):
+//!
+//! * Only sandboxes are attached. A path outside them gives 404, before any permission is checked.
+//! * A link that leads out of a sandbox, and the download of a directory, give 400.
+//! * A listing covers one directory, and a download ignores ranges.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -22,7 +25,8 @@ use tokio::io::AsyncReadExt;
 
 use crate::layout::Layout;
 
-/// While the cluster's directory has this file, the agent's ACL `access_sandboxes` admits nobody.
+/// While a file of this name exists in the cluster's directory, the agent's `access_sandboxes` ACL
+/// denies everyone.
 const DENIAL_FILE: &str = "deny-sandbox-access";
 
 #[derive(Deserialize)]

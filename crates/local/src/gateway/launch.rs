@@ -19,10 +19,10 @@ use crate::fetcher;
 use crate::mesos::SchedulerCgroup;
 use crate::programs::HelperProgram;
 
-/// For downloads, which are from this machine.
+/// How long a download may stall before it fails. All downloads come from this machine.
 const SILENT_AT_MOST: Duration = Duration::from_secs(60);
 
-/// A scheduler's process. It dies with the gateway.
+/// A running scheduler process. It is killed when the gateway exits.
 pub(super) struct Launched {
     pub(super) process: Child,
     pub(super) sandbox: PathBuf,
@@ -41,7 +41,7 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
     let layout = &services.layout;
     let mut sandbox = layout.service_directory(service.id());
     if services.strict.is_some() {
-        // No two tasks have the same port.
+        // Each task has a different port, so the port gives each run its own sandbox.
         sandbox = sandbox.join("runs").join(service.port.to_string());
     }
     fs::create_dir_all(&sandbox)?;
@@ -50,7 +50,7 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
     let mut as_user = Vec::new();
     if let Some(User { uid, gid, .. }) = user {
         chown(&sandbox, Some(uid), Some(gid))?;
-        // A change of the user clears the signal that `guard` has set.
+        // Changing the user clears the parent-death signal that `guard` has set, so set it again.
         as_user = vec![
             "setpriv".to_owned(),
             format!("--reuid={uid}"),
@@ -99,7 +99,8 @@ async fn fetch(service: &Service, sandbox: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The app's user, if the gateway is strict and can become that user.
+/// Returns the app's user if the scheduler should run as that user: the gateway is in strict mode
+/// and runs as root, and the user is not root.
 fn other_user(services: &Services, service: &Service) -> Result<Option<User>> {
     if services.strict.is_none() {
         return Ok(None);
@@ -112,7 +113,8 @@ fn other_user(services: &Services, service: &Service) -> Result<Option<User>> {
     Ok(can_switch.then_some(user))
 }
 
-/// The app's own variables, those of Marathon, and where one machine differs from DC/OS.
+/// Returns the scheduler's environment: the app's own variables, those that Marathon sets, and
+/// overrides for running on one machine instead of DC/OS.
 fn environment(
     services: &Services,
     service: &Service,
@@ -132,7 +134,7 @@ fn environment(
     set("MESOS_SANDBOX", sandbox.display().to_string());
     set("HOST", host.clone());
     set("LIBPROCESS_IP", host.clone());
-    // Nobody else on the network may connect.
+    // Listen only on the local cluster's address, so that no other machine can connect.
     set("LISTEN_IP", host);
     set("PORT0", port.clone());
     set("PORT_API", port);
@@ -146,11 +148,13 @@ fn environment(
     Ok(variables)
 }
 
-/// Stands in for Mesos-DNS, which knows the host `master.mesos` of the package's defaults.
+/// Rewrites the value of a variable that points to Mesos, DC/OS or ZooKeeper. This replaces
+/// Mesos-DNS, which resolves the host `master.mesos` in the package's defaults.
 ///
 /// `make up` always uses its own Mesos and gateway, whatever the options say. It has no ZooKeeper,
-/// and keeps the state in the sandbox unless the options name a server on this machine. Any other
-/// could have the state of the production service whose options are being tried here.
+/// and keeps the state in the sandbox unless the options name a ZooKeeper on this machine. Any
+/// other ZooKeeper could hold the state of the production service whose options are being tried
+/// out.
 fn resolve_master(services: &Services, variable: &str, value: &str) -> String {
     let layout = &services.layout;
     let names_master = value.contains("://master.mesos");
@@ -199,7 +203,7 @@ fn users() -> Vec<User> {
     text.lines().filter_map(parse).collect()
 }
 
-/// The name of the user who runs this program.
+/// Returns the name of the user that this process runs as.
 fn present_user() -> Result<String> {
     let uid = rustix::process::geteuid().as_raw();
     if let Some(user) = users().into_iter().find(|user| user.uid == uid) {

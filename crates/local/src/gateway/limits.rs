@@ -1,5 +1,5 @@
-//! With `ISOLATION=linux`, a scheduler has the limits of its Marathon app, as on a DC/OS agent. As before
-//! DC/OS 2.1, `resourceLimits` is ignored.
+//! With `ISOLATION=linux`, enforces the resource limits of a scheduler's Marathon app, as a DC/OS
+//! agent does. `resourceLimits` is ignored, as it was before DC/OS 2.1.
 
 use std::net::SocketAddrV4;
 use std::path::Path;
@@ -30,7 +30,8 @@ pub(super) fn cgroup(
     SchedulerCgroup::create(address, cpus, mem_mb as u64).map(Some)
 }
 
-/// Returns when the sandbox has outgrown the app's `disk`.
+/// Completes with an error once the sandbox exceeds the app's `disk` limit. Never completes if no
+/// limit is enforced.
 pub(super) async fn disk_exceeded(
     layout: &Layout,
     service: &Service,

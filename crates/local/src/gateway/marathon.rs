@@ -1,4 +1,5 @@
-//! Marathon's API: the apps with their tasks and deployments, and their update, removal and restart.
+//! Emulates Marathon's API: listing apps with their tasks and deployments, and updating, removing
+//! and restarting an app.
 
 use axum::Json;
 use axum::body::Bytes;
@@ -18,7 +19,7 @@ pub(super) struct UpdateQuery {
     force: bool,
 }
 
-/// `/marathon/v2/...`
+/// Handles all requests to `/marathon/v2/...`.
 pub(super) async fn answer(
     State(gateway): State<Gateway>,
     method: Method,
@@ -42,7 +43,7 @@ pub(super) async fn answer(
             .iter()
             .filter_map(|service| deployment(services, service))
             .collect(),
-        // No app waits for offers.
+        // The launch queue is always empty, because no app waits for offers here.
         (Method::GET, "queue") => json!({"queue": []}),
         (Method::GET, "info") => json!({"name": "marathon", "version": "1.11.0"}),
         _ => return StatusCode::NOT_FOUND.into_response(),
@@ -77,7 +78,8 @@ async fn answer_about_app(
         .into_response()
 }
 
-/// Takes only a whole app of a package, as an upgrade on open DC/OS sends it. Marathon also takes parts of one.
+/// Handles the `PUT` of an app. Accepts only the complete app definition of a package, which is
+/// what an upgrade on open DC/OS sends. The real Marathon also accepts partial updates.
 async fn update(
     gateway: &Gateway,
     before: &Service,
@@ -144,7 +146,8 @@ fn app(services: &Services, service: &Service) -> Value {
     app
 }
 
-/// Why Marathon refuses an app with this ID, if it does. The rules are those of its `PathId`.
+/// Checks an app ID against the rules of Marathon's `PathId`. The error is the reason why Marathon
+/// would reject it.
 pub(super) fn validate_id(id: &str) -> Result<(), &'static str> {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let is_label = |label: &str| {

@@ -1,4 +1,4 @@
-//! Which scheduler Admin Router sends `/service/NAME/...` to.
+//! Emulates how Admin Router routes `/service/NAME/...` to a scheduler.
 //!
 //! The rules are those of `service.lua`, `cache.lua` and `util.lua` in DC/OS `79b9a39b4`.
 
@@ -12,7 +12,7 @@ use super::strict::ROUTE_AGE;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Routes(BTreeMap<String, String>);
 
-/// Where a request goes.
+/// The service that a request is routed to.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Route<'a> {
     pub(super) name: &'a str,
@@ -22,7 +22,8 @@ pub(super) struct Route<'a> {
 }
 
 impl Routes {
-    /// The routes of `make up`, whose schedulers keep their ports.
+    /// Returns up-to-date routes without any caching, for `make up`, where each scheduler keeps its
+    /// port.
     pub(super) fn current(services: &Services) -> Self {
         let all = services.all();
         let routes = all
@@ -32,7 +33,8 @@ impl Routes {
         Routes(routes.collect())
     }
 
-    /// The shortest name counts. `path` is what follows `/service/`.
+    /// Finds the route for `path`, which is what follows `/service/`. If several service names
+    /// match, the shortest wins.
     pub(super) fn find<'a>(&'a self, path: &'a str) -> Option<Route<'a>> {
         let ends = path
             .match_indices('/')
@@ -53,7 +55,7 @@ impl Routes {
     }
 }
 
-/// Renews the cached routes of a strict gateway, for as long as that runs.
+/// Refreshes the cached routes of a gateway in strict mode, in an endless loop.
 pub(super) async fn refresh(gateway: Gateway) {
     loop {
         let routes = collect(&gateway).await;
@@ -62,7 +64,8 @@ pub(super) async fn refresh(gateway: Gateway) {
     }
 }
 
-/// A running task counts before the URL of a framework. Of two apps with one name, the later wins.
+/// Builds the routes from Mesos frameworks and Marathon apps. An app's running task takes
+/// precedence over a framework's `webui_url`. If two apps have the same name, the later one wins.
 async fn collect(gateway: &Gateway) -> Routes {
     let mut routes = Routes::default();
     let summary = gateway
@@ -85,14 +88,15 @@ async fn collect(gateway: &Gateway) -> Routes {
     routes
 }
 
-/// Admin Router skips an app that lacks one of these labels.
+/// Whether an app has the scheme and port index labels, without which Admin Router skips it.
 fn is_routable(service: &Service) -> bool {
     let labels = &service.app["labels"];
     labels["DCOS_SERVICE_SCHEME"].is_string()
         && labels["DCOS_SERVICE_PORT_INDEX"].is_string()
 }
 
-/// Admin Router overlooks a last segment of one character.
+/// Returns the name under which Admin Router routes a service. Admin Router drops a last segment
+/// that has only one character.
 fn route_name(name: &str) -> &str {
     let name = name.trim_matches('/');
     let (folder, last) = name.rsplit_once('/').unwrap_or(("", name));

@@ -1,8 +1,8 @@
-//! The strict mode of the gateway, in which tests run it.
+//! The gateway's strict mode, which tests use.
 //!
-//! `make up` is friendlier than DC/OS: it refuses wrong options early, routes at once, and keeps
-//! the scheduler's files. Each of those kindnesses has hidden a fault, so tests switch them off.
-//! `docs/development/testing.md` lists the differences.
+//! `make up` is more forgiving than DC/OS: it rejects invalid options early, updates routes
+//! immediately, and keeps the scheduler's files. Each of these conveniences has hidden a bug, so
+//! strict mode turns them off. `docs/development/testing.md` lists the differences.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -15,23 +15,26 @@ use serde::{Deserialize, Serialize};
 use crate::error::OrCannot;
 use crate::layout::Layout;
 
-/// How old Admin Router's routes are at least. They get twice as old; on DC/OS, 25 s.
+/// The minimum age of the emulated Admin Router's cached routes. They are used until they are twice
+/// as old. On DC/OS, routes can be up to 25 s old.
 pub(super) const ROUTE_AGE: Duration = Duration::from_millis(1500);
 
-/// Marathon's default is 15 s. As on DC/OS, a route can be there before the first health check.
+/// The delay before a scheduler's first health check. Marathon's default is 15 s. As on DC/OS, a
+/// route can exist before that check.
 pub(super) const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(6);
 
 const FILE: &str = "strict.json";
 
-/// What the strict mode needs beyond `make up`.
+/// The settings of the gateway's strict mode.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Strict {
-    /// The server that takes the place of `master.mesos:2181`.
+    /// The ZooKeeper server that replaces `master.mesos:2181`.
     pub(crate) zookeeper: SocketAddr,
 }
 
 impl Strict {
-    /// Returns `None` for the directory of an ordinary `make up`.
+    /// Reads the strict mode settings from a cluster's directory. Returns `None` for an ordinary
+    /// `make up`, which has none.
     pub(crate) fn read(layout: &Layout) -> Result<Option<Self>> {
         let file = layout.root().join(FILE);
         match fs::read(&file) {
@@ -41,7 +44,8 @@ impl Strict {
         }
     }
 
-    /// Makes every later gateway in this directory strict.
+    /// Stores these settings, so that every gateway later started in this directory runs in strict
+    /// mode.
     pub(crate) fn write(self, layout: &Layout) -> Result<()> {
         layout.write_private(&layout.root().join(FILE), &serde_json::to_string(&self)?)
     }

@@ -1,5 +1,5 @@
-//! The versions of a package, and to which of them a service may go: as Cosmos of DC/OS Enterprise
-//! has it.
+//! Lists the versions of a package, and those to which a service may be upgraded or downgraded, as
+//! Cosmos does on DC/OS Enterprise.
 
 use etcd_universe::Package;
 use serde_json::{Value, json};
@@ -16,7 +16,8 @@ pub(super) fn all(offered: &Offered, package: &Package) -> Value {
         .collect()
 }
 
-/// The versions to which a service of this package may go.
+/// Returns the versions to which a service of this package may be upgraded or downgraded, in
+/// Cosmos' JSON format.
 pub(super) fn ways(offered: &Offered, package: &Package) -> Value {
     let versions = |leads: fn(&Package, &Package) -> bool| -> Vec<&str> {
         let reached = offered.iter().filter(|(it, _)| leads(package, it));
@@ -28,7 +29,7 @@ pub(super) fn ways(offered: &Offered, package: &Package) -> Value {
     })
 }
 
-/// Refuses a step that neither package names.
+/// Rejects a version change that neither package declares as an upgrade or downgrade path.
 pub(super) fn judge(from: &Package, to: &Package) -> Result<(), Problem> {
     if from.version() == to.version() || from.upgrades_to(to) || from.downgrades_to(to) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! How strictly an agent keeps its containers within what they were given.
+//! Configures whether local Mesos agents enforce the resource limits of their containers.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,14 +14,14 @@ use super::path_flag;
 use crate::error::OrCannot;
 use crate::network::HostNetwork;
 
-/// Where Linux has its control groups, one directory for each controller.
+/// The cgroups mount point, which has one directory for each controller.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
-/// Mesos 1.x knows only version 1 of them.
+/// The cgroup controllers that Linux isolation needs. Mesos 1.x supports only cgroups v1.
 const NEEDED: [&str; 5] = ["blkio", "cpu", "devices", "freezer", "memory"];
 
-/// Where Debian has the plugins of virtual networks.
+/// The directory in which Debian installs the CNI plugins.
 pub(crate) const PLUGINS: &str = "/usr/lib/cni";
-/// What agents know of these networks, below their directories.
+/// The subdirectory of an agent's directory that holds its CNI network configuration.
 const NETWORKS: &str = "networks";
 
 /// What agents isolate with.
@@ -36,7 +36,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// Whether this machine can do it.
+    /// Checks that this machine supports this kind of isolation.
     pub fn check(self) -> Result<()> {
         if self == Isolation::Posix {
             return Ok(());
@@ -58,8 +58,8 @@ impl Isolation {
         Ok(())
     }
 
-    /// The agent's flags. Agents on one machine need groups of their own, since each one ends
-    /// what it does not know there.
+    /// Returns the agent's isolation flags. Each agent on a machine needs its own cgroups root,
+    /// because an agent kills any container there that it does not know.
     pub(super) fn flags(self, agent: SocketAddrV4, directory: &Path) -> Vec<String> {
         let flags = match self {
             Isolation::Posix => &[
@@ -86,7 +86,8 @@ impl Isolation {
         flags
     }
 
-    /// Makes the agent's host.
+    /// Creates the agent's network namespace and CNI configuration, if its address belongs to a
+    /// host network.
     pub(super) fn prepare(self, agent: SocketAddrV4, directory: &Path) -> Result<()> {
         let Some(network) = HostNetwork::of(*agent.ip()) else {
             return Ok(());
@@ -100,13 +101,13 @@ impl Isolation {
         fs::write(&file, text).or_cannot("write", file)
     }
 
-    /// The words before the agent's command.
+    /// Returns the command prefix that runs the agent in its network namespace, if it has one.
     pub(super) fn enter(self, agent: SocketAddrV4) -> Vec<OsString> {
         let network = HostNetwork::of(*agent.ip());
         network.map_or_else(Vec::new, |network| network.enter(*agent.ip()))
     }
 
-    /// Removes what an ended agent has left, after its containers have ended.
+    /// Removes the cgroups of an agent. The agent and its containers must have exited.
     pub(crate) fn clear(self, agent: SocketAddrV4) {
         if self == Isolation::Linux {
             remove_groups(agent);
@@ -114,7 +115,8 @@ impl Isolation {
     }
 }
 
-/// Limits for a scheduler, which no agent runs here. Its cgroups are removed when this is dropped.
+/// The cgroups that limit a scheduler, which no Mesos agent runs in a local cluster. They are
+/// removed when this value is dropped.
 #[derive(Debug)]
 pub struct SchedulerCgroup {
     cpu: PathBuf,
@@ -122,9 +124,9 @@ pub struct SchedulerCgroup {
 }
 
 impl SchedulerCgroup {
-    /// For the scheduler that listens at this address. Needs [`Isolation::Linux`].
+    /// Creates the cgroups for the scheduler that listens on `address`. Needs [`Isolation::Linux`].
     pub fn create(address: SocketAddrV4, cpus: f64, mem_mb: u64) -> Result<Self> {
-        /// The default of the kernel, and of Mesos.
+        /// The default CFS period of both the kernel and Mesos.
         const CFS_PERIOD_US: f64 = 100_000.0;
         let group = |controller: &str, file: &str, limit: u64| {
             let host = Path::new(CONTROL_GROUPS)
@@ -141,7 +143,7 @@ impl SchedulerCgroup {
         })
     }
 
-    /// The words before a command that is to run within the limits.
+    /// Returns the command prefix that runs a command in these cgroups.
     pub fn enter(&self) -> Vec<OsString> {
         let script =
             r#"echo $$ >"$0/tasks" && echo $$ >"$1/tasks" && shift && exec "$@""#;
@@ -158,7 +160,8 @@ impl SchedulerCgroup {
 impl Drop for SchedulerCgroup {
     fn drop(&mut self) {
         for group in [&self.cpu, &self.memory] {
-            // The host's cgroup stays while it has another scheduler.
+            // Removing the parent cgroup fails while another scheduler still uses it, which is
+            // fine.
             let _ = group.ancestors().take(2).try_for_each(fs::remove_dir);
         }
     }
@@ -168,7 +171,8 @@ fn group_of(agent: SocketAddrV4) -> String {
     format!("etcd-local-{}", agent.ip())
 }
 
-/// The kernel needs a moment to forget processes that were killed.
+/// How long to retry removing a cgroup. The kernel needs some time to release killed processes from
+/// it.
 const FORGOTTEN_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -183,13 +187,13 @@ fn remove_groups(agent: SocketAddrV4) {
     }
 }
 
-/// The files of a group go with its directory.
+/// Removes a cgroup and its children. The control files of a cgroup disappear with its directory.
 fn remove_tree(group: &Path) {
     for below in fs::read_dir(group).into_iter().flatten().flatten() {
         if below.file_type().is_ok_and(|kind| kind.is_dir()) {
             remove_tree(&below.path());
         }
     }
-    // Fails while a process still ends.
+    // This fails while a process in the cgroup is still exiting. The caller retries.
     let _ = fs::remove_dir(group);
 }

@@ -1,4 +1,5 @@
-//! The Mesos programs with OpenSSL 1.0.2 in place of its stubs.
+//! Builds a variant of the Mesos binaries that is linked with the real OpenSSL 1.0.2 instead of
+//! stub libraries.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +29,8 @@ impl MesosPrograms {
             ] {
                 fs::hard_link(self.directory.join(file), directory.join(file))?;
             }
-            // Mesos asks for Ubuntu's symbol versions, which the stubs' version scripts have.
+            // Mesos requires Ubuntu's symbol versions, so reuse the version scripts of the stub
+            // libraries.
             for (name, dependency) in
                 [("libcrypto", "-ldl"), ("libssl", "libcrypto.so.1.0.0")]
             {

@@ -7,12 +7,13 @@ use anyhow::Result;
 use super::{machine, python};
 use crate::cache::fill_once;
 
-/// With the libraries that a minimal Debian lacks.
+/// The Debian packages to unpack, including the libraries that a minimal Debian lacks.
 const PACKAGES: &str = "postgresql-15 postgresql-client-15 libpq5 libicu72 libxml2 libldap-2.5-0 libsasl2-2 \
     libgssapi-krb5-2 libkrb5-3 libk5crypto3 libkrb5support0 libkeyutils1 libreadline8 \
     haproxy liblua5.3-0 libopentracing-c-wrapper0 libopentracing1 socat libwrap0 libnsl2 libtirpc3";
 
-/// Returns a shell line that makes them available, and downloads them first if `cache` has none.
+/// Returns shell commands that put Patroni, PostgreSQL and HAProxy on `PATH`. Downloads them first
+/// if they are not in `cache`.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<String> {
     let packages = ensure_packages(cache, progress)?;
     let patroni = python::patroni(cache, progress)?.with_file_name("");

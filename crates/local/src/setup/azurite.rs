@@ -13,7 +13,7 @@ use crate::commands::run;
 const PACKAGE: &str = "azurite@3.35.0";
 const INSTALL_LIMIT: Duration = Duration::from_secs(600);
 
-/// Returns the path of `azurite-blob`, and downloads it first if `cache` has none.
+/// Returns the path of `azurite-blob`, and downloads it first if it is not in `cache`.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     let root = cache.join(PACKAGE);
     fill_once(&root, "downloads Azurite", progress, || {

@@ -1,5 +1,4 @@
-//! Installs a browser for tests, and the rules by which pages are checked for people who cannot see
-//! or use a mouse.
+//! Installs Chromium and the accessibility checker axe-core, for tests of the web UI.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +12,7 @@ use crate::cache::{fresh_directory, make_once};
 use crate::commands::run;
 use crate::error::OrCannot;
 
-/// Programs, and the Debian package of each.
+/// The required binaries, each with its Debian package.
 const PROGRAMS: [(&str, &str); 3] = [
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),
@@ -23,7 +22,8 @@ const RULES: &str = "axe-core@4.14.1";
 const DIRECTORY: &str = "axe-core-4.14.1";
 const INSTALL_LIMIT: Duration = Duration::from_secs(600);
 
-/// Returns the script with the rules, and installs the browser first if it is missing.
+/// Returns the path of the axe-core script. Installs the browser and axe-core first if they are
+/// missing.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     let directory = cache.join(DIRECTORY);
     let rules = directory.join("node_modules/axe-core/axe.min.js");

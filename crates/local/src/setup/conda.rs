@@ -1,4 +1,4 @@
-//! Programs from conda-forge, for the long tier.
+//! Installs packages from conda-forge, for the long-running tier of tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,8 @@ use crate::commands::run;
 
 const INSTALL_LIMIT: Duration = Duration::from_secs(600);
 
-/// Returns the prefix of a package, and installs it with `micromamba` first if `cache` lacks it.
+/// Returns the installation prefix of a package, and installs it with `micromamba` first if it is
+/// not in `cache`.
 pub fn ensure(
     cache: &Path,
     package: &str,

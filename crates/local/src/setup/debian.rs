@@ -1,4 +1,4 @@
-//! Makes a Debian without anything of this machine, to test packages in.
+//! Creates a clean Debian root file system with `debootstrap`, in which tests install packages.
 
 use std::fs;
 use std::path::Path;
@@ -17,13 +17,13 @@ const TOOL: &str = "debootstrap";
 const INSTALL_LIMIT: Duration = Duration::from_secs(1200);
 const COPY_LIMIT: Duration = Duration::from_secs(300);
 
-/// Makes a minimal Debian in a directory that does not exist yet. Blocks: the first time it is
-/// downloaded, some 60 MB.
+/// Creates a minimal Debian root file system in `directory`, which must not exist yet. The first
+/// call blocks while it downloads about 60 MB.
 pub fn root(cache: &Path, directory: &Path, progress: &dyn Fn(&str)) -> Result<()> {
     root_of(RELEASE, &[], cache, directory, progress)
 }
 
-/// The same for any release, with further packages.
+/// Like [`root`], but for any Debian release and with additional packages.
 pub fn root_of(
     release: &str,
     packages: &[&str],

@@ -1,6 +1,7 @@
-//! Scheduler, executor and command line: beside `etcd-local`, or built from its source.
+//! Finds the scheduler, executor and CLI binaries next to `etcd-local`, or builds them from source.
 //!
-//! `cargo install --git URL etcd-local` installs this program alone. Cargo keeps the source.
+//! `cargo install --git URL etcd-local` installs only `etcd-local`, but Cargo keeps the source
+//! checkout.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,13 +12,14 @@ use crate::cache::make_once;
 
 const PROGRAMS: [&str; 3] = ["etcd-scheduler", "etcd-executor", "dcos-etcd"];
 
-/// Where this program was built.
+/// The root of the workspace from which `etcd-local` was built.
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Below Cargo's target directory, by the source's own settings.
+/// The output directory below Cargo's target directory, given the workspace's Cargo settings.
 const BUILT: &str = "x86_64-unknown-linux-gnu/debug";
 
-/// Gives the directory of the programs, and builds them first if they are not beside this one.
+/// Returns the directory with the scheduler, executor and CLI. Builds them first unless they are
+/// all in `beside`, the directory of `etcd-local`.
 pub(crate) fn ensure(
     beside: &Path,
     cache: &Path,
@@ -32,7 +34,8 @@ pub(crate) fn ensure(
         "the source of etcd-local is gone, and the scheduler is built from it. Install etcd-local \
          again with `cargo install --force`"
     );
-    // Cargo keeps each revision in a directory of its own.
+    // Cargo checks out each Git revision into its own directory, whose name identifies the
+    // revision.
     let revision = source.components().rev().nth(4);
     let revision = revision.context("the source has no directory")?.as_os_str();
     let target = cache.join("own-programs").join(revision);
@@ -66,7 +69,8 @@ fn are_in(directory: &Path) -> bool {
     programs.all(|program| directory.join(program).is_file())
 }
 
-/// Its output is shown, since a build takes minutes.
+/// Runs a command in the source directory. Its output is shown to the user, because a build takes
+/// minutes.
 fn run(source: &Path, mut command: Command) -> Result<()> {
     let program = command.get_program().to_owned();
     let ended = command.current_dir(source).status();

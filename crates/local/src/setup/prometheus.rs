@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::machine;
 use crate::cache::fill_once;
 
-/// Returns the path of `promtool`, and downloads it first if `cache` has none.
+/// Returns the path of `promtool`, and downloads it first if it is not in `cache`.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
     let root = cache.join("prometheus-1");
     fill_once(&root, "downloads Prometheus", progress, || {

@@ -21,8 +21,9 @@ pub(super) fn directory(layout: &Layout) -> PathBuf {
     layout.root().join("bin")
 }
 
-/// Needs a running gateway. The client keeps its configuration in the cluster's directory, so
-/// the user's `~/.dcos` and the clusters in it are not touched.
+/// Installs the `dcos` client and its `etcd` subcommand, which needs a running gateway. The client
+/// keeps its configuration in the cluster's directory, so the user's `~/.dcos` and the clusters in
+/// it are not touched.
 pub(super) fn install(
     layout: &Layout,
     cache: &Path,

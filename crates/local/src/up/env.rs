@@ -1,4 +1,4 @@
-//! The file with which a shell finds the cluster.
+//! Writes `.local/env`, which a shell sources to point its tools at the local cluster.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -11,8 +11,9 @@ use super::{dcos_client, progress};
 use crate::layout::Layout;
 use crate::programs::HelperProgram;
 
-/// What leads `dcos-etcd` or `etcdctl` to another cluster, or fits only that one. `ETCDFW_URL` counts
-/// before `DCOS_URL`, so a command for this machine would go there.
+/// Environment variables to unset, because they point `dcos-etcd` or `etcdctl` at another cluster,
+/// or are valid only for another cluster. For example, `ETCDFW_URL` takes precedence over
+/// `DCOS_URL`, so a command meant for the local cluster would go to the other one.
 pub(super) const OF_OTHER_CLUSTERS: [&str; 15] = [
     "ETCDFW_URL",
     "ETCDFW_TOKEN",
@@ -31,7 +32,8 @@ pub(super) const OF_OTHER_CLUSTERS: [&str; 15] = [
     "ETCDCTL_DISCOVERY_SRV",
 ];
 
-/// What a shell reads with `. .local/env`; the programs that it starts see it, too.
+/// Writes the `etcdctl` wrapper and the file that a shell sources with `. .local/env`. The
+/// variables are exported, so child processes see them too.
 pub(super) fn write(
     layout: &Layout,
     service: &str,
@@ -51,7 +53,8 @@ pub(super) fn write(
         quoted(OsStr::new(service)),
         quoted(programs.as_os_str())
     );
-    // For the usual name, `dcos config set etcd.service_name` decides.
+    // For the default service name, set no variable, so that `dcos config set etcd.service_name`
+    // takes effect.
     let name = match service {
         "etcd" => String::new(),
         name => format!("export DCOS_ETCD_SERVICE_NAME={name}\n"),
@@ -105,19 +108,20 @@ fn default_endpoints(layout: &Layout) -> Result<String> {
     Ok(urls.join(","))
 }
 
-/// The command with which a shell reads the file.
+/// Returns the shell command that sources the `env` file.
 pub(super) fn source_command(layout: &Layout) -> String {
     format!(". {}", quoted(layout.root().join("env").as_os_str()))
 }
 
-/// One word for a shell.
+/// Quotes a string as one shell word.
 pub(super) fn quoted(word: &OsStr) -> String {
     let word = word.to_string_lossy();
-    // It fails only for a NUL byte, which no path or argument has.
+    // Quoting fails only for a NUL byte, which no path or argument contains.
     shlex::try_quote(&word).unwrap_or_default().into_owned()
 }
 
-/// etcdctl refuses an option whose variable is set, too. So the variable gives way, as for other programs.
+/// Returns a script that wraps etcdctl. etcdctl rejects a flag whose environment variable is set
+/// too, so the script unsets the variable, and the flag wins as it does in other tools.
 fn wrapper_script(within: &[OsString], etcdctl: &Path) -> String {
     let options = ["endpoints", "cacert", "cert", "key"].map(|option| {
         let variable = option.to_uppercase();

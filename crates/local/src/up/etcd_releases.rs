@@ -1,4 +1,5 @@
-//! The releases of etcd that the package of `make up` carries. Each is built only when it is asked for.
+//! Chooses the etcd releases that the package of `make up` includes. Each release is built only on
+//! demand.
 
 use std::path::Path;
 
@@ -19,7 +20,8 @@ pub(super) fn ensure(
 ) -> Result<Vec<EtcdBinaries>> {
     let mut kept = layout.etcd_versions();
     let of_options = options.and_then(|options| named_by(options, kept.is_empty()));
-    // A cluster keeps its etcd until another one is asked for. A new one builds only the etcd that it runs.
+    // An existing cluster keeps its default release until another is requested. A new cluster
+    // builds only the release that it runs.
     let default = kept.first().map(String::as_str).or(of_options);
     let default = etcd::ensure(cache, default, progress)?;
     kept.retain(|version| etcd::is_cached(cache, version));
@@ -37,7 +39,8 @@ pub(super) fn ensure(
     Ok(releases)
 }
 
-/// The release that the options need.
+/// Returns the etcd release that the service options require, or `None` if they require none or set
+/// `etcd.uri`.
 fn named_by(options: &Value, is_new: bool) -> Option<&str> {
     let text = |key: &str| {
         options["etcd"][key]
@@ -51,7 +54,8 @@ fn named_by(options: &Value, is_new: bool) -> Option<&str> {
     text("version").or(with_v2).map(etcd::release_of)
 }
 
-/// One release for each minor version beside the default's. An upgrade needs those between the wanted ones too.
+/// Returns the releases to include in addition to the default, one for each minor version. Minor
+/// versions between the wanted ones are included too, because an upgrade cannot skip them.
 fn others(default: &str, wanted: &[&str], kept: &[String]) -> Result<Vec<EtcdVersion>> {
     let parse = |text: &str| {
         EtcdVersion::parse(text).with_context(|| {
