@@ -1,9 +1,11 @@
-//! Lists and downloads the files of a sandbox, through the agent that has it.
+//! Lists and downloads the files of a sandbox through its agent's HTTP API.
 //!
-//! The facts are from `src/files/files.cpp` and `src/slave/slave.cpp` of Mesos 1.11. An agent serves each sandbox under
-//! its real path until it collects it, also after its own restart. `/files/browse` returns one directory whole, without
-//! pages. `/files/download` has neither a size limit nor ranges, whereas `/files/read` returns 16 pages at a time. Both
-//! need the action `ACCESS_SANDBOX`. A path that is not attached needs no permission, and gives 404.
+//! The following is taken from `src/files/files.cpp` and `src/slave/slave.cpp` of Mesos 1.11. An
+//! agent serves each sandbox under its real path until the sandbox is garbage-collected, even after
+//! the agent restarts. `/files/browse` returns a whole directory, without pagination.
+//! `/files/download` has no size limit and supports no ranges, whereas `/files/read` returns 16
+//! memory pages at a time. Both need the action `ACCESS_SANDBOX`. A path that is not attached gives
+//! 404, without a permission check.
 
 use std::time::Duration;
 
@@ -16,14 +18,15 @@ use crate::http::{CALL_TIMEOUT, HttpClient, error_body, explain};
 const BROWSE: &str = "/files/browse";
 const DOWNLOAD: &str = "/files/download";
 
-/// Replaces the time limit of a call. The caller has to limit the time between two pieces.
+/// The timeout for a whole download, in place of the usual call timeout. The caller has to detect a
+/// stalled download itself.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A client for the files of one agent.
 #[derive(Clone, Debug)]
 pub struct AgentFiles {
     pub(crate) http: HttpClient,
-    /// `scheme://host:port`.
+    /// The agent's base URL, as `scheme://host:port`.
     pub(crate) agent: String,
 }
 
@@ -46,7 +49,7 @@ impl AgentFiles {
             .map_err(|error| self.unreachable(BROWSE, explain(&error)))
     }
 
-    /// The response whose body is this file.
+    /// Starts downloading a file. The response body is the file's content.
     pub async fn download(&self, file: &str) -> Result<Response, OperatorError> {
         self.get(DOWNLOAD, file, DOWNLOAD_TIMEOUT).await
     }

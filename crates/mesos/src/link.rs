@@ -1,5 +1,5 @@
-//! What the subscriptions of schedulers and executors have in common: connections that follow
-//! one another, each for one SUBSCRIBE. Without I/O, clock or randomness.
+//! The connection state that scheduler and executor subscriptions share: a sequence of connections,
+//! each with one SUBSCRIBE call. This module uses no I/O, clock or randomness.
 
 use std::time::Instant;
 
@@ -9,11 +9,12 @@ use prost::Message;
 use crate::backoff::Backoff;
 use crate::recordio::{DEFAULT_MAX_RECORD_BYTES, RecordDecoder};
 
-/// Numbers the attempts to subscribe. Inputs of earlier attempts are ignored.
+/// The sequence number of an attempt to subscribe. Inputs from earlier attempts are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt(pub(crate) u64);
 
-/// What comes from the connection of one attempt: the answer, pieces of the stream, the end.
+/// An input from the connection of one attempt: the response header, a chunk of the event stream,
+/// or the end of the connection.
 #[derive(Debug)]
 pub(crate) enum Input {
     Answer(Answer),
@@ -22,7 +23,7 @@ pub(crate) enum Input {
     End(String),
 }
 
-/// Status and headers of the answer to SUBSCRIBE.
+/// The status and headers of the response to SUBSCRIBE.
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -32,13 +33,15 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
-/// The newest attempt, and when the next one is due.
+/// The state of the newest attempt to subscribe, and the backoff before the next one.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) attempt: Attempt,
-    /// Whether its connection is open. Otherwise the next attempt waits.
+    /// Whether the connection of the newest attempt is open. If not, the link is waiting for the
+    /// next attempt.
     pub(crate) is_open: bool,
-    /// When this has to change, if nothing else happens before.
+    /// The next deadline: when an open connection times out, or when the next attempt starts.
+    /// `None` if there is no deadline.
     pub(crate) due: Option<Instant>,
     /// The delays between attempts.
     pub(crate) backoff: Backoff,
@@ -46,7 +49,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// The first attempt is due at once.
+    /// Creates a link whose first attempt is due immediately.
     pub(crate) fn new(backoff: Backoff, now: Instant) -> Self {
         Self {
             attempt: Attempt(0),
@@ -57,12 +60,13 @@ impl Link {
         }
     }
 
-    /// Whether inputs of this attempt count.
+    /// Whether `attempt` is the current attempt and is still open, so that its inputs are
+    /// processed.
     pub(crate) fn hears(&self, attempt: Attempt) -> bool {
         self.is_open && self.attempt == attempt
     }
 
-    /// Begins the next attempt, which has to be subscribed by then.
+    /// Starts the next attempt, which times out unless it has subscribed by `until`.
     pub(crate) fn open(&mut self, until: Instant) -> Attempt {
         self.attempt = Attempt(self.attempt.0 + 1);
         self.is_open = true;
@@ -76,18 +80,19 @@ impl Link {
         std::mem::take(&mut self.is_open).then_some(self.attempt)
     }
 
-    /// Lets the next attempt wait.
+    /// Schedules the next attempt after the backoff delay.
     pub(crate) fn back_off(&mut self, now: Instant) {
         self.due = Some(now + self.backoff.next_delay());
     }
 
-    /// Adds a piece of the stream.
+    /// Passes a chunk of the event stream to the decoder.
     pub(crate) fn feed(&mut self, chunk: &[u8]) {
         self.decoder.feed(chunk);
     }
 
-    /// The next event of the stream, or why no more can be read. An event may end the
-    /// subscription, and with it the stream.
+    /// Returns the next event of the stream, or an error if the stream is damaged. Returns `None`
+    /// if no complete event is buffered, or if the link is closed, which an earlier event may have
+    /// caused.
     pub(crate) fn next_event<Event: Message + Default>(
         &mut self,
     ) -> Option<Result<Event, String>> {

@@ -1,4 +1,5 @@
-//! TLS towards masters and agents: client certificates, and servers with more than one name.
+//! TLS for connections to masters and agents: client certificates, and servers that are known by
+//! both address and host name.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -21,7 +22,8 @@ use tokio::sync::watch;
 
 use crate::http::ClientSetupError;
 
-/// What TLS connections need beyond the CAs. Clones share it, and changes apply from the next handshake on.
+/// The client certificate and the server name aliases for TLS connections. Clones share the
+/// settings, and a change applies from the next handshake on.
 #[derive(Debug, Clone, Default)]
 pub struct TlsSettings {
     client: watch::Sender<Option<ClientCertificate>>,
@@ -36,11 +38,12 @@ struct ClientCertificate {
 }
 
 impl TlsSettings {
-    /// Presents these PEM files to servers that ask for a certificate. They are read for each handshake.
+    /// Sets the PEM files that are presented to servers that request a client certificate. The
+    /// files are read again for each handshake.
     ///
     /// # Errors
     ///
-    /// If they cannot be read now, or do not belong together.
+    /// If the files cannot be read now, or the key does not match the certificate.
     pub fn set_client_certificate(
         &self,
         certificate_file: &Path,
@@ -54,8 +57,8 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Accepts a certificate for either name from a server that is dialed by the other. Both must come from Mesos,
-    /// and not from DNS.
+    /// Declares `address` and `hostname` to be the same server, so that a certificate for either is
+    /// accepted when connecting to the other. Both names must come from Mesos, and not from DNS.
     pub fn add_alias(&self, address: &str, hostname: &str) {
         // A `ServerName` has no trailing dot.
         let [address, hostname] = [address, hostname]
@@ -65,7 +68,8 @@ impl TlsSettings {
         });
     }
 
-    /// Without `authorities` in PEM format, those of the system are trusted.
+    /// Builds a rustls client configuration that trusts the given PEM-encoded CAs, or the system's
+    /// CAs if `None` is given.
     pub(crate) fn client_config(
         &self,
         authorities: Option<&[u8]>,
@@ -96,7 +100,7 @@ impl TlsSettings {
             .dangerous()
             .with_custom_certificate_verifier(Arc::<Handshake>::clone(&handshake))
             .with_client_cert_resolver(handshake);
-        // A resumed session would keep a client certificate that has been renewed.
+        // A resumed session would keep using the old client certificate after a renewal.
         config.resumption = rustls::client::Resumption::disabled();
         Ok(config)
     }
@@ -126,7 +130,8 @@ fn read_key_pair(
             certificate_file.display(),
             key_file.display()
         ))),
-        // rustls cannot parse X.509 version 1, which Mesos accepts.
+        // Ignore other errors: rustls cannot parse X.509 version 1 certificates, which Mesos
+        // accepts.
         _ => Ok(Arc::new(pair)),
     }
 }
@@ -209,7 +214,8 @@ impl ServerCertVerifier for Handshake {
     }
 }
 
-/// What to do about a handshake that Mesos has refused. OpenSSL sends the same alert for both causes.
+/// Returns advice for the operator about a failed TLS handshake with Mesos. OpenSSL sends the same
+/// alert for a cipher mismatch as for a missing client certificate, so one message covers both.
 pub(crate) fn advice(error: &(dyn Error + 'static)) -> Option<&'static str> {
     // `io::Error::source` skips the error that it wraps.
     if let Some(error) = error.downcast_ref::<std::io::Error>() {
