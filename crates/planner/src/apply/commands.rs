@@ -1,4 +1,5 @@
-//! Changes the state for an accepted command. Later passes of the planner do the work.
+//! Applies an accepted operator command to the persisted state. Later passes of the planner do the
+//! actual work.
 
 use etcd_launch::SlotName;
 
@@ -88,7 +89,8 @@ impl Model {
             Command::DiscardVolumes { pod } => {
                 release::discard(self, pod);
             }
-            // A refusal changes nothing, and the validation has already reported it.
+            // Ignore a refusal: it changes nothing, and the command's validation has already
+            // reported it.
             Command::SaveVolumes { pod } => drop(save::request(self, pod)),
             Command::DiscardKeptData => self.state.discard_replaced(),
             Command::ChangeTarget {
@@ -97,7 +99,7 @@ impl Model {
                 previous,
                 ..
             } => self.change_target(id, *target, previous),
-            // These only need to be accepted.
+            // These commands are only validated, and change no state.
             Command::AwaitTarget
             | Command::AnnounceUpdate(_)
             | Command::MayDeleteHost { .. }
@@ -126,7 +128,8 @@ impl Model {
         }
     }
 
-    /// Switches to another target. Errors of a refused target are dropped.
+    /// Switches to a new target configuration, and clears the errors and retry counts that belong
+    /// to the previous one.
     fn change_target(&mut self, id: TargetId, target: Target, previous: PreviousTargets) {
         self.observed.target_since = self.clock;
         let switches_tls = self.target.tls != target.tls;

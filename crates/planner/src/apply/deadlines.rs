@@ -1,4 +1,5 @@
-//! Measures each wait against the deadline of its reason.
+//! Tracks how long each pod, plan and the service has been waiting, and marks a wait as overdue
+//! once it exceeds the deadline of its waiting reason.
 
 use std::time::Duration;
 
@@ -14,18 +15,21 @@ use crate::model::state::RestoreSource;
 use crate::model::waits::{Overdue, ProgressMark, Wait};
 use crate::waiting::WaitingReason;
 
-/// A reason that is gone for less is only between two attempts. Passes are at most 5 s apart, so after a longer gap
-/// the scheduler itself has been suspended.
+/// A wait is forgotten once its reason has not been seen for this long. A shorter absence is only
+/// the time between two attempts. Planner passes are at most 5 s apart, so a longer gap between
+/// passes means that the scheduler itself was suspended.
 const GAP: Duration = Duration::from_secs(10);
-/// Members are probed at different moments, so a smaller lag says nothing.
+/// The lag, in Raft entries, above which a member counts as catching up. Members are probed at
+/// different times, so a smaller lag is only noise.
 const BEHIND_BY: u64 = 100;
 
-/// A wait pauses while one of a higher rank holds it up. So only the cause of a queue becomes overdue.
+/// The precedence of a waiting reason. A wait's timer is paused while a wait of a higher rank
+/// blocks it, so only the root cause becomes overdue, and not the waits queued behind it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Queued,
     Pending,
-    /// Work of its own, or a wait for an operator.
+    /// The wait is for work in progress or for an operator, and no other wait blocks it.
     Independent,
 }
 
@@ -39,7 +43,10 @@ fn rank(code: Code) -> Rank {
     }
 }
 
-/// A pod that is out until an operator acts holds up only the queues, and the waits for other members.
+/// Whether `subject`'s waiting reason `cause` blocks `wait`, which pauses that wait's timer.
+///
+/// A pod that is out of service until an operator acts blocks only queued waits, and waits that
+/// depend on other members.
 fn holds_up(subject: &Subject, cause: Code, wait: Code) -> bool {
     let is_of_plan = matches!(
         cause,
@@ -62,7 +69,8 @@ fn holds_up(subject: &Subject, cause: Code, wait: Code) -> bool {
     rank(cause) > rank(wait) && (!is_pod_out || needs_other_pods)
 }
 
-/// After each pass, with the reasons of its decision.
+/// Updates the timers of all waits. Called after each planner pass, with the waiting reasons of its
+/// decision.
 pub(super) fn record_pass(
     model: &mut Model,
     of_pods: impl IntoIterator<Item = (SlotName, WaitingReason)>,
@@ -134,7 +142,7 @@ fn check_deadline(model: &Model, wait: &mut Wait, reason: &WaitingReason) {
     }
 }
 
-/// The largest database that members have, or are to get.
+/// Returns the size of the largest database that the members have, or will get from a restore.
 fn database_bytes(model: &Model) -> u64 {
     let candidate = model
         .inventory
@@ -168,7 +176,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
         let pod = pod.0;
         mark.served_in = model.history(pod).served_in;
         mark.copied = match model.readings(pod) {
-            // One that keeps up applies entries too, which brings no wait nearer to its end.
+            // An available member applies entries all the time, which is no progress for any wait.
             _ if model.history(pod).unavailable_since().is_none() => 0,
             Some(answer) if member_status::lag(model, pod) > Some(BEHIND_BY) => {
                 answer.applied_index()

@@ -1,4 +1,5 @@
-//! Takes in what the scheduler has seen by itself.
+//! Applies the scheduler's own observations, such as probe results and backup listings, to the
+//! model.
 
 use etcd_launch::SlotName;
 
@@ -14,7 +15,8 @@ use crate::model::observed::{HashRound, Probe};
 use crate::places::spare_copy;
 
 impl Model {
-    /// Applies an observation that began `at` that time, and reaches the model `now`.
+    /// Applies an observation to the model. `at` is when the observation began, and `now` is when
+    /// it arrived.
     pub fn observe(
         &mut self,
         observation: Observation,
@@ -25,7 +27,8 @@ impl Model {
         let began = at.timestamp();
         let spans_pause = began < self.observed.host.resumed_at();
         match observation {
-            // A timeout or a delay is then the scheduler's own, and an answer is as old as the pause.
+            // Ignore measurements that began before the scheduler resumed from being suspended. A
+            // timeout or delay would be the scheduler's own, and an answer would be stale.
             Observation::Probe(..)
             | Observation::SlowRead(..)
             | Observation::ClientCheck(..)
@@ -93,7 +96,7 @@ impl Model {
 
     fn note_probe(&mut self, index: SlotName, mut probe: Probe) {
         if !self.runs(index) {
-            // A late answer: the member has a successor by now, or has left.
+            // The probe result is late: the member has since been replaced or has left.
             return;
         }
         let asked = self.state.reservation_of(index).cloned();
@@ -101,7 +104,8 @@ impl Model {
             adoption::learn_members(self, answer, self.clock);
         }
         if self.state.reservation_of(index) != asked.as_ref() {
-            // The answer has shown that another slot has this name.
+            // The member list in this answer has given the slot's name to another reservation, so
+            // the result does not belong to this slot.
             return;
         }
         answers::validate(self, index, &mut probe);
@@ -114,8 +118,11 @@ impl Model {
         self.forget_leader_moves();
     }
 
-    /// Forgets requests to move the leadership away from members that no longer lead. If
-    /// they lead again, they can be asked again. So can a leader that is not being stopped, before its defragmentation is retried.
+    /// Forgets the request to transfer leadership away from a member once another member leads, so
+    /// that the request can be repeated if it leads again.
+    ///
+    /// For a member that is not being stopped, the request also expires in time for the next
+    /// attempt to defragment it.
     fn forget_leader_moves(&mut self) {
         for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
             let has_moved = quorum::leader(self).is_some()

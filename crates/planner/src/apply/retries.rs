@@ -1,7 +1,8 @@
-//! Counts the attempts at each call until it succeeds, or is no longer needed.
+//! Counts the attempts of each call to Mesos or etcd for its backoff, until the call succeeds or is
+//! no longer needed.
 //!
-//! An ACCEPT counts when it is sent, since Mesos may drop its operations without feedback, and offers the same
-//! resources again at once. Any other call counts when it fails.
+//! An ACCEPT counts as an attempt when it is sent, because Mesos may drop its operations without
+//! feedback and offer the same resources again immediately. Any other call counts when it fails.
 
 use std::time::Duration;
 
@@ -15,14 +16,18 @@ use crate::model::offer::OperationId;
 use crate::model::retries::{Attempts, Call, OperationKind, Retries, Streak};
 use crate::model::state::{Placement, PlacementStage, ResizeStage, Slot};
 
-/// A call that is not repeated this long after its backoff is no longer needed.
+/// If a call is not repeated within this time after its backoff ends, it is no longer needed and
+/// its attempts are forgotten.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
-/// The same for an operation, which also needs an offer from an agent that is not avoided.
+/// How long the attempts of a Mesos offer operation are remembered after its backoff ends. This is
+/// longer than for other calls, because a retry has to wait for an offer from an agent that the
+/// scheduler is not avoiding.
 const OPERATION_EXPIRES_AFTER: Duration = Duration::from_secs(600);
 
 fn call_of(effect: &Effect) -> Option<Call> {
     Some(match effect {
-        // A reader has a backoff of its own, and must not delay its pod's member.
+        // A reader task, which only inspects a volume, has its own backoff and must not delay the
+        // launch of its pod's member.
         Effect::Accept { .. } if effect.reader_launch().is_some() => return None,
         Effect::Accept {
             pod, operations, ..
@@ -38,14 +43,15 @@ fn call_of(effect: &Effect) -> Option<Call> {
         Effect::TakeSnapshot { .. } => Call::Snapshot,
         Effect::EnableDowngrade { .. } | Effect::CancelDowngrade => Call::Downgrade,
         Effect::SwitchAuthentication { .. } => Call::SwitchAuthentication,
-        // Their procedures give up after a few attempts, and say why.
+        // The procedures that issue these effects give up after a few attempts, and report the
+        // reason themselves.
         Effect::Defragment { .. }
         | Effect::Compact { .. }
         | Effect::BackUpBeforeStop { .. }
         | Effect::PrepareRestore { .. }
         | Effect::VerifyBackup { .. }
         | Effect::MoveLeader { .. } => return None,
-        // These are repeated on a timer, until their result is observed.
+        // These effects are repeated on a timer, until their result is observed.
         Effect::Kill { .. }
         | Effect::Suppress
         | Effect::Revive
@@ -59,7 +65,8 @@ fn call_of(effect: &Effect) -> Option<Call> {
     })
 }
 
-/// What an ACCEPT is for. One that reserves may also unreserve and launch.
+/// Returns the kind and placement of the operation that is an ACCEPT's main purpose. For example,
+/// an ACCEPT that reserves may also unreserve and launch.
 fn main_operation(operations: &[Operation]) -> Option<(OperationKind, &Placement)> {
     let kinds = operations.iter().map(|operation| match operation {
         Operation::Reserve(placement) | Operation::CreateVolume(placement) => {
@@ -77,7 +84,8 @@ fn main_operation(operations: &[Operation]) -> Option<(OperationKind, &Placement
     kinds.min_by_key(|(kind, _)| *kind)
 }
 
-/// The ID under which Mesos reports on an operation, and its ACL. A launch is answered with a task status.
+/// Returns the ID under which Mesos reports an operation's status, and the name of the ACL that the
+/// operation needs. Returns `None` for a launch, which is answered with a task status.
 fn feedback(operation: &Operation) -> Option<(OperationId, &'static str)> {
     Some(match operation {
         Operation::Reserve(placement) => {
@@ -134,7 +142,7 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
         .calls
         .entry(Call::Operation(*pod, kind))
         .or_default();
-    // Each attempt to reserve has a new ID.
+    // Each attempt to reserve uses a new reservation ID, so forget the earlier IDs.
     if kind == OperationKind::Reserve {
         attempts.reservations.clear();
     }
@@ -195,7 +203,7 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
         matches!(effect, Effect::Promote { pod, .. } if is_early_promotion(model, *pod));
     let retries = &mut model.retries.calls;
     match (call, outcome) {
-        // The master has only received it.
+        // This means only that the master has received the call, not that the operation succeeded.
         (Call::Operation(..), Outcome::Done) => {}
         (Call::Operation(..), Outcome::Failed { why }) => {
             retries
@@ -213,13 +221,15 @@ pub(super) fn record_outcome(model: &mut Model, effect: &Effect, outcome: &Outco
     }
 }
 
-/// etcd promotes a learner that has 90% of the leader's log.
+/// Whether a learner may be too far behind to be promoted, so that a failed promotion is expected.
+/// etcd promotes a learner only once it has 90% of the leader's log.
 fn is_early_promotion(model: &Model, pod: SlotName) -> bool {
     let learner = model.readings(pod).zip(member_status::lag(model, pod));
     learner.is_none_or(|(answer, lag)| lag * 9 > answer.applied_index())
 }
 
-/// After each pass, before its effects are issued.
+/// Forgets the attempts of calls that have succeeded or are no longer needed. Called after each
+/// planner pass, before its effects are issued.
 pub(super) fn forget_finished(model: &mut Model) {
     let mut retries = std::mem::take(&mut model.retries);
     retries.calls.retain(|call, attempts| {
@@ -227,11 +237,13 @@ pub(super) fn forget_finished(model: &mut Model) {
         match *call {
             Call::Operation(pod, kind) => {
                 let is_open = is_unfinished(model, pod, kind, attempts);
-                // The member stops next, and earlier failures must not delay its launch.
+                // The resources have grown and the member restarts next. Earlier failures must not
+                // delay that launch.
                 if !is_open && kind == OperationKind::Grow && has_grown(model, pod) {
                     retries.streaks.remove(&pod);
                 }
-                // The pod goes on elsewhere, so the operation is not repeated although it has failed.
+                // The reservation failed, but is not repeated because the pod moves on to another
+                // agent. It still counts toward the pod's streak of failed operations.
                 if !is_open
                     && kind == OperationKind::Reserve
                     && !is_reserved(model, attempts)
@@ -279,7 +291,7 @@ fn has_grown(model: &Model, pod: SlotName) -> bool {
     })
 }
 
-/// Whether the state still lacks what the operation is to bring about.
+/// Whether the persisted state does not yet show the result of the operation.
 fn is_unfinished(
     model: &Model,
     pod: SlotName,

@@ -1,8 +1,9 @@
-//! What an operator says of a whole agent: its host is gone for good, or it has to be emptied.
+//! The operator commands for a whole agent: `agent gone` declares its host permanently lost, and
+//! `agent drain` moves all members off it.
 //!
-//! A host that is gone takes its members with it. They are removed, and their pods go to other
-//! agents. Without a quorum that would help nobody, and a host may come back after all. Then its
-//! members only count as fenced, for a restore.
+//! The members on a host that is gone are removed, and their pods move to other agents. If the
+//! cluster has no quorum without them, removing them would not help, and the host may still come
+//! back. In that case its members only count as fenced, for a restore.
 
 mod deletion;
 
@@ -24,44 +25,40 @@ use crate::waiting::Cause;
 /// Why a command for an agent is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AgentRefusal {
-    /// Perhaps the name is mistyped.
+    /// No pod is on the agent. The name may be mistyped.
     #[error("no pod is on agent {0}. See `agent list`")]
     NothingThere(Hostname),
-    /// The host is up.
+    /// A member on the host still responds, so the host is not gone.
     #[error(
         "{0} still answers there, so the host is not gone. To empty it, use `agent drain`"
     )]
     Answers(SlotName),
-    /// Whoever deletes each host that was drained would delete the data with them.
+    /// Another membership change has to finish first. Otherwise, automation that deletes each host
+    /// after draining it could delete the data too.
     #[error(
         "{0}. Hosts are drained one at a time; `agent drain --wait` waits for its turn"
     )]
     NotItsTurn(Cause),
     /// A member can neither move nor stop.
     #[error("{pod} has to stay: {why}")]
-    Stays {
-        /// The pod.
-        pod: SlotName,
-        /// Why.
-        why: String,
-    },
+    Stays { pod: SlotName, why: String },
 }
 
-/// What becomes of a pod whose agent is drained.
+/// What happens to a pod when its agent is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Drained {
-    /// It gets a new member on another agent.
+    /// The pod gets a new member on another agent.
     Moves,
-    /// No other agent may hold it, so its etcd stops until an operator resumes it.
+    /// No other agent can take the pod, so its etcd stops until an operator resumes it.
     Stops,
 }
 
-/// An agent is known by its host name or its address.
+/// Whether a placement is on `host`, which may be the agent's host name or its address.
 fn is_on(placement: &Placement, host: &Hostname) -> bool {
     placement.hostname == *host || placement.address == host.0
 }
 
-/// The pods with a place on this agent.
+/// Returns the pods that have a reservation on this agent.
 pub(crate) fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> {
     let is_there = |slot: &Slot| {
         let placement = slot.placement();
@@ -78,18 +75,19 @@ fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRe
     }
 }
 
-/// Whether this retained volume is on the host, and the advice waits for it because no cluster is known.
+/// Whether a retained volume is on `host` and may hold the data to recover from. While no cluster
+/// is known, the recovery advice waits for such a volume.
 fn is_awaited_on(state: &PersistedState, former: &Volume, host: &Hostname) -> bool {
     (state.is_adopting() || state.lifecycle().lacks_source())
         && !former.is_given_up()
         && is_on(former.placement(), host)
 }
 
-/// The pods of a host that is gone for good.
+/// Validates `agent gone`, and returns the pods that it affects.
 ///
 /// # Errors
 ///
-/// Why it is not.
+/// If the host has no pod, or a member on it still responds.
 pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRefusal> {
     let model = &assess(model);
     let state = &model.state;
@@ -113,7 +111,7 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
     }
 }
 
-/// Notes that a host is gone for good.
+/// Records the operator's declaration that a host is permanently gone.
 pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
     for position in 0..state.left_volumes().len() {
         if is_awaited_on(state, &state.left_volumes()[position], host) {
@@ -128,8 +126,12 @@ pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
     }
 }
 
-/// An executor has read this member's WAL, so its host is not gone. Without a quorum, its etcd may never answer, and
-/// a recovery would leave its data out. A restore relies on the operator's word until its cluster has formed.
+/// Withdraws the `agent gone` mark of a pod whose executor has read its WAL, which proves that the
+/// host is back.
+///
+/// Without a quorum, the member's etcd may never answer, so a recovery would otherwise ignore its
+/// data. During a restore the mark stays, because the restore relies on the operator's declaration
+/// until the new cluster has formed.
 pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
@@ -139,7 +141,8 @@ pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     }
 }
 
-/// Whether the member of a host that is gone is given up now.
+/// Whether a member's host was declared gone and the member can be abandoned now. A voter of a
+/// formed cluster is abandoned only if the other voters have a quorum without it.
 pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
     let state = &model.state;
     let Some(slot) = state
@@ -154,11 +157,11 @@ pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
     !is_formed || !slot.membership().has_vote() || others.is_majority()
 }
 
-/// What becomes of each pod if the agent is drained.
+/// Validates `agent drain`, and returns whether each pod on the agent would move or stop.
 ///
 /// # Errors
 ///
-/// Why a pod has to stay.
+/// If the agent has no pod, another change has to finish first, or a pod can neither move nor stop.
 pub fn judge_drain(
     model: &Model,
     host: &Hostname,
@@ -191,8 +194,8 @@ fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusa
     replacement::validate(&assess(model), pod, HOW_TO_DRAIN, ReplaceCause::Operator)
 }
 
-/// What has to be finished before this host is emptied. A member that leaves the host already does
-/// not count.
+/// Returns the membership change that has to finish before `host` can be drained, if any. A member
+/// that is already leaving `host` does not count.
 fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     let at_work = |(index, slot): &(SlotName, &Slot)| {
         let is_there = slot.placement().is_some_and(|it| is_on(it, host));
@@ -207,13 +210,13 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
     is_needed.then_some(Cause::LastReplacement)
 }
 
-/// Whether a pod's member joins, leaves, or is to be replaced.
+/// Whether a pod's member is joining, leaving, lost, or about to be replaced.
 fn is_on_its_way(index: SlotName, slot: &Slot) -> bool {
     let changes = slot.membership().joins() || slot.membership().is_lost();
     index.is_leaving() || changes || slot.is_to_be_replaced()
 }
 
-/// Whether a pod's member goes to another agent, or its successor does.
+/// Whether a pod's member is leaving, or is to be replaced by a member on another agent.
 pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
     let request = slot.replacement().request();
     index.is_leaving() || request.is_some_and(|it| it.how.place == NewPlace::Elsewhere)
@@ -224,7 +227,7 @@ pub(super) const HOW_TO_DRAIN: ReplaceOptions = ReplaceOptions {
     force: false,
 };
 
-/// Lets the pods of an agent move or stop. The floor decides when.
+/// Requests that each pod on an agent moves or stops. The quorum guard decides when that happens.
 pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp) {
     let drained = judge_drain(model, host).unwrap_or_default();
     for (index, drained) in drained {

@@ -1,4 +1,5 @@
-//! The plans that start members: `deploy` for the first time, `recovery` from then on.
+//! The plans that start members: `deploy` for their first start, and `recovery` for every later
+//! one.
 
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;

@@ -1,5 +1,5 @@
-//! What a plan counts as complete although it was not done: an operator forced the step, or the
-//! scheduler gave up.
+//! Finds the plan steps that count as complete although their work was not done, because an
+//! operator forced the step or the scheduler gave up.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,8 @@ impl Undone {
     }
 }
 
-/// A sentence for each pod.
+/// Returns one message for each pod whose step in `plan` counts as complete although it was not
+/// done.
 pub(crate) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
     if plan == PlanName::Maintenance {
         return not_defragmented(&model.state);
@@ -56,8 +57,10 @@ pub(crate) fn by(model: &Assessment<'_>, plan: PlanName) -> Vec<String> {
     steps(model, plan).iter().map(describe).collect()
 }
 
-/// The skipped steps of the newest round. They are no warnings of `status`, since a fragmented database is no risk
-/// until it nears its quota, which has a warning of its own.
+/// Returns one message for each skipped step of the newest defragmentation round.
+///
+/// `status` does not warn about these steps. A fragmented database is no risk until it nears its
+/// quota, which has its own warning.
 fn not_defragmented(state: &PersistedState) -> Vec<String> {
     let Some(round) = &state.maintenance().round else {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! Whether a host may be deleted. Silence is no proof: what could be on the host has to be seen to
-//! be gone, and all members have to be seen to be healthy without it.
+//! Decides whether an operator may delete a host. Missing information never counts as approval:
+//! Mesos has to confirm that the service has nothing left on the host, and all members have to be
+//! observed healthy without it.
 
 use etcd_launch::SlotName;
 
@@ -16,32 +17,27 @@ use crate::waiting::Cause;
 /// Why a host may not be deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HostNeeded {
-    /// Nobody has emptied it.
+    /// The host has a member, and has not been drained.
     #[error("{0} has its member there, so the host needs `agent drain` first")]
     HasMember(SlotName),
-    /// No other agent can hold the member.
+    /// The host was drained, but its member only stopped, because no other agent can take it.
     #[error(
         "{0} stays there with its data, and its etcd is stopped. Add an agent, run \
          `debug pod resume {0}`, and drain the host again"
     )]
     HasStopped(SlotName),
-    /// Its replacement was given up.
+    /// The replacement of the host's member was abandoned.
     #[error("{pod} is still there: {why}")]
-    NotMoved {
-        /// The pod.
-        pod: SlotName,
-        /// Why.
-        why: String,
-    },
-    /// The member left the service, and an operator decides about the data.
+    NotMoved { pod: SlotName, why: String },
+    /// The member has left the service, and its volume is retained until an operator releases it.
     #[error(
         "the volume of {0} is kept there. Unless `status` warns about it, delete it: `plan resume decommission {0}`"
     )]
     HasKeptVolume(SlotName),
-    /// Perhaps the name is mistyped.
+    /// Mesos does not list the agent. The name may be mistyped.
     #[error("Mesos lists no agent {0}, so nothing is known of that host")]
     NotListed(Hostname),
-    /// The master says nothing of its agents.
+    /// The scheduler has no list of agents from the master.
     #[error(
         "the Mesos master does not list its agents, so it is not known what is there"
     )]
@@ -49,24 +45,25 @@ pub enum HostNeeded {
     /// The member is leaving the host.
     #[error("waiting until {pod} has moved to another agent{}", because(why))]
     Moves {
-        /// The pod.
         pod: SlotName,
-        /// What it waits for, if that is known.
+        /// What the move is waiting for, if that is known.
         why: Option<String>,
     },
-    /// The data there may still be the newest.
+    /// The host has a former member's volume, which may still hold the newest data.
     #[error("waiting until the old volume of {0} there is deleted")]
     HasOldVolume(SlotName),
-    /// The master may not know yet what became of it.
+    /// Mesos still lists a reservation on the host. The master may not know yet that it was
+    /// released.
     #[error(
         "waiting until Mesos lists reservation {0} there no more. If it stays, see \
          `debug reservations`"
     )]
     HasReservation(ReservationId),
-    /// The scheduler has no connection, or the agent has not registered since the last failover.
+    /// The scheduler is not connected to the master, or the agent has not re-registered since the
+    /// last master failover.
     #[error("waiting until the Mesos master says what is reserved there")]
     NothingReported,
-    /// The host is empty. The other members need some time, or help.
+    /// The host is empty, but the other members are not all healthy yet.
     #[error("nothing of this service is there. But before the next step: {0}")]
     OthersNotHealthy(Cause),
 }
@@ -77,7 +74,7 @@ fn because(why: &Option<String>) -> String {
 }
 
 impl HostNeeded {
-    /// Whether the scheduler works on it, or waits for something that may come by itself.
+    /// Whether this obstacle may clear without an operator's action, so that waiting makes sense.
     pub fn may_pass(&self) -> bool {
         match self {
             HostNeeded::HasMember(_)
@@ -95,11 +92,11 @@ impl HostNeeded {
     }
 }
 
-/// Whether a host may be deleted.
+/// Checks that a host may be deleted.
 ///
 /// # Errors
 ///
-/// What is in the way, or not known.
+/// What still needs the host, or which information is missing.
 pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     let state = &model.state;
     if let Some(pod) = pods_on(state, host).first() {
@@ -140,8 +137,8 @@ fn why_there(index: SlotName, slot: &Slot) -> HostNeeded {
     }
 }
 
-/// The master lists what is reserved on its agents. The state alone proves nothing: it may have
-/// been lost once.
+/// Checks that the master lists no reservation of this service on the host. The persisted state
+/// alone is no proof, because it may have been lost and rebuilt at some point.
 fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     if model.session().is_none() {
         return Err(HostNeeded::NothingReported);
@@ -154,11 +151,11 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
         return Err(HostNeeded::NotListed(host.clone()));
     }
     for agent in agents {
-        // Each agent has resources.
+        // Every agent has resources, so an empty list means that the agent has not reported them.
         if agent.reservations.is_empty() {
             return Err(HostNeeded::NothingReported);
         }
-        // Only those for a service of this name have an id.
+        // Only the reservations of a service with this name have an ID.
         if let Some(id) = agent.reservations.keys().find_map(|of| of.id.clone()) {
             return Err(HostNeeded::HasReservation(id));
         }
@@ -166,7 +163,8 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
     Ok(())
 }
 
-/// Why the members could not do without another host now.
+/// Returns why the cluster is not ready to lose another host, or `None` if all members are healthy
+/// voters.
 fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     let state: &PersistedState = &draft.state;
     if !state.cluster().is_formed() {

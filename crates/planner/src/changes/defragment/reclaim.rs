@@ -1,4 +1,8 @@
-//! `etcd.reclaim_history`: gathers the facts for [`policy::decide`], carries out its action, and records the results.
+//! Implements `etcd.reclaim_history`: gathers the facts for [`policy::decide`], carries out its
+//! action, and records the results.
+//!
+//! A *round* is one run of `defragment --free-space`, which compacts all history and then
+//! defragments each member.
 
 mod policy;
 
@@ -20,25 +24,30 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// The name under which operators see automatic rounds.
+/// The requester that operators see for automatic defragmentation rounds.
 pub(super) const BY_OPTION: &str = "etcd.reclaim_history";
 
-/// An older reading may lack a prefix restore that has begun since.
+/// The maximum age of a usable reading of etcd's revision range. An older reading could miss a
+/// prefix restore that has started since.
 const READING_COUNTS_FOR: Duration = Duration::from_secs(5);
 
-/// A compaction lands up to this many revisions early, if the requested one is not safe from etcd#22376.
+/// A compaction may stop up to this many revisions before the requested one, if that revision is
+/// not safe from etcd#22376.
 const SAFE_REVISION_WITHIN: i64 = 15;
 
-/// The compaction of a round shows in a reading within this time.
+/// How long it can take for a defragmentation round's compaction to show up in a reading of etcd's
+/// revision range.
 const ROUND_SEEN_WITHIN: Duration = Duration::from_secs(60);
 
-/// Compacts history, or begins a round that frees space, if the policy says so.
+/// Compacts history, or starts a defragmentation round that frees space, if the policy calls for
+/// it.
 pub(super) fn advance(draft: &mut Draft<'_>) {
     if !draft.state.cluster().is_formed() {
         return;
     }
     if draft.model.target.keeps_history {
-        // No readings come meanwhile, so a later one cannot tell when a compaction was.
+        // The revision range is not read while the option is off. Forget the last value, because a
+        // later reading could not tell when a compaction happened.
         draft.state.maintenance_mut().reclaim.oldest_revision = None;
     }
     track_compaction(draft);
@@ -81,7 +90,7 @@ fn begin_round(draft: &mut Draft<'_>) {
         revision: None,
         has_failed_to_compact: false,
     });
-    // The round compacts everything, so what an earlier compaction has left says nothing any more.
+    // The round compacts all history, so the result of an earlier compaction no longer matters.
     reclaim.compaction = None;
 }
 
@@ -91,7 +100,8 @@ fn facts(draft: &Draft<'_>) -> Facts {
     let restore = draft.state.restore();
     let raised = alarms::raised(model);
     let alarm = alarm(draft);
-    // A round can wait for a member for days after its compaction, while the history grows again.
+    // A round blocks the policy only until it has compacted, unless NOSPACE is raised. It can then
+    // wait for a member for days, while the history grows again.
     let space = draft.state.maintenance().free_space();
     let is_left_to_round =
         space.is_some_and(|it| it.compacted.is_none() || alarm.is_some());
@@ -164,7 +174,7 @@ fn fullest(model: &Model) -> Option<(u64, u64)> {
     sizes.max_by_key(|(in_use, quota)| in_use.saturating_mul(1000) / quota.max(&1))
 }
 
-/// The largest file that leaves space under the configured quota.
+/// Returns the largest database size that still leaves enough headroom under the configured quota.
 fn roomy_bytes(model: &Model) -> u64 {
     model.target.tuning.quota_backend_bytes / 100 * alarms::ROOMY_BELOW_PERCENT
 }
@@ -186,7 +196,7 @@ fn track_compaction(draft: &mut Draft<'_>) {
     let Some((in_use, quota)) = fullest(draft.model) else {
         return;
     };
-    // Steps of 1% bound the writes to the state store.
+    // Record only drops of more than 1% of the quota, to limit writes to the state store.
     let is_lower = last
         .lowest_in_use
         .is_none_or(|lowest| in_use + quota / 100 < lowest);
@@ -195,7 +205,8 @@ fn track_compaction(draft: &mut Draft<'_>) {
     }
 }
 
-/// Records how the automatic round has ended, and withdraws it if its reason ends before it has deleted anything.
+/// Records how the automatic defragmentation round ended. Cancels the round if the alarm clears or
+/// the option is turned off before the round has begun its work.
 fn track_round(draft: &mut Draft<'_>) {
     let model = draft.model;
     let maintenance = draft.state.maintenance_mut();
@@ -215,7 +226,8 @@ fn track_round(draft: &mut Draft<'_>) {
             !is_uncompacted || is_compacting(model) || round.steps.values().any(is_begun);
         if round.end.is_some() {
             automatic.has_failed_to_compact = is_uncompacted;
-            // A fast writer can raise the next alarm before the end of this one is seen.
+            // A fast writer can raise the next alarm before the scheduler sees this one clear, so a
+            // round that freed enough space counts as a success too.
             is_settled |= has_made_space(round, roomy_bytes(model));
         } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
             maintenance.round = None;
@@ -231,8 +243,9 @@ fn track_round(draft: &mut Draft<'_>) {
     draft.state.maintenance_mut().reclaim.round = (!is_settled).then_some(automatic);
 }
 
-/// Whether the automatic round would only pause members for nothing, as after a raise of the quota: it has compacted,
-/// and all databases have enough space for the alarm to be cleared without it.
+/// Whether the rest of the automatic round would pause members for no benefit, for example after
+/// the quota was raised. That is so if the round has compacted, and all databases have enough space
+/// for the alarm to be cleared without defragmentation.
 fn is_round_superfluous(draft: &Draft<'_>) -> bool {
     let (model, state) = (draft.model, &draft.state);
     let round = state.maintenance().automatic_round();
@@ -248,7 +261,8 @@ fn is_round_superfluous(draft: &Draft<'_>) -> bool {
         .space
         .as_ref()
         .is_some_and(|it| it.compacted.is_some());
-    // The members may be about to get a smaller quota, for which another round would begin at once.
+    // The members may be about to restart with a smaller quota, which would immediately start
+    // another round.
     let fits_quota = alarm(draft).is_none_or(|alarm| alarm.fits_quota);
     let mut voters = quorum::voters(state).into_iter();
     let all_have_space =
@@ -261,7 +275,8 @@ fn has_made_space(round: &Round, limit: u64) -> bool {
     round.space.is_some() && round.steps.values().all(|step| is_small(&step.stage))
 }
 
-/// Takes in a reading that `began` at that time, and finds out who has compacted since the one before.
+/// Records a reading of etcd's revision range that started at `began`. If the history was compacted
+/// since the previous reading, determines whether the scheduler or a client did it.
 pub(crate) fn record_reading(
     model: &mut Model,
     reading: HistoryReading,
@@ -293,7 +308,8 @@ pub(crate) fn record_reading(
     {
         round.revision.get_or_insert(reading.newest);
     }
-    // The first reading does not tell when its compaction was. A restored cluster begins with one.
+    // The first reading is only a baseline, because it does not show when its compaction happened.
+    // A restored cluster starts out compacted.
     if reading.oldest <= *reclaim.oldest_revision.get_or_insert(reading.oldest) {
         return;
     }
@@ -301,7 +317,8 @@ pub(crate) fn record_reading(
     if let Some(own) = &mut reclaim.compaction
         && (0..=SAFE_REVISION_WITHIN).contains(&(own.revision - reading.oldest))
     {
-        // Its result may have been lost with an earlier scheduler.
+        // The compaction is the scheduler's own. Its result may have been lost in a scheduler
+        // restart.
         own.is_done = true;
     } else if is_by_round {
         reclaim.compaction = None;
@@ -314,12 +331,13 @@ fn may_have_just_compacted(round: &Round, now: Timestamp) -> bool {
     let Some(space) = &round.space else {
         return false;
     };
-    // A compaction that has timed out may have happened too.
+    // A compaction that timed out may still have happened, so fall back to the end of the round.
     let ended = space.compacted.or(round.end.as_ref().map(|end| end.at));
     ended.is_none_or(|at| now.since(at) <= ROUND_SEEN_WITHIN)
 }
 
-/// Records the result of a compaction before NOSPACE.
+/// Records the result of a preventive compaction, which the scheduler makes before NOSPACE is
+/// raised.
 pub(super) fn record_outcome(reclaim: &mut Reclaim, outcome: &Outcome, now: Timestamp) {
     let Some(compaction) = &mut reclaim.compaction else {
         return;

@@ -1,17 +1,20 @@
-//! Takes over a service that runs without its state, because the state store was lost.
+//! Adoption: rebuilds the persisted state of an existing service after the state store was lost.
 //!
-//! Mesos knows the framework, its tasks and its places. etcd knows the members. Together they
-//! are enough for a new state, and nothing is restarted. Two things stay unknown:
+//! Mesos knows the framework, its tasks and its reservations, and etcd knows the members. Together
+//! that is enough for a new state, and nothing is restarted. Two things stay unknown:
 //!
-//! * **The options of running members.** They count as the present ones until the next launch.
-//! * **Who was in an old place before.** The executor sets any data aside that it finds there.
+//! * **The options of running members.** They are assumed to be the current options until the next
+//!   launch.
+//! * **Which members used an old volume.** The executor sets aside any data that it finds there.
 //!
-//! If too few members run for a quorum, [`super::selection`] decides which volumes start again, as the members that
-//! they name. That is what etcd expects after a crash, and a member that was removed before can neither vote nor lead.
-//! Once they have a quorum, they tell who all members are. Members without a volume are replaced.
+//! If too few members are running for a quorum, [`super::selection`] decides which volumes start
+//! again, each as the member whose data it holds. That is what etcd expects after a crash, and a
+//! member that was removed earlier can neither vote nor lead. Once these members have a quorum,
+//! their member list completes the state. Members without a volume are replaced.
 //!
-//! A volume of a pod beyond `node.count` may be what a scale-in has left, so only etcd's own member list counts against
-//! that option. Such a volume is retained until its release, unless a member's data or answer names its pod.
+//! A volume of a pod beyond `node.count` may be left over from a scale-in, so only etcd's own
+//! member list is checked against that option. Such a volume is retained until it is released,
+//! unless a member's data or answer lists its pod.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,12 +41,12 @@ use crate::model::target::Target;
 use crate::model::time::Timestamp;
 use crate::waiting::Cause;
 
-/// The state of a service that was found.
+/// Builds the persisted state for an existing service that was found in Mesos.
 ///
 /// # Errors
 ///
-/// Why it cannot be taken over. Its members run on. Without a quorum, most volumes must be there: fewer could be what
-/// an uninstalled service has left.
+/// Why the service cannot be adopted. Its members keep running. Without a quorum, a majority of the
+/// pods must have a volume, because fewer volumes could be leftovers of an uninstalled service.
 pub fn adopt(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
@@ -72,12 +75,12 @@ fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
     })
 }
 
-/// The state of a service that was found, however few of its volumes are left. An operator has to ask for this: see
-/// [`PersistedState::may_adopt_minority`].
+/// Like [`adopt`], but however few of the service's volumes are left. An operator has to request
+/// this: see [`PersistedState::may_adopt_minority`].
 ///
 /// # Errors
 ///
-/// Why it cannot be taken over. Its members run on.
+/// Why the service cannot be adopted. Its members keep running.
 pub fn adopt_remaining(
     found: &Found,
     (target_id, target): (&TargetId, &Target),
@@ -99,24 +102,26 @@ pub fn adopt_remaining(
     }
 }
 
-/// The `node.count` that these members need, if the target would remove some of them without permission.
+/// Returns the `node.count` that would keep all adopted members. Returns `None` if the target
+/// already keeps them, or allows a scale-in.
 fn needed_count(named: &PersistedState, target: &Target) -> Option<u16> {
     let count = named.slots().names().map(|name| name.pod().0 + 1).max()?;
     if count <= target.members || target.allow_scale_in {
         return None;
     }
-    // The number of members is odd.
+    // Round up to an odd number, because `node.count` must be odd.
     Some(count | 1)
 }
 
-/// Why members that have regained their quorum are not taken over. They serve meanwhile.
+/// Returns why the adoption cannot finish although the members have regained their quorum: there
+/// are more of them than `node.count`. They keep serving meanwhile.
 pub(crate) fn obstacle(model: &Model) -> Option<NotAdopted> {
     let count = model.inventory.needed_count?;
     let has_quorum = member_list::is_any_confirmed(model);
     (model.state.is_adopting() && has_quorum).then_some(NotAdopted::MoreMembers(count))
 }
 
-/// Fills the state with the members that a quorum has named.
+/// Fills the state from a member list that a quorum has confirmed.
 fn take_over(
     state: &mut PersistedState,
     found: &Found,
@@ -124,7 +129,8 @@ fn take_over(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<(), NotAdopted> {
-    // Of a pod's places on unreachable agents, the first is taken for its member's. A replaced host's task is older.
+    // If a pod has several volumes on unreachable agents, its member gets the first. So sort the
+    // newest task first: the task on a replaced host is older.
     let mut places: Vec<Volume> = volumes(found).collect();
     places.sort_by_key(|place| {
         let is_unreachable = place.placement().address.is_empty();
@@ -145,14 +151,14 @@ fn take_over(
     }
 }
 
-/// The rows of the volumes that Mesos lists.
+/// Converts the reservations that Mesos lists into volume records.
 fn volumes(found: &Found) -> impl Iterator<Item = Volume> {
     let places = found.places.iter();
     places.map(|place| Volume::found(place.pod, place.placement.clone()))
 }
 
-/// Records the cluster of a quorum, and gives each member that it has named the slot at its address.
-/// The other places are left over.
+/// Records the cluster ID from a quorum's answer, and gives each listed member a slot with the
+/// volume at its address. Volumes that match no member are kept as former volumes of their pods.
 fn assign_slots(
     state: &mut PersistedState,
     answer: &MemberAnswer,
@@ -163,7 +169,8 @@ fn assign_slots(
 ) {
     let named = ClusterInput::MembersNamed(answer.cluster_id, now);
     state.cluster_mut().apply(named);
-    // What a volume was thought to have no longer matters once a quorum has named the members.
+    // The notes on which cluster each volume holds are obsolete once a quorum has listed the
+    // members.
     for place in &mut places {
         place.placement_mut().notes.holds = None;
     }
@@ -171,7 +178,7 @@ fn assign_slots(
     for member in &answer.members {
         let named = SlotName::of_task_name(&member.name);
         let place = take_place(&mut places, member, named);
-        // A member without either was added by hand.
+        // A member with neither a volume nor a pod's name was added by hand, and gets no slot.
         if let Some(pod) = place.as_ref().map(|place| place.pod().slot()).or(named) {
             members.entry(pod).or_default().push(slot_of(member, place));
         }
@@ -191,25 +198,28 @@ fn assign_slots(
     }
 }
 
-/// Whether a member that answers has no task in the state. Its task would be killed.
+/// Whether a member that responds is in the member list but has no task in the state. The scheduler
+/// would kill its task as a stray.
 fn lacks_task(state: &PersistedState, list: &MemberAnswer, id: MemberId) -> bool {
     let has_it = |slot: &Slot| slot.membership().member_id() == Some(id) && slot.runs();
     list.members.iter().any(|it| it.member_id == id)
         && !state.slots().values().any(has_it)
 }
 
-/// The ID of a member that has not told it yet.
+/// The placeholder ID for a member whose real ID is not known yet.
 const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
-/// Fills the state of a service without a quorum. Each pod's slot gets the volume that was used last, as far as Mesos
-/// knows. Its other volumes are retained, and so count as no voters, until they have been read.
+/// Fills the state of a service that has no quorum. Each pod's slot gets the volume that was used
+/// last, as far as Mesos knows. The pod's other volumes are retained until they have been read, so
+/// they do not count as voters.
 fn without_quorum(
     state: &mut PersistedState,
     found: &Found,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) {
-    // During a restore, no member of the old cluster runs any more.
+    // Any member that answers identifies the current cluster, because a restore stops all members
+    // of the old cluster first.
     if let Some(answer) = found.answers.first() {
         state
             .cluster_mut()
@@ -237,11 +247,12 @@ fn without_quorum(
         }
         let task = task_in(found, place);
         let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
-        // An etcd that has answered may serve clients. One that starts may found a new cluster.
+        // An etcd that has answered may be serving clients, so it keeps running. Any other is
+        // paused, because starting it could bootstrap a new cluster.
         if task.is_none_or(|task| !task.has_answered) {
             slot.pause(Initiator::VolumeComparison, now);
         }
-        // A member that was being replaced runs beside its successor.
+        // A pod can have two running tasks: a member that was being replaced, and its successor.
         let runs_too = task.is_some() && is_reachable(place);
         if !state.slots().has(place.pod().slot()) {
             state.slots_mut().insert(place.pod(), slot);
@@ -256,7 +267,8 @@ fn without_quorum(
     add_missing_slots(state, pod_count);
 }
 
-/// Gives each of the first `pod_count` pods a slot, which its volume can take once it has been read.
+/// Ensures that each of the first `pod_count` pods has a slot, so that its volume can be assigned
+/// once it has been read.
 pub(super) fn add_missing_slots(state: &mut PersistedState, pod_count: u16) {
     for pod in (0..pod_count).map(PodIndex) {
         if !state.slots().has(pod.slot()) {
@@ -267,12 +279,13 @@ pub(super) fn add_missing_slots(state: &mut PersistedState, pod_count: u16) {
     }
 }
 
-/// The slot of a pod that has no volume of the cluster that is adopted.
+/// Creates the slot of a pod that has no volume of the cluster being adopted.
 pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
     Slot::adopted(generation, without_place(UNKNOWN_MEMBER), None, None)
 }
 
-/// Keeps a volume that has no slot, and whose data nobody has saved.
+/// Retains a volume that has no slot until an operator releases it, and marks it as possibly
+/// holding unsaved data.
 pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timestamp) {
     volume.placement_mut().keep_host_gone();
     volume.mark_unread();
@@ -281,8 +294,9 @@ pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timest
         .retain_for_operator();
 }
 
-/// Retains the service's volumes that the state lacks, if they may have the newest data: their agents were away during an
-/// adoption, or the cluster has no quorum and the state may be older than they are.
+/// Adds volumes of this service that the persisted state does not know as retained volumes, if they
+/// may hold the newest data. That is so if their agents were unreachable during an adoption, or if
+/// the cluster has no quorum and the state may be older than the volumes.
 pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
     let state = &model.state;
     if !state.has_begun() || state.uninstall().is_some() {
@@ -294,7 +308,8 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
             && !model.inventory.known_reservations.contains(id)
             && !place.placement.volume_id.0.is_empty()
     });
-    // A volume that a newer member runs on is the evidence that the state is out of date.
+    // Do not retain volumes that a newer member may be running on: they are the evidence that the
+    // state is out of date.
     let may_be_in_use = state.known_cluster().is_some()
         && (other_clusters::awaits_list(model)
             || newer_members::tasks(model).next().is_some());
@@ -310,17 +325,20 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
         let volume = Volume::found(place.pod, place.placement);
         retain(&mut model.state, volume, model.clock);
         model.inventory.grown_at = model.clock;
-        // An offer may have shown it first. Those that stay unknown are offered again.
+        // An offer may already have marked this reservation as unknown. Reservations that really
+        // are unknown are marked again by later offers.
         model.observed.unknown_reservations.clear();
     }
 }
 
-/// Remembers the state's reservations, so that one that was just released does not count as unknown.
+/// Remembers the reservations in the persisted state, so that one that was just released is not
+/// mistaken for an unknown reservation.
 pub(crate) fn record_pass(model: &mut Model) {
     let state = &model.state;
     let known = &mut model.inventory.known_reservations;
     for placement in state.placements() {
-        // One that is only known by its task has not been released: its agent was never seen.
+        // Skip a reservation that is known only through its task. Its agent was never seen, so it
+        // cannot have been released.
         if !placement.volume_id.0.is_empty() && !known.contains(&placement.reservation_id)
         {
             known.insert(placement.reservation_id.clone());
@@ -328,7 +346,8 @@ pub(crate) fn record_pass(model: &mut Model) {
     }
 }
 
-/// Whether `plan start recovery` now means that the remaining volumes are to be adopted.
+/// Whether `command` is a `plan start recovery` that asks to adopt the service although too few of
+/// its volumes are left.
 pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> bool {
     let lacks_volumes = matches!(
         model.observed.not_adopted,
@@ -340,7 +359,8 @@ pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> boo
         && command.part == PlanPart::plan(PlanName::Recovery)
 }
 
-/// The slot of whichever member the volume names.
+/// Creates a slot for a volume whose member ID is not known yet. It starts as whichever member's
+/// data is on the volume.
 pub(super) fn unknown_slot(
     place: Volume,
     task: Option<&TaskFound>,
@@ -360,16 +380,17 @@ fn peer_url(scheme: &str, place: &Placement) -> String {
     format!("{scheme}://{}:{}", place.address, place.needs.peer_port)
 }
 
-/// A member that can never start again.
+/// Returns the membership of a member that has lost its volume, and so can never start again.
 fn without_place(member_id: MemberId) -> Membership {
     Membership::lost(member_id, Cause::PlaceGone)
 }
 
-/// Notes why a service is not taken over, and which of its reservations operators see.
+/// Records why the service is not adopted. If volumes are missing, also records the remaining
+/// reservations that are shown to operators.
 pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
     if let NotAdopted::VolumesMissing { .. } = why {
-        // Without the list of agents, no reservation can be noted. This event is repeated every
-        // second.
+        // Without the list of agents, the reservations cannot be recorded. Wait for the next event,
+        // which is repeated every second.
         let Some(agents) = &model.observed.agents else {
             return;
         };
@@ -380,7 +401,8 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
     model.observed.not_adopted = Some(why);
 }
 
-/// Learns from the first member with a quorum who all members are, if they have started again.
+/// Completes an adoption that began without a quorum. The first answer that a quorum confirms
+/// provides the member list, from which the slots are rebuilt.
 pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Timestamp) {
     let old = &model.state;
     if !old.is_adopting() || !answer.linearizable {
@@ -406,7 +428,8 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     if model.inventory.needed_count.is_some() {
         return;
     }
-    // A running member's report lists only what it has set aside, and not its own data.
+    // Mark the volumes of other clusters as unread. A running member's report lists only the data
+    // that it has set aside, and not its own data.
     for slot in old.slots().values() {
         let noted = slot.noted_cluster();
         let is_of_other_cluster = noted.is_some_and(|it| it != answer.cluster_id);
@@ -414,7 +437,8 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             learned.change_volume(volume.id(), Volume::mark_unread);
         }
     }
-    // Former members have started, too. Mesos has told of their tasks before.
+    // Former members may have been started too. Mark their tasks as strays here, because Mesos has
+    // already reported them.
     let strays = &mut model.observed.stray_tasks;
     for launch in old.slots().values().filter_map(Slot::running) {
         let mut kept = learned.slots().values().filter_map(Slot::running);
@@ -422,7 +446,8 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
             strays.insert(launch.task_id.clone(), launch.agent_id.clone());
         }
     }
-    // What those tasks still report must not count for a later launch of their pod.
+    // Keep the generation of each pod that lost its slot, so that late reports from its old task do
+    // not count for its next launch.
     for (pod, slot) in old.slots().iter() {
         if model.target.wants(pod) && !pod.is_leaving() && !learned.slots().has(pod) {
             learned.slots_mut().insert(
@@ -434,9 +459,10 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     model.state = learned;
 }
 
-/// The slot of a member that is known now, with what was launched there before.
+/// Completes the slot of a newly identified member with the launch and launch configuration from
+/// the `old` state.
 fn with_launch_of(old: &PersistedState, mut slot: Slot) -> Slot {
-    // The target may have changed since.
+    // Use a launch configuration from the adoption, because the target may have changed since.
     slot.set_launch_config(old.launch_configs_in_use().next().cloned());
     let id = slot.placement().map(|it| &it.reservation_id);
     let is_same = |it: &&Slot| id.is_some() && old.reservation_of(it.name()) == id;
@@ -458,8 +484,11 @@ fn newest_answer(answers: &[MemberAnswer]) -> Result<Option<&MemberAnswer>, NotA
     }
 }
 
-/// A member that is launched again gets the etcd of this scheduler. That must not upgrade or
-/// downgrade the cluster. In the middle of an upgrade, the newer etcd goes on.
+/// Checks that the running members have the same minor version of etcd as the target.
+///
+/// A member that is relaunched gets the target's etcd, which must not upgrade or downgrade the
+/// cluster. If the cluster is in the middle of an upgrade, the target has to match the newer
+/// version.
 fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdopted> {
     let running = answers.iter().map(|it| EtcdVersion::parse(&it.version));
     match (running.max().flatten(), target.program.version) {
@@ -470,8 +499,8 @@ fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdo
     }
 }
 
-/// The place of a member: the one at its peer URL, or one of its pod on a lost agent, whose
-/// address nobody knows.
+/// Removes a member's volume from the list and returns it. That is the volume at the member's peer
+/// URL, or otherwise a volume of its pod on an unreachable agent, whose address is unknown.
 fn take_place(
     places: &mut Vec<Volume>,
     member: &MemberSeen,
@@ -553,7 +582,8 @@ fn slot(
     slot
 }
 
-/// Of two members of a pod, the newer one is replacing the older one.
+/// Inserts the slots of one pod into the state. If the pod has two members, the newer one is taken
+/// to be replacing the older one.
 fn enter(
     state: &mut PersistedState,
     index: SlotName,
@@ -573,13 +603,15 @@ fn enter(
     }
 }
 
-/// A volume without a member is kept for a pod that may have none.
+/// Returns the departure record for a volume that was found without a member. Its history is
+/// unknown, so the record assumes that it held a voter, and lets any data on it be set aside.
 fn without_member(now: Timestamp) -> Departure {
     let why = Cause::FoundWithoutMember.to_string();
     Departure::new(now, &why, BTreeSet::from([SupersededIdentity::ANY]), true)
 }
 
-/// Learns from offers what was not known of places on lost agents.
+/// Fills in the volume ID, size and agent details of reservations that were adopted while their
+/// agents were unreachable, once an offer shows them.
 pub(crate) fn complete_places(state: &mut PersistedState, offers: &[Offer]) {
     if state.adopted().is_none() {
         return;

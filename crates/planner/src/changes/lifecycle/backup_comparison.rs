@@ -1,4 +1,5 @@
-//! Whether the backups are known well enough to rank them with a volume.
+//! Decides whether enough is known about the backups to compare their age with the data on a
+//! volume.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,19 +13,21 @@ use crate::model::Model;
 use crate::model::inventory::StoredBackups;
 use crate::model::state::Lifecycle;
 
-/// If the reader of the backups has reported nothing for this long, an operator gets a next step. The reader continues.
+/// If the task that reads the backups has reported nothing for this long, the operator is advised
+/// what to do next. The task keeps running.
 pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
 
 /// Why a backup may have newer data than the ranking shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Uncertainty<'m> {
-    /// The store has not been listed, or the archive has not been read.
+    /// The backup store has not been listed yet, or an archive has not been read yet.
     Reading,
-    /// The reading has passed its deadline.
+    /// Reading the backups has passed its deadline.
     Overdue,
     /// The store or the archive cannot be read, for this reason.
     Unreadable(&'m str),
-    /// The store refuses changes that the continuous backup has recorded, for this reason.
+    /// The store refuses to accept changes that the continuous backup has recorded, for this
+    /// reason.
     UnstoredChanges(&'m str),
 }
 
@@ -71,10 +74,11 @@ fn reading(model: &Model) -> Uncertainty<'static> {
     }
 }
 
-/// The clusters whose newest backups have to be read, so that they can be ranked with the volumes. Returns `None` while
-/// the cluster has a quorum, or may have one.
+/// Returns the clusters whose newest backups have to be read, so that they can be ranked against
+/// the volumes. Returns `None` while the cluster has a quorum, or may have one.
 ///
-/// The result has the cluster of the newest volume. If an operator has to choose, it has the clusters of all readable volumes.
+/// Normally this is only the cluster of the newest volume. If an operator has to choose the data,
+/// it is the clusters of all readable volumes.
 #[must_use]
 pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
     let model = &assess(model);

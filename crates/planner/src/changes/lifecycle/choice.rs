@@ -18,17 +18,18 @@ use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::state::{MemberData, PersistedState, Restore, Slot, SwitchStep};
 
-/// What to do about the data, and what an operator should know first.
+/// The decision about which data a cluster starts from, with the caveats that an operator should
+/// know.
 pub(crate) struct Choice<'r> {
     pub(crate) step: Step<'r>,
-    /// Why an adoption holds volumes back.
+    /// Why an adoption does not start some or all volumes.
     pub(crate) doubt: Option<Doubt>,
-    /// A volume that may have newer data than the step's, and whose host is away.
+    /// A volume on an unreachable host that may have newer data than the chosen copy.
     pub(crate) absent: Option<&'r Volume>,
 }
 
 pub(crate) enum Step<'r> {
-    /// The members on these volumes start as they were.
+    /// Start etcd on these volumes, each as the member whose data it holds.
     Start {
         cluster: ClusterId,
         /// How many pods may have a member of the cluster.
@@ -37,7 +38,7 @@ pub(crate) enum Step<'r> {
     },
     /// The next cluster starts from this former member's data.
     StartFrom(MemberData),
-    /// More evidence is on its way.
+    /// Wait, because volumes, tasks or backups are still being read.
     Wait,
     /// Only a reseed or a restore brings a quorum back. `newest` is `None` if no copy can be read.
     Recover {
@@ -47,7 +48,8 @@ pub(crate) enum Step<'r> {
     },
 }
 
-/// `state` is the model's, with the changes of the current pass.
+/// Chooses the data that the cluster starts from. `state` is the model's persisted state, including
+/// the changes of the current planner pass.
 pub(crate) fn choose<'r>(
     model: &'r Model,
     state: &PersistedState,
@@ -94,7 +96,8 @@ pub(crate) fn choose<'r>(
     }
 }
 
-/// Whether an adoption has yet to start one of the selected volumes, or to take another cluster's out of its slot.
+/// Whether an adoption still has to select the cluster, start one of the selected volumes, or
+/// remove another cluster's volume from a slot.
 fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[Volume]) -> bool {
     let slot = |name: SlotName| state.slots().get(name);
     let has_started = |name| {
@@ -112,12 +115,16 @@ fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[Volume]) -> b
     let has_work = state.cluster().selected().is_none()
         || volumes.iter().any(can_start)
         || state.slots().values().any(is_foreign);
-    // An operator has chosen, and no other etcd may start meanwhile.
+    // Once an operator has requested a restore or reseed, the adoption must not start any other
+    // etcd.
     has_work && !state.is_restoring()
 }
 
-/// The source of a reseed or rollback, or another former member's data if that has lost its volume or a rollback would wait
-/// for its host. `None` for a backup, and if no such data is left.
+/// Returns the member data that a reseed or rollback starts from.
+///
+/// This is the current source, unless that has lost its volume or a rollback would have to wait for
+/// its host. Another former member's data is then used instead. Returns `None` if the restore is
+/// from a backup, or if no member data is left.
 fn source(
     model: &Model,
     state: &PersistedState,
@@ -132,7 +139,8 @@ fn source(
     };
     let reachable: Vec<&MemberData> =
         restore.rollback_sources.iter().filter(is_up).collect();
-    // With fewer, the absent hosts may have the only copies of a write.
+    // Check that enough sources are reachable. With too few, the unreachable hosts may have the
+    // only copies of an acknowledged write.
     let mut replaced = state
         .replaced()
         .iter()
@@ -172,7 +180,8 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     };
     let rivals = || ranking.iter().filter(may_be_newer);
 
-    // A scheduler that has its state knows that a pod's former volumes have nothing that its member lacks.
+    // Retained volumes matter only if the cluster is unknown. With its state intact, the scheduler
+    // knows that a pod's former volumes have no write that its member lacks.
     let counts_retained = model.state.known_cluster().is_none();
     let unreachable = rivals().filter(|copy| copy.access == Access::Unreachable);
     let absent = unreachable
@@ -205,7 +214,8 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     }
 }
 
-/// Whether a retained copy has no command left while a voter has data: it can then only be saved, and that has been tried.
+/// Whether a copy on a retained volume is no longer a candidate for recovery. While a voter still
+/// has data, such a copy can only be saved as a backup, and that has already succeeded or failed.
 fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
     let volume = copy.volume().filter(|volume| volume.is_retained);
     let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
@@ -216,8 +226,9 @@ fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
     has_result && !idle::are_candidates(model)
 }
 
-/// Whether a member has to report its WAL before it can be ranked with a backup. etcd's own answer names the commit
-/// index with the current term, and only the WAL tells the last entry.
+/// Whether a running member has to report the end of its WAL before it can be compared with a
+/// backup. etcd's status pairs the commit index with the current term, so only the WAL shows the
+/// real last entry.
 fn awaits_end_of_wal(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> bool {
     let Some(volume) = copy.volume() else {
         return false;

@@ -1,6 +1,8 @@
-//! Carries out the [`selection`] of an adoption: has the volumes in member slots read, and starts the selected ones.
+//! Carries out the [`selection`] of an adoption: has the volumes in member slots read, and starts
+//! the selected ones.
 //!
-//! No member is launched on a volume before that. [Readers](crate::changes::volumes::readers) report what each one has.
+//! No member is launched on a volume until that volume is selected. [Reader
+//! tasks](crate::changes::volumes::readers) report what each volume contains.
 
 use etcd_launch::{ClusterId, SlotName};
 
@@ -14,9 +16,11 @@ use crate::model::finding::Reason;
 use crate::model::state::{ClusterInput, Holds, Initiator, Slot, StopCause};
 use crate::turn::draft::Draft;
 
-/// Notes the cluster of each volume in a member slot, as its executor or its etcd has reported it.
+/// During an adoption, records which cluster's data each slot's volume holds, as reported by its
+/// executor or its etcd.
 ///
-/// The note outlasts the task, and keeps the time of the last start from before this adoption.
+/// The record outlasts the task, and keeps the time at which etcd last started before this
+/// adoption.
 pub(crate) fn record_clusters(model: &mut Model) {
     if !model.state.is_adopting() {
         return;
@@ -30,7 +34,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
             && model.inventory.has_read(volume)
             && reported.is_none()
         {
-            // It has only data that is set aside, and so is no member's.
+            // The volume has only data that was set aside, so it belongs to no member.
             slots::empty_slot(&mut model.state, pod, model.clock);
             continue;
         }
@@ -61,7 +65,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     let ranking = copies::rank(draft.model);
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
-        // A reseed has chosen this volume, and was withdrawn.
+        // A lost member that still has a volume is left over from a reseed that chose this volume
+        // and was then cancelled.
         if slot.membership().is_lost()
             && slot.placement().is_some()
             && !draft.state.is_restoring()
@@ -102,7 +107,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether a member that was found running has to be read after all.
+/// Whether a member whose task was found during the adoption has to be paused after all, so that
+/// its volume can be read.
 fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     let slot = draft.slot(pod);
     let is_as_found = slot.launch().is_some_and(|launch| {
@@ -111,15 +117,17 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
     if !is_as_found || slot.paused().is_some() {
         return false;
     }
-    // Its host may have been off since before a restore.
+    // The task has ended. Its host may have been off since before a restore, so its data may be of
+    // a replaced cluster.
     if !slot.runs() {
         return true;
     }
-    // An etcd that was started without a quorum never names its cluster. It serves nobody, so a stop costs nothing.
+    // An etcd that was started without a quorum never reports its cluster ID. It serves no clients
+    // either, so stopping it costs nothing.
     let mut readable = ranking.readable();
     let has_rival =
         readable.any(|copy| copy.cluster.is_some() && copy.volume().is_some());
-    // Only this member's data can tell whether a pod beyond `node.count` still has a member.
+    // Only this member's data can show whether a pod beyond `node.count` still has a member.
     let has_surplus = ranking
         .readable()
         .filter_map(KnownCopy::in_place)
@@ -129,7 +137,8 @@ fn needs_reading(draft: &Draft<'_>, ranking: &Ranking, pod: SlotName) -> bool {
         && draft.model.finding(pod).reason == Reason::Unresponsive
 }
 
-/// Starts the selected volumes of one pod. During a replacement it has two members, and both may be needed.
+/// Starts the selected volumes of one pod. During a replacement a pod has two members, and both may
+/// be needed for a quorum.
 fn start_pod(
     draft: &mut Draft<'_>,
     pod: SlotName,
@@ -161,13 +170,14 @@ fn start_pod(
         if is_selected(name) {
             let executor = &draft.model.target.program.executor;
             let slot = draft.slot_mut(name);
-            // New options may name an executor that agents can fetch, as the reader's was. Nothing else of them counts yet.
+            // Take only the executor from the current target, as the reader task did: new options
+            // may name one that agents can fetch. The other new options do not apply yet.
             for config in slot.launch_configs_mut() {
                 config.program.executor.clone_from(executor);
             }
             slot.resume();
             if !slot.runs() {
-                // The task that was found has ended, and its volume has been read since.
+                // The task that the adoption found has ended, and its volume has been read since.
                 slot.forget_launch();
             }
             slot.note(|notes| notes.host_gone = false);
@@ -177,7 +187,7 @@ fn start_pod(
             vacate(draft, name);
         }
     }
-    // The second slot is only for a pod whose first one has a member of this cluster.
+    // Use the pod's second slot only once its first slot has a member of this cluster.
     if draft.slot(pod).is_being_compared() {
         return;
     }
@@ -186,7 +196,7 @@ fn start_pod(
     }
 }
 
-/// Whether a task is on its way to report the volume in this slot.
+/// Whether a task on a reachable host is about to report the contents of this slot's volume.
 fn is_being_read(draft: &Draft<'_>, slot: &Slot) -> bool {
     let inventory = &draft.model.inventory;
     let is_unread =
@@ -195,7 +205,8 @@ fn is_being_read(draft: &Draft<'_>, slot: &Slot) -> bool {
         && !quorum_loss::is_host_away(draft.model, slot.name())
 }
 
-/// Retains the volume in a slot, which then counts as no voter's. A task on an unreachable agent is killed if it returns.
+/// Stops a slot's task, and then retains its volume, which no longer counts as a voter's. A task on
+/// an unreachable agent is not waited for, and is killed if it returns.
 fn vacate(draft: &mut Draft<'_>, slot: SlotName) {
     if draft.has_task_to_stop(slot) || draft.accept_in_flight(slot) {
         stopping::stop_at_once(draft, slot, StopCause::Pause);

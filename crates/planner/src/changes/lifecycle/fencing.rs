@@ -1,6 +1,7 @@
-//! Lets a restore go on without the hosts that are off.
+//! Lets a restore proceed without the hosts that an operator has declared to be off (fenced).
 //!
-//! A fence takes effect only when all other members have stopped. A restore that ends earlier leaves none behind.
+//! A fence takes effect only once all other members have stopped. So a restore that ends before
+//! then leaves no host fenced.
 
 use etcd_launch::SlotName;
 
@@ -15,7 +16,8 @@ pub(crate) fn is_fenced(fenced: &[SlotName], slot: &Slot) -> bool {
     slot.notes().host_gone || fenced.contains(&slot.name())
 }
 
-/// Ends the wait for tasks that cannot confirm their stop. One that returns is killed as a stray task.
+/// While members stop for a restore or rollback, stops waiting for the tasks that cannot confirm
+/// their stop. If such a task returns, it is killed as a stray.
 pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
     let is_stopping = matches!(
         draft.state.lifecycle(),
@@ -33,7 +35,9 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
         .into_iter()
         .filter(|pod| draft.slot(*pod).runs())
         .collect();
-    // A minority commits nothing. Of a cluster that has served, it could still answer reads with the replaced data.
+    // Unreachable members that are not fenced can be left behind if they are a minority, which
+    // commits nothing. That is unsafe if their cluster has served, because they could still answer
+    // reads with the replaced data.
     let are_harmless = !rollback::can_resume(&draft.state)
         && running.len() < quorum::majority(quorum::voter_count(&draft.state))
         && running.iter().all(|pod| !draft.is_reachable(*pod));
@@ -46,11 +50,14 @@ pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
     for pod in fenced {
         giving_up::abandon_placement(draft, pod, "an operator has fenced it");
     }
-    // The declaration was about those hosts, and not about the next ones of these pods.
+    // The fences applied to the abandoned hosts, and must not apply to the next hosts of these
+    // pods.
     draft.state.cluster_mut().clear_fences();
 }
 
-/// Mesos needs minutes to notice a lost host. A fenced pod that is still heard of stops like any other.
+/// Whether a pod's host is unreachable, or its task has been asked to stop and shows no sign of
+/// life. The second check is needed because Mesos takes minutes to notice a lost host. A fenced pod
+/// that still responds is stopped like any other.
 fn is_silent(draft: &Draft<'_>, pod: SlotName) -> bool {
     let (model, slot) = (draft.model, draft.slot(pod));
     let is_unheard = slot.runs()

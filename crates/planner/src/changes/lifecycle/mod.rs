@@ -1,36 +1,46 @@
-//! The life of the cluster: which data it starts from, and when. One state machine owns that decision.
+//! The cluster lifecycle: which data a cluster starts from, and when. One state machine owns that
+//! decision.
 //!
-//! The states are in `model/state/cluster.rs`, and their transitions in `model/state/transition.rs`.
+//! The states are in `model/state/cluster.rs`, and their transitions in
+//! `model/state/transition.rs`.
 //!
 //! # Guarantees
 //!
-//! * **A cluster forms once.** Its IDs are stored before its first launch, and a formed cluster is given up only for a
-//!   restore, a reseed or `service.reseed_after`.
-//! * **Nothing changes before the members stop.** A restore that fails or is withdrawn until then leaves no trace.
-//! * **Replaced data stays** on its volumes until a backup or the new cluster covers it, or an operator discards it.
-//! * **A replaced cluster does not start unasked** while a task, a volume or a backup shows a newer one.
-//! * **[One function](choice) chooses the data, by [one ranking](crate::copies).** A copy that may be newer and cannot be read is
-//!   waited for until its host returns or is declared gone.
-//! * **Each state without service has a way out** as long as one copy can be read, and `status` names it.
+//! * **A cluster forms once.** Its IDs are persisted before its first launch, and a formed cluster
+//!   is abandoned only for a restore, a reseed or `service.reseed_after`.
+//! * **Nothing changes before the members stop.** A restore that fails or is cancelled before then
+//!   leaves no trace.
+//! * **Replaced data stays** on its volumes until a backup or the new cluster has its writes, or an
+//!   operator discards it.
+//! * **A replaced cluster never starts automatically** while a task, a volume or a backup shows
+//!   that a newer one exists.
+//! * **[One function](choice) chooses the data, by [one ranking](crate::copies).** If a copy may be
+//!   newer but cannot be read, the scheduler waits until its host returns or is declared gone.
+//! * **Every outage is recoverable** as long as one copy can be read, and `status` says how.
 //!
-//! They assume that a fenced host is really off, and that Mesos lists the tasks of unreachable agents. If the state, the
-//! framework and all hosts of the newest cluster are lost together, only a backup can show that it existed.
+//! These guarantees assume that a fenced host is really off, and that Mesos lists the tasks of
+//! unreachable agents. If the persisted state, the framework and all hosts of the newest cluster
+//! are lost together, only a backup can show that this cluster existed.
 //!
 //! # Flow
 //!
-//! 1. **Absent.** A scheduler without state first looks for an earlier service. If there is none, [`bootstrap`] chooses
-//!    the initial members, and the service is **bootstrapping** until one of them proves a quorum. With
-//!    `backup.restore_from=latest`, [`rebuild`] begins a restore instead.
-//! 2. **Adopting.** If there is one, [`adoption`] rebuilds the state. Without a quorum to ask, [`comparison`] and
-//!    [readers](crate::changes::volumes::readers) have the volumes read, and [`selection`] decides which may start. In doubt, an operator chooses.
-//! 3. **Running.** Members come and go, and other modules look after them. If no quorum can return, [`choice`] finds
-//!    the newest copy, which `status` then advises.
-//! 4. **Staging.** An operator has asked for a restore or a [`reseed`]. [`switching`] has the source checked and staged
-//!    while the members serve.
-//! 5. **Switching.** All members stop, [`fencing`] leaves the absent ones behind, and [`bootstrap`] forms a new cluster
-//!    from the source. Once it has a quorum, the others are **joining**, and the replaced data is saved.
-//! 6. **Rolling back.** Until then, [`rollback`] can bring the former data back. If neither source is usable, the
-//!    service is **awaiting a source**: readers report the idle volumes, and an operator chooses again.
+//! 1. **Absent.** A scheduler without state first looks for an earlier service. If there is none,
+//!    [`bootstrap`] chooses the initial members, and the service is **bootstrapping** until one of
+//!    them proves a quorum. With `backup.restore_from=latest`, [`rebuild`] begins a restore
+//!    instead.
+//! 2. **Adopting.** If there is an earlier service, [`adoption`] rebuilds its state. If no quorum
+//!    answers, [`comparison`] and [reader tasks](crate::changes::volumes::readers) read the
+//!    volumes, and [`selection`] decides which may start. In case of doubt, an operator chooses.
+//! 3. **Running.** Other modules add, replace and remove members. If the quorum is permanently
+//!    lost, [`choice`] finds the newest copy, which `status` then recommends.
+//! 4. **Staging.** An operator has requested a restore or a [`reseed`]. [`switching`] has the
+//!    source checked and staged while the members still serve.
+//! 5. **Switching.** All members stop, [`fencing`] abandons the unreachable ones, and [`bootstrap`]
+//!    forms a new cluster from the source. Once it has a quorum, the remaining members are
+//!    **joining**, and the replaced data is saved.
+//! 6. **Rolling back.** Until the new cluster has a quorum, [`rollback`] can bring the former data
+//!    back. If neither the source nor the former data is usable, the service is **awaiting a
+//!    source**: reader tasks report the idle volumes, and an operator chooses again.
 
 pub(crate) mod adoption;
 pub(crate) mod backup_comparison;
@@ -58,7 +68,8 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     staging::forget_unneeded(draft);
     saving::record_reseed(&mut draft.state);
     take_step(draft);
-    // The step may have begun the stop, and without running tasks that ends in this pass.
+    // Run this after the step: the step may have begun stopping the members, and if no task is
+    // running, the stop completes in this same pass.
     fencing::leave_absent_hosts(draft);
     rollback::keep_source_usable(draft);
     staging::forget_unneeded(draft);

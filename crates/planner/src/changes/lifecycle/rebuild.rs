@@ -1,8 +1,10 @@
-//! `backup.restore_from=latest`: a new service begins with the newest backup of its store.
+//! Implements `backup.restore_from=latest`: a new service starts from the newest backup in its
+//! store.
 //!
-//! No cluster is bootstrapped until that backup has passed the check of a restore, so clients never see an empty one.
-//! From then on it is an ordinary restore. A failed check is not stored: the service stays absent, and the check is
-//! repeated, so a repaired store or changed options need no further command.
+//! No cluster is bootstrapped until that backup has passed the usual check before a restore, so
+//! clients never see an empty cluster. After the check, it is an ordinary restore. A failed check
+//! is not persisted: the lifecycle stays `Absent` and the check is repeated, so no further command
+//! is needed once the store is repaired or the options are changed.
 
 use std::time::Duration;
 
@@ -26,7 +28,8 @@ pub fn awaits_backup(state: &PersistedState, target: &Target) -> bool {
     target.restores_latest() && state.lifecycle() == Lifecycle::Absent
 }
 
-/// Has the scheduler look for the newest backup and check it, and says why these initial members wait.
+/// Has the scheduler find and check the newest backup, and sets the waiting reason of the initial
+/// members in `pods`.
 pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[SlotName]) {
     let model = draft.model;
     let failure = model.observed.rebuild_failure.as_ref();
@@ -54,7 +57,8 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[SlotName]) {
     draft.service_waiting = Some(reason);
 }
 
-/// Takes in the result of that check, unless the service has stopped waiting for it.
+/// Records the result of checking the newest backup, and starts the restore if it passed. Does
+/// nothing if the service is no longer waiting for a backup.
 pub(crate) fn record_check(model: &mut Model, result: Result<RestoreSource, String>) {
     if !awaits_backup(&model.state, &model.target) {
         return;

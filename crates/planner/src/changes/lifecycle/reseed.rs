@@ -1,4 +1,4 @@
-//! Finds the copy that `reseed POD` means, and records the request.
+//! Finds the copy of the data that `reseed POD` starts from, and records the request.
 
 use std::time::Duration;
 
@@ -18,12 +18,15 @@ use crate::model::state::{
 };
 use crate::turn::draft::Draft;
 
-/// An executor has reported whether its etcd has loaded the data within this time.
+/// How long a reseed waits for the source's executor to report whether its etcd has loaded the
+/// data.
 const LOADED_WITHIN: Duration = REPORT_INTERVAL.saturating_mul(3);
 
-/// The newest readable copy on any volume of a pod.
+/// Returns the newest readable copy on any volume of a pod.
 ///
-/// `None` also for the member of a known cluster that still has its data. Its own checks apply then.
+/// Returns `None` if there is no such copy, and also while the cluster is known and a voter still
+/// has its data. The source of a reseed is then the pod's current member, which is validated
+/// separately.
 pub(crate) fn source<'r>(
     model: &Model,
     ranking: &'r Ranking,
@@ -39,19 +42,21 @@ pub(crate) fn source<'r>(
     })
 }
 
-/// Whether an adoption holds volumes back, so that the members that run may be of a replaced cluster.
+/// Whether an adoption is in doubt about which cluster is current, so that the running members may
+/// belong to a replaced cluster.
 pub(crate) fn is_choice_open(model: &Model) -> bool {
     if !model.state.is_adopting() {
         return false;
     }
     match choice::choose(model, &model.state, &copies::rank(model)).doubt {
-        // The other volumes of the selected cluster have started.
+        // Only one volume is held back here. Once a cluster is selected, its other volumes have
+        // started and the choice is made.
         Some(Doubt::TaskElsewhere { .. }) => model.state.cluster().selected().is_none(),
         doubt => doubt.is_some(),
     }
 }
 
-/// Takes in an operator's request to begin a new cluster with the data of a pod.
+/// Records an operator's request to start a new cluster from the data of a pod.
 pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestoreRequest) {
     let ranking = copies::rank(model);
     let copy = source(model, &ranking, pod);
@@ -64,16 +69,19 @@ pub(crate) fn request(model: &mut Model, pod: SlotName, request: RestoreRequest)
     if volume.is_retained {
         slots::assign_source(model, pod, &volume.reservation);
     }
-    // After an adoption, the stop makes all data in a slot that of a former member.
+    // During an adoption this is unnecessary, because stopping the members marks any data in a slot
+    // as a former member's.
     if !model.state.is_adopting()
         && let Some(slot) = model.state.slots_mut().get_mut(pod)
     {
-        // The executor then sets aside the data of this member, which is how it finds the source.
+        // Mark the source member as superseded, so that the executor sets its data aside, where the
+        // reseed looks for it.
         slot.supersede([identity]);
     }
 }
 
-/// Records a reseed from this copy, or else from the pod's member. Returns whose data that is.
+/// Records a reseed from `copy`, or from the pod's current member if there is no copy. Returns the
+/// identity of the source member, or `None` if the request was not accepted.
 pub(super) fn record_request(
     state: &mut PersistedState,
     pod: SlotName,
@@ -95,8 +103,9 @@ pub(super) fn record_request(
     Some(identity)
 }
 
-/// A last look at the source before the members stop. Its etcd may not have loaded the data yet, or its executor may
-/// not have reported to this scheduler.
+/// Checks a reseed's source one last time before the members stop. Waits for a short time if the
+/// source's etcd may not have loaded the data yet, or its executor has not reported to this
+/// scheduler yet.
 pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let (model, state) = (draft.model, &draft.state);
     let Some(MemberData { slot, identity }) = restore.member() else {

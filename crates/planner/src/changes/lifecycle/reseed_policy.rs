@@ -1,4 +1,5 @@
-//! `service.reseed_after`: the one case in which the scheduler gives up a formed cluster unasked.
+//! Implements `service.reseed_after`, the only case in which the scheduler abandons a formed
+//! cluster without an operator's command.
 
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use crate::model::state::{Initiator, PersistedState, RestoreRequest, Slot, Volum
 use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 
-/// Requests a recovery from the newest remaining data, if `service.reseed_after` allows it. Most members must have
-/// permanently lost their data, and the survivor's log must not have grown during that wait.
+/// Requests a recovery from the newest remaining data, if `service.reseed_after` allows it. The
+/// voters that may still have their data must be too few for a quorum, and the survivor's WAL must
+/// not have grown during the configured delay.
 pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     let Some(delay) = model.target.reseed_after_ms.map(Duration::from_millis) else {
@@ -24,7 +26,8 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     };
     let is_over =
         |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
-    // After a stop, disks that are mounted late look like lost data. So the policy waits until a quorum has been back.
+    // After the cluster was stopped, disks that are mounted late look like lost data. So the policy
+    // is suspended until the cluster has had a quorum again.
     if draft.state.cluster().shutdown().is_some() {
         return;
     }
@@ -36,7 +39,8 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     }
     let ranking = copies::rank(model);
     let choice = choice::choose(model, &model.state, &ranking);
-    // The operator has set the policy so that no absent host is waited for.
+    // Ignore `choice.absent`: by setting this policy, the operator has chosen not to wait for
+    // unreachable hosts.
     let (
         Step::Recover {
             newest: Some(newest),
@@ -76,7 +80,8 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     }
 }
 
-/// Whether a majority may still have its data. Those members may come back with newer writes.
+/// Whether a majority of the voters may still have their data. Those members may come back with
+/// newer writes.
 fn quorum_may_return(state: &PersistedState) -> bool {
     let has_data = |slot: &&Slot| {
         slot.votes()
@@ -87,7 +92,9 @@ fn quorum_may_return(state: &PersistedState) -> bool {
     with_data >= quorum::majority(quorum::voters(state).len())
 }
 
-/// An etcd that was started without a quorum never answers, but its WAL shows that it stands still.
+/// Returns since when a surviving member has been answering without a break. An etcd that was
+/// started without a quorum never answers, so this falls back to the time since which its WAL has
+/// not grown.
 fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
     let seen = model.seen(pod);
     let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
@@ -95,7 +102,8 @@ fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
         .or(with_wal.map(|report| report.log_since))
 }
 
-/// After the policy's own restore has failed, an operator has to look.
+/// Whether a restore that this policy requested has failed or is awaiting its check. The policy
+/// does not retry after a failure, which an operator has to investigate.
 fn has_failed(state: &PersistedState) -> bool {
     state.restore().is_some_and(|restore| {
         (restore.awaits_check() || restore.has_failed())

@@ -20,7 +20,8 @@ use crate::model::state::{
 };
 use crate::turn::draft::Draft;
 
-/// Returns whether there was anything to roll back. `why` becomes the plan's error.
+/// Starts rolling back the current restore, and returns whether there was anything to roll back.
+/// `why` becomes the plan's error.
 pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
     let Some(restore) = state.restore() else {
         return false;
@@ -43,7 +44,8 @@ pub(crate) fn begin(state: &mut PersistedState, why: &str) -> bool {
     }
 }
 
-/// Whether a cluster that has served is stopping. No executor touches its data until all members have stopped.
+/// Whether a cluster that has served is still stopping for a restore, so that it can simply be
+/// restarted. No executor touches its data until all members have stopped.
 pub(super) fn can_resume(state: &PersistedState) -> bool {
     let cluster = state.cluster();
     let (MembersPhase::Stopping, Some(id), Some(restore)) =
@@ -72,7 +74,8 @@ fn resume(state: &mut PersistedState, why: &str) {
     }
 }
 
-/// The best former data. If the members already begin with former data and fail, it is the turn of another member's.
+/// Returns the best former member's data to roll back to. If the cluster is already starting from
+/// former data, returns another member's data after a failed start, and otherwise `None`.
 fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> {
     let current = restore.member();
     let has_former_data =
@@ -88,10 +91,11 @@ fn next_source(state: &PersistedState, restore: &Restore) -> Option<MemberData> 
     former.find(|source| current != Some(**source)).copied()
 }
 
-/// Orders the sources of a rollback by where their WALs end, as far as executors have reported that since the stop.
+/// Sorts the sources of a rollback by their last WAL entry, as far as executors have reported it
+/// since the members stopped.
 ///
-/// Enough reports include every acknowledged write, so an absent member then comes last. With fewer, it keeps the
-/// place that it had before the stop.
+/// If enough members have reported to cover every acknowledged write, the others are ranked last.
+/// Otherwise a member that has not reported keeps the rank that it had before the stop.
 pub(crate) fn rank_sources(model: &mut Model) {
     let Some(restore) = model
         .state
@@ -136,7 +140,8 @@ pub(crate) fn rank_sources(model: &mut Model) {
     model.state.cluster_mut().set_rollback_sources(ranked);
 }
 
-/// The voters that were silent at the stop, and whose executors have since reported an intact copy.
+/// Returns additional rollback sources: voters that did not respond when the members stopped, but
+/// whose executors have since reported an intact copy.
 fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     let mut sources = Vec::new();
     for entry in state.replaced() {
@@ -166,12 +171,14 @@ fn late_sources(state: &PersistedState, restore: &Restore) -> Vec<MemberData> {
     sources
 }
 
-/// Chooses another member's data if the source has lost its volume, or a rollback would wait for its host.
+/// Switches a reseed or rollback to another member's data if the source has lost its volume, or if
+/// a rollback would have to wait for the source's host.
 pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     if draft.state.cluster().is_formed() {
         return;
     }
-    // The next volume of a pod that has lost its own will be empty.
+    // Drop the sources whose slot has lost its volume, because the slot's next volume will be
+    // empty.
     let slots = draft.state.slots();
     let has_volume = |source: &&MemberData| {
         slots

@@ -1,9 +1,10 @@
 //! Decides which volumes may start while a service is adopted without a quorum.
 //!
-//! Restores and reseeds leave the volumes of replaced clusters behind, and those may be enough for a quorum of their
-//! own. Started, they would serve old data and fork the history. So no etcd starts on a volume before an executor has
-//! read it, and none at all while there is evidence of a newer cluster. The members that do start tell who the others
-//! are as soon as they have a quorum.
+//! Restores and reseeds leave the volumes of replaced clusters behind, and there may be enough of
+//! them for a quorum of their own. If they were started, they would serve old data and fork the
+//! history. So no etcd starts on a volume before an executor has read it, and none starts at all
+//! while there is evidence of a newer cluster. The members that do start provide the full member
+//! list as soon as they have a quorum.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,39 +18,43 @@ use crate::model::inventory::StoredBackups;
 use crate::model::offer::ReservationId;
 use crate::model::state::VolumeFault;
 
-/// Volumes and backups that have not been read after this time are no longer waited for.
+/// How long the selection waits for volumes and backups to be read.
 pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    /// More evidence is on its way.
+    /// Volumes, tasks or backups are still being read.
     Pending,
     Start {
         cluster: ClusterId,
-        /// How many pods may have a member of it.
+        /// How many pods may have a member of the cluster.
         pod_count: u16,
-        /// Its volumes that may start, the most recently used one first.
+        /// The cluster's volumes that may start, the most recently used one first.
         volumes: Vec<Volume>,
-        /// Why another one of them may not.
+        /// Why another volume of the cluster may not start, if there is one.
         held_back: Option<Doubt>,
     },
-    /// An operator has to bring hosts back, or choose.
+    /// It is unclear which data is current. An operator has to bring hosts back, or choose the
+    /// data.
     Doubt(Doubt),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// The volumes that can be read are of `found`, and a task, volume or backup shows that `newer` came later.
+    /// The readable volumes belong to the cluster `found`, but a task, volume or backup shows that
+    /// the cluster `newer` came later.
     NewerCluster {
         found: ClusterId,
         newer: ClusterId,
     },
-    /// The majority needs a volume of this pod, whose last task ran on another one.
+    /// A volume of this pod is held back, because the pod's last task ran on another volume whose
+    /// cluster is unknown.
     TaskElsewhere {
         found: ClusterId,
         pod: SlotName,
     },
-    /// So few volumes could be what an earlier cluster has left.
+    /// The cluster `found` has too few volumes for a quorum, so they could be leftovers of an
+    /// earlier cluster.
     Minority {
         found: ClusterId,
     },
@@ -104,7 +109,8 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         found,
         pod: volume.pod.current(),
     });
-    // The selection is final. A minority cannot serve, and selecting it would shut out a majority that returns later.
+    // The selection is final, so do not select a minority. It could not serve, and it would shut
+    // out a majority that returns later.
     if selected.is_none() && !is_majority(model, ranking, &volumes, size, pod_count) {
         return Selection::Doubt(held_back.unwrap_or(Doubt::Minority { found }));
     }
@@ -116,10 +122,12 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     }
 }
 
-/// How many pods may have a member of this cluster. The volumes of higher pods are those that a scale-in has left.
+/// Returns how many pods may have a member of this cluster. The volumes of pods with a higher index
+/// are leftovers of a scale-in.
 ///
-/// That is `node.count`, unless the newest data of those pods lists more members. A removed member may never have
-/// learned of its removal, so the higher pods' own data counts only if there is no other.
+/// The result is `node.count`, unless the newest data among the pods within that count lists more
+/// members. A removed member may never have learned of its removal, so the data of the higher pods
+/// is used only if there is no other.
 fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
     let (mut lists, mut of_higher_pods) = (Vec::new(), Vec::new());
     for copy in ranking
@@ -140,14 +148,16 @@ fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
     if lists.is_empty() && model.state.cluster().selected().is_none() {
         lists = of_higher_pods;
     }
-    // Of two copies with the same last entry, only one may have applied a removal.
+    // Of two copies with the same last entry, only one may have applied a member's removal, so use
+    // the shorter member list.
     let newest = lists.iter().map(|(entry, _)| *entry).max();
     let listed = lists
         .iter()
         .filter(|(entry, _)| Some(*entry) == newest)
         .filter_map(|(_, last_pod)| *last_pod)
         .min();
-    // The slots keep an earlier result, since a volume's reader ends when its member starts.
+    // Include the pods that already have a slot. The slots preserve an earlier result, because a
+    // volume's reader task ends when its member starts.
     let with_slot = model.state.slots().names().map(SlotName::pod);
     with_slot
         .chain(listed)
@@ -155,7 +165,7 @@ fn pod_count(model: &Model, ranking: &Ranking, cluster: ClusterId) -> u16 {
         .fold(model.target.members, u16::max)
 }
 
-/// A cluster that came after this one, and may have served.
+/// Returns a cluster that came after `cluster` and may have served clients, if there is one.
 fn later_cluster(ranking: &Ranking, cluster: ClusterId) -> Option<ClusterId> {
     let mut clusters = ranking.iter().filter_map(|copy| copy.cluster);
     clusters.find(|other| {
@@ -187,14 +197,16 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
     })
 }
 
-/// The end of the wait for evidence. It begins again whenever more may be read.
+/// Returns when the selection stops waiting for volumes and backups to be read. The wait restarts
+/// whenever another agent or volume appears.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
     let adopted = model.state.adopted().unwrap_or_default();
     adopted.max(model.inventory.grown_at).plus(ALL_WITHIN)
 }
 
-/// Whether a restore was interrupted before its cluster could serve. The proof needs every volume: those of this
-/// cluster are too few for a quorum and have seen no leader, and no other one could be of it.
+/// Whether a cluster provably never served, because its restore was interrupted. The proof needs
+/// the cluster of every copy to be known. This cluster's copies must be too few for a quorum, and
+/// must never have seen a leader.
 fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
     let is_unknown = |copy: &KnownCopy| copy.cluster.is_none();
     let own = || ranking.iter().filter(|copy| copy.cluster == Some(cluster));
@@ -204,16 +216,19 @@ fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
         && size.is_some_and(|size| own().count() < quorum::majority(size))
 }
 
-/// Whether Mesos knows a task of the volume's pod on another volume, whose cluster is unknown and may be a later one.
+/// Whether Mesos knows a task of this volume's pod on another volume, whose cluster is unknown and
+/// may be a later one.
 ///
-/// A task that names its cluster is in the ranking, where a later cluster holds back all volumes, also after its hosts
-/// were declared gone. One of the same cluster is only that of a member that was replaced.
+/// A task whose cluster is known does not count here. If its cluster is a later one, the ranking
+/// holds back all volumes, even after that cluster's hosts were declared gone. If it is the same
+/// cluster, the task only belongs to a member that was replaced.
 fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool {
     let state = &model.state;
     let has_had_task = |other: &Volume| {
         if other.is_retained {
-            // A slot has the volume of the pod's last task. The master knows a volume on an unreachable agent only by
-            // its task, and not its ID.
+            // The volume in a slot is that of the pod's last task, so only a retained volume can be
+            // older than another retained one. An empty volume ID shows that there was a task: the
+            // master knows a volume on an unreachable agent only through its task.
             volume.is_retained
                 && state.left_volumes().iter().any(|former| {
                     *former.id() == other.reservation
@@ -258,7 +273,8 @@ fn is_majority(
     let size = if pod_count > model.target.members {
         wanted
     } else {
-        // The guard file has the size at the last start. One of an even number was leaving.
+        // The guard file records the cluster size at the last start. An even size means that a
+        // member was leaving, so round down to an odd number.
         size.map_or(wanted, |size| size.min(wanted).saturating_sub(1) | 1)
     };
     let unidentified = ranking.readable().filter(|copy| copy.cluster.is_none());

@@ -1,4 +1,5 @@
-//! Moves volumes between member slots and the retained ones, when an adoption or a reseed has chosen another one.
+//! Moves volumes between member slots and the list of retained volumes, when an adoption or a
+//! reseed chooses another volume for a pod.
 
 use etcd_launch::{MemberId, SlotName, TlsStage};
 
@@ -16,7 +17,8 @@ fn take_retained(state: &mut PersistedState, id: &ReservationId) -> Option<Volum
     Some(volume)
 }
 
-/// Gives a retained volume a free slot of its pod, if there is one, and lets its member start there.
+/// Assigns a retained volume to a free slot of its pod, if there is one, so that the volume's
+/// member can start.
 pub(super) fn assign_adopted(
     draft: &mut Draft<'_>,
     pod: SlotName,
@@ -33,7 +35,8 @@ pub(super) fn assign_adopted(
 
     let mut slot =
         adoption::unknown_slot(former, None, (&model.target_id, &model.target), now);
-    // TLS may have been switched since the adoption, and it has to reach the peer that is furthest behind.
+    // TLS may have been switched on or off since the adoption. Use the launch configuration that is
+    // furthest behind in that switch, so that this member can reach all peers.
     let launch_configs = draft.state.launch_configs_in_use();
     let behind = match model.target.tls {
         TlsStage::Off => launch_configs.max_by_key(|launch_config| launch_config.tls),
@@ -44,7 +47,8 @@ pub(super) fn assign_adopted(
     }
     let holds = model.inventory.member_on(volume).map(|(_, holds)| holds);
     slot.note(|notes| notes.holds = holds);
-    // The reports of the slot's former tasks must not count for this one.
+    // Use a new generation, so that reports from the slot's former tasks do not count for the next
+    // task.
     slot = slot.with_generation(draft.slot(pod).generation().next());
     if !is_free {
         slot = slot.into_predecessor(now);
@@ -55,7 +59,8 @@ pub(super) fn assign_adopted(
     draft.wants_declined_offers = true;
 }
 
-/// Takes the volume out of a slot that has no task to stop. The pod's own slot stays, as that of a lost member.
+/// Moves the volume of a slot to the retained volumes. The slot must have no task to stop. A pod's
+/// main slot remains, as the slot of a lost member.
 pub(super) fn retain_adopted(draft: &mut Draft<'_>, slot: SlotName) {
     let now = draft.now();
     empty_slot(&mut draft.state, slot, now);
@@ -75,7 +80,8 @@ pub(super) fn empty_slot(state: &mut PersistedState, name: SlotName, now: Timest
     }
 }
 
-/// A member that was found on an unreachable agent gets its peer URL once the agent's address is known.
+/// Sets the peer URL of a member that was adopted on an unreachable agent, once the agent's address
+/// is known.
 pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
     let member = draft.slot(slot).membership().enrolled();
     if member.is_some_and(|member| member.member_id == MemberId(0))
@@ -85,7 +91,8 @@ pub(super) fn complete_peer_url(draft: &mut Draft<'_>, slot: SlotName) {
     }
 }
 
-/// Gives a pod the retained volume that a reseed begins with. The volume that it had is retained instead.
+/// Assigns to a pod the retained volume that a reseed starts from. The pod's previous volume is
+/// retained instead.
 pub(super) fn assign_source(model: &mut Model, pod: SlotName, volume: &ReservationId) {
     let (state, now) = (&mut model.state, model.clock);
     let ids = state.ids_of(pod);

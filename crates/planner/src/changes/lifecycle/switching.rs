@@ -22,7 +22,7 @@ use crate::model::time::Timestamp;
 use crate::turn::draft::Draft;
 use crate::waiting::WaitingReason;
 
-/// How soon a wait for a member's report is looked at again.
+/// How often the planner checks again while it waits for a member's report.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Records the request to restore a backup.
@@ -36,7 +36,8 @@ pub(crate) fn request_restore(
         .apply(ClusterInput::RequestRestore(backup, request));
 }
 
-/// Takes in the result of a backup's check. `since` names the restore, since another one may have overtaken it.
+/// Records the result of checking a backup. `since` identifies the restore that requested the
+/// check; the result is ignored if another restore has replaced it.
 pub(crate) fn record_check(
     state: &mut PersistedState,
     since: Timestamp,
@@ -55,7 +56,7 @@ pub(crate) fn record_check(
     state.cluster_mut().apply(input);
 }
 
-/// Has the scheduler check the backup, while the executors already stage it.
+/// Has the scheduler check the backup, while the executors already stage it in parallel.
 pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     if !restore.without_saving {
         staging::begin(draft);
@@ -68,18 +69,20 @@ pub(super) fn check_backup(draft: &mut Draft<'_>, restore: &Restore) {
     draft.effects.push(Effect::PrepareRestore {
         backup: restore.what.clone(),
         must_save: restore.deletes_old,
-        // A cluster that has not formed has acknowledged nothing.
+        // A cluster that has not formed has acknowledged no writes, so it needs no safety backup.
         without_saving: restore.without_saving || !is_formed,
         since: restore.since,
     });
-    // A full check beforehand protects a cluster that could go on. Without any data, it only prolongs the outage.
+    // Checking the whole backup first protects a cluster that could keep running. If all its data
+    // is lost, the check would only prolong the outage, so it is skipped.
     let has_lost_all = is_formed
         && preview::safety_backup(draft.model, &draft.state.fenced())
             == SafetyBackup::Impossible;
     draft.state.cluster_mut().note_check_skipped(has_lost_all);
 }
 
-/// Stops the members for other data, unless something is in the way. Nothing has changed until then.
+/// Stops the members so that the cluster can switch to the restored data, once all checks pass.
+/// Until this stop, the restore has changed nothing.
 pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     let awaits_reconciliation = |slot: &Slot| {
         slot.runs()
@@ -92,7 +95,7 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
     let is_formed = draft.state.cluster().is_formed();
     let have_returned = is_formed && judging::who_serves(draft.model).is_some();
     if restore.unchecked.is_some() && have_returned {
-        // Serving members must not stop for a backup that nobody has read.
+        // The members are serving again, and must not stop for a backup whose check was skipped.
         draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
         return;
     }
@@ -130,7 +133,8 @@ fn current_data(restore: &Restore) -> CurrentData {
     }
 }
 
-/// The checks of the request once more, and those that need the executors' reports.
+/// Repeats the validation of the restore request just before the members stop, and adds the checks
+/// that need the executors' reports.
 fn validate(
     draft: &mut Draft<'_>,
     restore: &Restore,
@@ -161,7 +165,8 @@ fn validate(
     disk_space::check(draft, restore)
 }
 
-/// A member that has just been launched, and with which the cluster may serve again in a moment.
+/// Returns a member that was just launched and may soon give the cluster its quorum back, so that
+/// the restore should wait for it.
 fn awaited_member(
     draft: &Draft<'_>,
     restore: &Restore,
@@ -199,10 +204,11 @@ fn stop(
     }
 }
 
-/// The members that a rollback can start from, the best one first.
+/// Returns the members whose data a rollback can start from, the best one first.
 ///
-/// Writes go on until the stop, so this order holds only until the executors report where each WAL ends. Of equals,
-/// the first pod comes last: it may have to delete its data to begin the new cluster.
+/// Writes continue until the members stop, so this order holds only until the executors report
+/// where each WAL ends. In a tie, the pod with the lowest index comes last, because it may have to
+/// delete its data to start the new cluster.
 fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
     let (model, state) = (draft.model, &draft.state);
     let ranking = copies::rank(model);
@@ -219,7 +225,8 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
             continue;
         };
         let pod = volume.pod;
-        // Pods that leave the service are forgotten when their members have stopped.
+        // Skip pods that are leaving the service, because they are forgotten once their members
+        // have stopped.
         let stays = !volume.is_retained && !pod.is_leaving() && model.target.wants(pod);
         if !stays
             || copy.access != Access::Readable
@@ -231,7 +238,8 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
         let progress = match model.readings(pod) {
             Some(answer) if answer.is_corrupt() => None,
             answer if needs_answer => answer.map(|answer| (0, answer.applied_index())),
-            // An etcd that was started without a quorum never answers.
+            // Use the copy's last entry, because an etcd that was started without a quorum never
+            // answers.
             _ => copy.entry(),
         };
         members.extend(progress.map(|progress| (progress, pod, identity)));
@@ -244,19 +252,23 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
     members.into_iter().map(source).collect()
 }
 
-/// Rolls back if a majority cannot begin with the backup, as an operator can with `plan stop restore`.
+/// Rolls the restore back if a majority of the members cannot start from the backup. An operator
+/// can do the same with `plan stop restore`.
 pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
     let Some(why) = why_hopeless(draft, restore) else {
         return;
     };
     let why = format!("{why}. The cluster is rolled back to its data from before");
     if !rollback::begin(&mut draft.state, &why) && restore.unchecked.is_some() {
-        // The full check says what is wrong with the backup, and `latest` moves on to another.
+        // There is nothing to roll back to, so run the check that was skipped. It reports what is
+        // wrong with the backup, and a restore of `latest` moves on to another backup.
         draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
     }
 }
 
-/// Members that have begun may have served clients, so only the failures of the others count.
+/// Returns why a majority of the initial members cannot start from the backup, or `None` if a
+/// majority still can. Members that have started may have served clients, so only the failures of
+/// the other members count.
 fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     if !matches!(restore.source(), Some(RestoreSource::Backup { .. })) {
         return None;
@@ -276,7 +288,7 @@ fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     if initial_members - failures.len() >= quorum::majority(initial_members) {
         return None;
     }
-    // Usually all have the same reason.
+    // Report only the first failure, since all members usually fail for the same reason.
     failures.into_iter().next()
 }
 

@@ -31,14 +31,16 @@ use etcd_backoff::Backoff;
 use crate::health::alarms::{COMPACT_FROM_PERCENT, ROOMY_BELOW_PERCENT};
 use crate::model::state::Compaction;
 
-/// A compaction has freed little unless it brings the data in use this far below that share. So much also has to be
-/// written before it is repeated.
+/// A margin in percent of the quota. A compaction is worthwhile only if it brings the data in use
+/// this far below [`COMPACT_FROM_PERCENT`]. After one that was not, at least this much has to be
+/// written before the next.
 const WORTHWHILE_PERCENT: u64 = 5;
 
-/// A client is trusted to compact again for this long.
+/// After a client has compacted, the scheduler leaves compaction to that client for this long.
 const CLIENT_TRUSTED_FOR: Duration = Duration::from_secs(3600);
 
-/// Between rounds against one alarm. Each pauses every member for its defragmentation.
+/// The backoff between defragmentation rounds for the same NOSPACE alarm. Each round pauses every
+/// member in turn.
 const ROUND_BACKOFF: Backoff = Backoff::from_secs(120, 3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +52,7 @@ pub(super) struct Facts {
     pub(super) has_auto_compaction: bool,
     pub(super) client_compacted_ago: Option<Duration>,
     pub(super) is_backing_off: bool,
-    /// `None` without a current reading.
+    /// `None` if there is no recent reading of the database.
     pub(super) database: Option<Database>,
     /// The scheduler's last compaction, if it has succeeded.
     pub(super) last: Option<Compaction>,
@@ -59,9 +61,11 @@ pub(super) struct Facts {
 /// A NOSPACE alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Alarm {
-    /// Whether a voter runs an etcd that only an operator may have defragmented.
+    /// Whether a voter runs an etcd version in which defragmentation can corrupt data, so that only
+    /// an operator may start it.
     pub(super) has_unsafe_version: bool,
-    /// Whether all databases have space under `etcd.quota`, which the members may be about to get.
+    /// Whether all databases have enough headroom under the configured `etcd.quota`, which the
+    /// members may not be running with yet.
     pub(super) fits_quota: bool,
     /// The last automatic round that has ended without clearing this alarm.
     pub(super) failed_round: Option<FailedRound>,
@@ -75,7 +79,8 @@ pub(super) struct FailedRound {
     pub(super) has_deletions_since: bool,
 }
 
-/// Sizes are those of the fullest member, in bytes.
+/// The size and revision range of the database. Sizes are in bytes, and are those of the member
+/// that is closest to its quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Database {
     pub(super) quota: u64,
@@ -83,16 +88,17 @@ pub(super) struct Database {
     pub(super) growth_per_minute: u64,
     pub(super) oldest: i64,
     pub(super) newest: i64,
-    /// The newest revision that is known to be five minutes old.
+    /// The newest revision that is known to be at least five minutes old.
     pub(super) last_old: i64,
-    /// The last revision that the continuous backup has stored, if it is on.
+    /// The last revision that the continuous backup has stored, or `None` if continuous backup is
+    /// off.
     pub(super) recorded: Option<i64>,
     pub(super) is_restoring_prefix: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// See [`Compaction`] for the fields.
+    /// Compact the history before `revision`. See [`Compaction`] for the fields.
     Compact { revision: i64, next_from: i64 },
     /// Begin a round of `defragment --free-space`.
     FreeSpace,
@@ -122,7 +128,7 @@ pub(super) fn decide(facts: &Facts) -> Option<Action> {
     let mut oldest = database.oldest;
     let mut from = oldest;
     if let Some(last) = facts.last {
-        // The reading may be from before that compaction.
+        // The reading may predate the scheduler's last compaction.
         oldest = oldest.max(last.revision);
         from = oldest;
         let left = last.lowest_in_use.unwrap_or(database.in_use);
@@ -173,8 +179,10 @@ impl Database {
         self.quota / 100 * percent
     }
 
-    /// Whether a later compaction would come too late. It first reads a snapshot, for which a minute and another one
-    /// for each GiB are allowed. The file is larger than the data in use, so the limit is below the quota.
+    /// Whether the database grows so fast that a later compaction would come too late.
+    ///
+    /// A compaction first reads a snapshot, for which this allows one minute plus one minute per
+    /// GiB. The file is larger than the data in use, so the threshold is below the quota.
     fn is_about_to_fill(&self) -> bool {
         let minutes = 1 + (self.in_use >> 30);
         let expected = self.in_use + self.growth_per_minute.saturating_mul(minutes);

@@ -2,7 +2,8 @@ use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A slow writer has used three quarters of a quota of 1,000 bytes for the revisions from 1,000 to 3,000.
+/// Returns the default facts after applying `change`. By default, a slow writer has filled three
+/// quarters of a 1,000-byte quota with the revisions from 1,000 to 3,000.
 fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
     let mut database = Database {
         quota: 1000,
@@ -124,7 +125,7 @@ fn at_nospace_space_is_freed_once_and_again_only_if_that_can_help() {
                 fits_quota,
                 failed_round,
             });
-            // None of these counts at NOSPACE.
+            // These facts prevent a compaction, but must not prevent freeing space at NOSPACE.
             facts.has_auto_compaction = true;
             facts.client_compacted_ago = Some(MINUTE);
             (database.is_restoring_prefix, database.recorded) = (true, Some(0));
