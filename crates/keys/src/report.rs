@@ -4,15 +4,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// One line of an answer about keys. Counts come before keys. The last line is `end` or `failed`.
+/// One line of a streamed response about keys. Counts come before keys. The last line is `end` or
+/// `failed`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyLine {
-    /// What the answer waits for. Comes each second while there is nothing else.
+    /// What the response is waiting for. Sent each second while there is nothing else to send.
     Waiting(String),
-    /// What a database has.
+    /// A summary of a database's contents.
     Contents(KeyCounts),
-    /// One of its keys.
+    /// One key of the database.
     Key(ShownKey),
     /// How many keys differ.
     Differences(Differences),
@@ -22,24 +23,24 @@ pub enum KeyLine {
     Changed([ShownKey; 2]),
     /// A key that only the first database has.
     Deleted(ShownKey),
-    /// What fills the database.
+    /// The database's size by prefix.
     Usage(Usage),
     /// What the restore of a prefix would do.
     Preview(PrefixPreview),
     /// A put or deletion in the continuous backup.
     History(KeyChange),
-    /// Changes that the history lacks at this point.
+    /// A gap in the recorded history at this point.
     Gap(String),
-    /// Why the answer is incomplete.
+    /// The error that ended the response early.
     Failed(String),
-    /// The answer is complete.
+    /// The response is complete.
     End {},
 }
 
-/// What a database has.
+/// A summary of a database's contents.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyCounts {
-    /// Its newest revision.
+    /// The database's newest revision.
     pub revision: i64,
     /// The number of keys with the prefix.
     pub keys: u64,
@@ -48,7 +49,7 @@ pub struct KeyCounts {
     /// How many of the keys are attached to a lease.
     #[serde(default)]
     pub leased_keys: u64,
-    /// The first ten of them.
+    /// The first ten keys that are attached to a lease.
     #[serde(default)]
     pub first_leased: Vec<String>,
     /// etcd's users.
@@ -69,13 +70,13 @@ pub struct User {
 pub struct ShownKey {
     /// The name.
     pub key: String,
-    /// The revision that created it.
+    /// The revision that created the key.
     pub create_revision: i64,
-    /// The revision of its last put.
+    /// The revision of the key's last put.
     pub mod_revision: i64,
-    /// The number of its puts.
+    /// The number of puts since the key was created.
     pub version: i64,
-    /// The id of its lease, in hexadecimal digits.
+    /// The ID of the key's lease, in hexadecimal.
     pub lease: Option<String>,
     /// For how many seconds the lease was granted.
     pub lease_seconds: Option<i64>,
@@ -94,9 +95,9 @@ pub struct KeyChange {
     pub revision: i64,
     /// The number of puts since the key was created. 0 for a deletion.
     pub version: i64,
-    /// When the scheduler saw it, in milliseconds since 1970.
+    /// When the scheduler saw the change, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Set if it was seen late: it happened between this time and `at_ms`.
+    /// Set if the change was seen late: it happened between this time and `at_ms`.
     pub after_ms: Option<u64>,
     /// The new value, if it was asked for.
     pub value: Option<String>,
@@ -107,26 +108,26 @@ pub struct KeyChange {
 pub struct Differences {
     /// The revision of the first database.
     pub from_revision: i64,
-    /// The revision of the second one.
+    /// The revision of the second database.
     pub to_revision: i64,
-    /// Keys that only the second one has.
+    /// Keys that only the second database has.
     pub added: u64,
     /// Keys with another value or lease.
     pub changed: u64,
-    /// Keys that only the first one has.
+    /// Keys that only the first database has.
     pub deleted: u64,
-    /// All other keys.
+    /// Keys that are the same in both databases.
     pub same: u64,
 }
 
-/// What fills a database.
+/// A database's size, broken down by key prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Usage {
-    /// Its newest revision.
+    /// The database's newest revision.
     pub revision: i64,
-    /// The length of its file, which counts for the quota.
+    /// The size of the database file, which counts toward the quota.
     pub file_bytes: u64,
-    /// The length of its free pages. A defragmentation releases them.
+    /// The size of the free pages. A defragmentation releases them.
     pub free_bytes: u64,
     /// All keys with the prefix that was asked for.
     pub total: PrefixUsage,
@@ -136,22 +137,22 @@ pub struct Usage {
     pub others: Option<PrefixUsage>,
 }
 
-/// What the keys with a prefix take.
+/// The space that the keys with one prefix take up.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PrefixUsage {
     /// The prefix, or a single key.
     pub prefix: String,
     /// The number of keys.
     pub keys: u64,
-    /// The bytes of their newest revisions.
+    /// The bytes of the keys' newest revisions.
     pub bytes: u64,
     /// The bytes of older revisions and deleted keys. A compaction frees them.
     pub old_bytes: u64,
-    /// The share of both in the total, from 0 to 1.
+    /// The share of `bytes` plus `old_bytes` in the total, from 0 to 1.
     pub share: f64,
 }
 
-/// The restore of a prefix, as its preview has fixed it.
+/// The parameters of a prefix restore, as fixed by its preview.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PrefixOrder {
     /// The id of the backup.
@@ -160,7 +161,7 @@ pub struct PrefixOrder {
     pub prefix: String,
     /// Whether keys that the backup does not have are deleted.
     pub delete_new: bool,
-    /// Whether keys whose lease has expired are written without a lease. Else they are left out.
+    /// Whether keys whose lease has expired are written without a lease instead of being skipped.
     pub drop_ended_leases: bool,
     /// Further prefixes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -186,16 +187,16 @@ pub struct PrefixOrder {
 /// What the restore of a prefix would do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PrefixPreview {
-    /// What starts this restore.
+    /// The parameters with which to start this restore.
     pub order: PrefixOrder,
     /// What would become of the keys.
     pub keys: Tally,
 }
 
-/// What becomes of the keys of a prefix.
+/// The outcome of a prefix restore, as counts and lists of keys.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Tally {
-    /// Keys that come back.
+    /// Missing keys that are restored.
     pub added: u64,
     /// Keys that get the value of the backup.
     pub overwritten: u64,
@@ -203,7 +204,7 @@ pub struct Tally {
     pub deleted: u64,
     /// Keys that the backup does not have, and that stay.
     pub kept: u64,
-    /// Keys that were as in the backup already.
+    /// Keys that already matched the backup.
     pub same: u64,
     /// Keys that need attention, by reason.
     pub named: Vec<NamedKeys>,
@@ -217,9 +218,9 @@ pub struct Tally {
 pub struct NamedKeys {
     /// The reason.
     pub why: KeyRemark,
-    /// How many there are.
+    /// The number of such keys.
     pub count: u64,
-    /// Their names, up to 24 kB.
+    /// The names of the keys, up to 24 kB.
     pub keys: Vec<String>,
 }
 
@@ -237,49 +238,49 @@ pub struct NamedKeys {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum KeyRemark {
-    /// A client has changed it after the preview.
+    /// A client changed the key after the preview.
     #[error("left alone, because a client changed them after the preview")]
     Changed,
-    /// Its lease has expired, and it is not written.
+    /// The key's lease has expired, so the key is not written.
     #[error(
         "left out, because their lease has expired (--drop-ended-leases writes them)"
     )]
     LeaseEnded,
-    /// Its lease has expired, and it is written without one.
+    /// The key's lease has expired, so the key is written without one.
     #[error("without a lease from now on, because their lease has expired")]
     LeaseDropped,
-    /// A compaction hides whether a client has deleted it after the preview.
+    /// A compaction hides whether a client deleted the key after the preview.
     #[error(
         "missing, because a compaction hides whether a client deleted them after the preview"
     )]
     Compacted,
-    /// etcd refuses its size.
+    /// The key is too large for an etcd request.
     #[error("missing, because they need a higher etcd.max_request_bytes")]
     TooLarge,
-    /// Another lease holds it now, as with a lock that has a new owner.
+    /// Another lease holds the key now, as with a lock that has a new owner.
     #[error(
         "left alone, because another lease holds them now (--overwrite-leased takes them from their owners)"
     )]
     HeldByOtherLease,
-    /// It is taken from the lease that holds it now.
+    /// The key is taken from the lease that holds it now.
     #[error("taken from the lease that holds them now")]
     TakenFromLease,
-    /// It is written with its lease from the backup, which still exists.
+    /// The key is written with its lease from the backup, which still exists.
     #[error("attached to their lease again; they may be released locks")]
     Leased,
-    /// It had a lease in the backup, and is not written.
+    /// The key had a lease in the backup, and is not written.
     #[error("left out, because they had a lease (--with-leased restores them)")]
     LeaseSkipped,
-    /// It differs from the backup, and only missing keys are restored.
+    /// The key differs from the backup, but only missing keys are restored.
     #[error("left alone, because they exist")]
     Exists,
-    /// It is missing, and is written.
+    /// The key is missing, and is written.
     #[error("added")]
     Added,
-    /// It gets the value of the backup.
+    /// The key gets its value from the backup.
     #[error("overwritten")]
     Overwritten,
-    /// The backup does not have it.
+    /// The key is not in the backup, and is deleted.
     #[error("deleted")]
     Deleted,
 }
