@@ -24,14 +24,14 @@ pub(crate) const PLUGINS: &str = "/usr/lib/cni";
 /// The subdirectory of an agent's directory that holds its CNI network configuration.
 const NETWORKS: &str = "networks";
 
-/// What agents isolate with.
+/// How agents isolate their containers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Isolation {
-    /// Nothing keeps a container from taking more. Works everywhere.
+    /// Resource limits are not enforced. Works everywhere.
     #[default]
     Posix,
-    /// The kernel enforces the limits of memory, time and disk, as on agents of DC/OS. Each agent has a
-    /// network of its own, and containers can join a virtual one. Needs root.
+    /// The kernel enforces memory, CPU and disk limits, as on DC/OS agents. Each agent has its own
+    /// network namespace, and containers can join a virtual network. Needs root.
     Linux,
 }
 
