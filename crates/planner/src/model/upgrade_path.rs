@@ -34,10 +34,10 @@ pub enum MissingStep {
 pub fn steps_before(
     running: &[EtcdVersion],
     to: EtcdVersion,
-    carried: &[EtcdVersion],
+    bundled: &[EtcdVersion],
 ) -> Result<Vec<EtcdVersion>, MissingStep> {
     let newest_from = |first: EtcdVersion| {
-        let of_minor = carried
+        let of_minor = bundled
             .iter()
             .copied()
             .filter(|version| version.has_same_minor(first));
@@ -56,7 +56,7 @@ pub fn steps_before(
     if let Err(VersionRefusal::PatchFirst { first, .. }) = versions::judge(&[step], to) {
         return Err(MissingStep::Patch(first));
     }
-    let mut steps = steps_before(running, step, carried)?;
+    let mut steps = steps_before(running, step, bundled)?;
     steps.push(step);
     Ok(steps)
 }
@@ -133,7 +133,7 @@ impl Model {
 
     pub(crate) fn skip_finished_upgrade_steps(&mut self) {
         while !self.target.later_programs.is_empty() {
-            if self.needs_no_earlier_step() {
+            if self.can_skip_current_step() {
                 self.target.begin_next_step();
             } else if self.has_finished_step() {
                 self.target.begin_next_step();
@@ -148,7 +148,7 @@ impl Model {
 
     /// Whether the current upgrade step can be skipped: a member already runs the etcd of a later
     /// step, or no member is left whose data would need this step.
-    fn needs_no_earlier_step(&self) -> bool {
+    fn can_skip_current_step(&self) -> bool {
         let is_later = |programs: &Programs| {
             self.target
                 .later_programs
@@ -176,14 +176,14 @@ impl Model {
 mod tests {
     use super::*;
 
-    fn steps(running: &str, to: &str, carried: &str) -> String {
+    fn steps(running: &str, to: &str, bundled: &str) -> String {
         let versions = |text: &str| {
             Vec::from_iter(
                 text.split_whitespace()
                     .map(|word| EtcdVersion::parse(word).unwrap()),
             )
         };
-        match steps_before(&versions(running), versions(to)[0], &versions(carried)) {
+        match steps_before(&versions(running), versions(to)[0], &versions(bundled)) {
             Ok(steps) => Vec::from_iter(steps.iter().map(ToString::to_string)).join(" "),
             Err(missing) => missing.to_string(),
         }

@@ -17,7 +17,7 @@ use crate::turn::draft::Draft;
 use crate::waiting::{MemoryShortage, WaitingReason};
 
 /// The delay between two attempts to reserve the same extra memory.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Returns the extra memory that the next launch gets from this offer, or `None` while that memory
 /// is still being reserved. Returns zero if the agent has too little free memory: the launch is
@@ -63,7 +63,7 @@ pub(crate) fn lend(
     // the same resources again.
     draft
         .slot_mut(index)
-        .delay_launch(now.plus(ASK_AGAIN_AFTER));
+        .delay_launch(now.plus(RESERVE_RETRY_DELAY));
     None
 }
 

@@ -14,7 +14,7 @@ use crate::model::state::{DataCopy, Owner, Volume};
 /// How long a proof request stays open after the last offer of its volume. The request has to
 /// outlast the gap between two offers, because offers are declined until the proof arrives. This is
 /// longer than the interval between two REVIVE calls.
-const OFFERED_WITHIN: Duration = Duration::from_secs(150);
+const MAX_OFFER_GAP: Duration = Duration::from_secs(150);
 
 /// Creates, renews and drops the requests for backup proofs after a planner pass.
 pub(crate) fn record_pass(model: &mut Model) {
@@ -78,7 +78,7 @@ fn request(
 
     let earlier = earlier?;
     let expects_offer = volume.is_unowned()
-        && now.since(earlier.renewed_at) < OFFERED_WITHIN
+        && now.since(earlier.renewed_at) < MAX_OFFER_GAP
         && !model.inventory.destroyed.contains(volume.id())
         && !quorum_loss::is_agent_lost(model, &volume.placement().agent_id);
     expects_offer.then_some(earlier)

@@ -84,7 +84,7 @@ impl<'a> Backups<'a> {
 /// The state of the cluster and its voters at the time of a deletion.
 #[derive(Clone, Debug)]
 pub(crate) struct Voters {
-    service: Service,
+    cluster_state: ClusterState,
     /// The pods that have a lost member, which must never start again. Until that member is removed
     /// from etcd, it may even become a voter.
     with_lost_member: BTreeSet<PodIndex>,
@@ -93,7 +93,7 @@ pub(crate) struct Voters {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Service {
+enum ClusterState {
     /// No cluster has ever formed, so no client can have written anything.
     NeverFormed,
     /// A cluster is being bootstrapped, adopted or replaced, so its ID is not settled.
@@ -104,18 +104,18 @@ enum Service {
 
 impl Voters {
     pub(crate) fn of(state: &PersistedState, has_quorum: bool) -> Self {
-        let service = match state.known_cluster() {
-            Some(cluster) if has_quorum => Service::Serving(cluster),
-            Some(cluster) => Service::WithoutQuorum(cluster),
-            None if state.lifecycle() == Lifecycle::Absent => Service::NeverFormed,
-            None => Service::Unknown,
+        let cluster_state = match state.known_cluster() {
+            Some(cluster) if has_quorum => ClusterState::Serving(cluster),
+            Some(cluster) => ClusterState::WithoutQuorum(cluster),
+            None if state.lifecycle() == Lifecycle::Absent => ClusterState::NeverFormed,
+            None => ClusterState::Unknown,
         };
         let lost = state
             .slots()
             .values()
             .filter(|slot| slot.membership().is_lost());
         Voters {
-            service,
+            cluster_state,
             with_lost_member: lost.map(|slot| slot.pod()).collect(),
             unsaved: state
                 .unsaved()
@@ -131,13 +131,13 @@ impl Voters {
         &self,
         mut clusters: impl Iterator<Item = ClusterId>,
     ) -> Result<(), Hold> {
-        match self.service {
-            Service::NeverFormed => Ok(()),
+        match self.cluster_state {
+            ClusterState::NeverFormed => Ok(()),
             _ if clusters.any(|cluster| self.unsaved.contains(&cluster)) => {
                 Err(Hold::SafetyBackup)
             }
-            Service::Serving(_) => Ok(()),
-            Service::Unknown | Service::WithoutQuorum(_) => Err(Hold::NoQuorum),
+            ClusterState::Serving(_) => Ok(()),
+            ClusterState::Unknown | ClusterState::WithoutQuorum(_) => Err(Hold::NoQuorum),
         }
     }
 
@@ -365,13 +365,15 @@ pub(crate) fn check_custody(
             Some(BackupCheck::Lost(_) | BackupCheck::Deleted) => Err(Hold::SuccessorLost),
             None => Err(Hold::BackupUnchecked),
         },
-        Custody::Superseded(Successor::Cluster(successor)) => match voters.service {
-            Service::Serving(cluster) if cluster == *successor => Ok(()),
-            Service::WithoutQuorum(cluster) if cluster == *successor => {
-                Err(Hold::NoQuorum)
+        Custody::Superseded(Successor::Cluster(successor)) => {
+            match voters.cluster_state {
+                ClusterState::Serving(cluster) if cluster == *successor => Ok(()),
+                ClusterState::WithoutQuorum(cluster) if cluster == *successor => {
+                    Err(Hold::NoQuorum)
+                }
+                _ => Err(Hold::SuccessorLost),
             }
-            _ => Err(Hold::SuccessorLost),
-        },
+        }
         Custody::Superseded(Successor::Voters) => {
             voters.cover([copy.cluster_id].into_iter())
         }

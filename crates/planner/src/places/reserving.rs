@@ -20,7 +20,7 @@ use crate::waiting::WaitingReason;
 
 /// How long the scheduler waits for an offer that settles a reservation request before it treats
 /// the request as refused. This covers an agent that makes no offers at all.
-const SILENT_AFTER: Duration = Duration::from_secs(60);
+const NO_OFFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Adds `amount` to a slot's reservation, using an offer from its agent.
 pub(crate) fn reserve_more(
@@ -43,10 +43,15 @@ pub(crate) fn reserve_more(
 /// because a terminating executor returns its share with a delay.
 pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let now = draft.now();
-    let lasts = draft.volume_seen(index).is_some_and(|seen| {
+    let has_lasted = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft.slot(index).placement().cloned().filter(|_| lasts) else {
+    let Some(placement) = draft
+        .slot(index)
+        .placement()
+        .cloned()
+        .filter(|_| has_lasted)
+    else {
         return;
     };
     if draft.waits_to_retry(index, OperationKind::Grow) {
@@ -91,7 +96,7 @@ pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
         } else if let ResizeStage::Asked(asked) = resize.stage
             && !draft.accept_in_flight(index)
         {
-            look_for_one(draft, index, &resize, asked);
+            check_request(draft, index, &resize, asked);
         } else if let ResizeStage::Refused { until, .. } = resize.stage
             && until > draft.now()
         {
@@ -100,7 +105,7 @@ pub(crate) fn look_for_reserved(draft: &mut Draft<'_>) {
     }
 }
 
-fn look_for_one(
+fn check_request(
     draft: &mut Draft<'_>,
     index: SlotName,
     resize: &Resize,
@@ -122,8 +127,8 @@ fn look_for_one(
             return;
         }
         // While a task is terminating, offers show only a part of its reservation.
-        let says_all = slot.runs() || seen.has_volume;
-        if says_all && offer.received > asked {
+        let shows_whole_reservation = slot.runs() || seen.has_volume;
+        if shows_whole_reservation && offer.received > asked {
             newest = newest.max(Some(offer.received));
         }
     }
@@ -146,16 +151,16 @@ fn look_for_one(
         } else {
             refuse(draft, index, Cause::ResourcesNotReserved);
         }
-    } else if draft.now().since(asked) >= SILENT_AFTER {
+    } else if draft.now().since(asked) >= NO_OFFER_TIMEOUT {
         refuse(draft, index, Cause::ResourcesNotOffered);
     } else {
-        draft.wake_at(asked.plus(SILENT_AFTER));
+        draft.wake_at(asked.plus(NO_OFFER_TIMEOUT));
     }
 }
 
 /// Whether offers of the pod's agent are needed to see its free or reserved resources.
 pub(crate) fn looks_for_room(draft: &Draft<'_>, index: SlotName) -> bool {
-    let says_so = matches!(
+    let waits_for_capacity = matches!(
         draft.waiting.get(&index),
         Some(
             WaitingReason::NoRoomToGrow { .. }
@@ -171,5 +176,5 @@ pub(crate) fn looks_for_room(draft: &Draft<'_>, index: SlotName) -> bool {
     let lacks_agent = failure.is_some_and(|failure| {
         failure.target == draft.model.target_id && failure.lacks_agent()
     });
-    says_so || lacks_agent || is_asked(draft.slot(index))
+    waits_for_capacity || lacks_agent || is_asked(draft.slot(index))
 }

@@ -14,7 +14,7 @@ use crate::places::amounts::has_ended;
 use crate::turn::draft::Draft;
 
 /// How long the scheduler watches offers for an expected surplus before it gives up.
-const LOOK_FOR_SURPLUS: Duration = Duration::from_secs(300);
+const SURPLUS_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Unreserves resources that are reserved for members but not used. While a member's task runs,
 /// offers contain exactly the unused part of its reservation.
@@ -33,22 +33,22 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
             continue;
         };
         let offers = draft.untaken_offers();
-        let mut could_show: Vec<&Offer> = offers
+        let mut relevant_offers: Vec<&Offer> = offers
             .into_iter()
             .filter(|offer| placement.would_be_in(offer) && offer.received > since)
             .collect();
-        could_show.retain(|offer| {
+        relevant_offers.retain(|offer| {
             let reserved = offer.reserved.get(&placement.reservation_id);
             reserved.is_none_or(|reserved| {
                 reserved.volumes.is_empty() && !has_ended(placement, &reserved.resources)
             })
         });
-        let over = could_show.iter().find_map(|offer| {
+        let surplus = relevant_offers.iter().find_map(|offer| {
             let reserved = offer.reserved.get(&placement.reservation_id)?;
             Some((*offer, reserved.resources.clone()))
         });
         let now = draft.now();
-        if let Some((offer, amount)) = over {
+        if let Some((offer, amount)) = surplus {
             let less = Operation::UnreserveSurplus {
                 id: placement.shrink_operation(now),
                 placement: Box::new(placement.clone()),
@@ -59,13 +59,13 @@ pub(crate) fn give_back_surplus(draft: &mut Draft<'_>) {
         } else if let Some(over_since) = placement.over_since {
             // Offers do not show the surplus while etcd is crashing, so only the time since the
             // task has been running counts.
-            let looked_since = over_since.max(since);
-            let newest = could_show.iter().map(|offer| offer.received).max();
-            let is_gone = newest.is_some_and(|newest| newest > looked_since);
-            if is_gone || now.since(looked_since) >= LOOK_FOR_SURPLUS {
+            let watched_since = over_since.max(since);
+            let newest = relevant_offers.iter().map(|offer| offer.received).max();
+            let is_gone = newest.is_some_and(|newest| newest > watched_since);
+            if is_gone || now.since(watched_since) >= SURPLUS_TIMEOUT {
                 set_over(draft, index, None);
             } else {
-                draft.wake_at(looked_since.plus(LOOK_FOR_SURPLUS));
+                draft.wake_at(watched_since.plus(SURPLUS_TIMEOUT));
             }
         }
     }
@@ -84,7 +84,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
     let slot = draft.slot(index);
     let launch = slot.running()?;
     let seen = draft.model.task(index)?;
-    let at_work = draft.accept_in_flight(index)
+    let is_busy = draft.accept_in_flight(index)
         || draft.accepts.contains_key(&index)
         || slot.updating().is_some()
         || launch.stop_asked.is_some();
@@ -92,7 +92,7 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
     let resize = slot.placement()?.resize.as_ref();
     let is_resized =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
-    (is_up && !at_work && !is_resized).then(|| seen.at.max(launch.issued))
+    (is_up && !is_busy && !is_resized).then(|| seen.at.max(launch.issued))
 }
 
 /// Whether the scheduler needs offers in order to release a surplus of the slot's reservation.

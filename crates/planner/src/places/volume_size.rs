@@ -35,11 +35,11 @@ pub(crate) fn resize_volume(
     }
     let (now, by) = (draft.now(), Megabytes(size.0.abs_diff(to.volume.0)));
     let addition = placement.of_volumes_disk(by);
-    let is_there = reserved.resources.covers(&Bundle {
+    let is_addition_reserved = reserved.resources.covers(&Bundle {
         disk: Megabytes(to.executor_disk.0 + addition.disk.0),
         ..addition
     });
-    let was_tried = placement.resize.as_ref().and_then(|it| it.missing_since);
+    let first_attempt_at = placement.resize.as_ref().and_then(|it| it.missing_since);
     if !placement.next_launch_resizes() {
         // The volume has an unexpected size, because a resize that was given up succeeded later.
         // Record the actual size.
@@ -48,8 +48,8 @@ pub(crate) fn resize_volume(
         }
         return false;
     }
-    let is_late =
-        was_tried.is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
+    let is_late = first_attempt_at
+        .is_some_and(|since| offer.received.since(since) >= NOT_RESERVED_AFTER);
     let hostname = placement.hostname.clone();
     let call = Call::Operation(index, OperationKind::ResizeVolume);
     let refusal = draft
@@ -62,7 +62,7 @@ pub(crate) fn resize_volume(
         size: to.volume,
     };
     draft.wait(index, reason);
-    if is_late || to.volume > size && !is_there {
+    if is_late || to.volume > size && !is_addition_reserved {
         note_missing(draft, index, offer.received);
         if is_late {
             // Record the resize as failed, because another attempt would only stop the member again

@@ -43,7 +43,7 @@ pub(super) fn complete(
     }
     advise_on_full_database(model, &mut conditions);
     ensure_next_step(model, &mut conditions);
-    replace_cancel(input, &mut conditions);
+    use_manual_rollback(input, &mut conditions);
     conditions
 }
 
@@ -73,12 +73,12 @@ fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
     let mut actions = accepted(&condition.remedies)
         .iter()
         .flat_map(|remedy| &remedy.actions);
-    let has_way_out = actions
+    let has_last_resort = actions
         .any(|action| matches!(action, Action::ReplacePod { .. } | Action::CancelUpdate));
-    if has_way_out || !model.has_quorum() {
+    if has_last_resort || !model.has_quorum() {
         return;
     }
-    let remedy = way_out(model, pod).only_if(Precondition::NothingElseHelps);
+    let remedy = replacement_remedy(model, pod).only_if(Precondition::NothingElseHelps);
     if refusal(model, &remedy).is_none() {
         condition
             .remedies
@@ -118,7 +118,7 @@ fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotNa
     }
 }
 
-fn way_out(model: &Model, pod: SlotName) -> Remedy {
+fn replacement_remedy(model: &Model, pod: SlotName) -> Remedy {
     let has_old_member = !pod.is_leaving() && model.state.slots().has(pod.leaving());
     let pod = Pod(pod);
     if has_old_member {
@@ -168,7 +168,7 @@ fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
     }
     for condition in conditions {
         if condition.needs_operator() {
-            condition.remedies.insert(0, instead_of_refused(condition));
+            condition.remedies.insert(0, fallback_remedy(condition));
             continue;
         }
         let (Code::Degraded | Code::MemberChanging, Some(pod)) =
@@ -182,7 +182,7 @@ fn ensure_next_step(model: &Assessment<'_>, conditions: &mut [Condition]) {
 
 /// Returns the fallback advice for a condition whose first remedy would be refused: to read the
 /// logs or the events.
-fn instead_of_refused(condition: &Condition) -> Remedy {
+fn fallback_remedy(condition: &Condition) -> Remedy {
     let actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
     let log = actions
         .filter(|action| matches!(action, Action::ShowLogs { .. }))
@@ -197,7 +197,7 @@ fn instead_of_refused(condition: &Condition) -> Remedy {
 
 /// Replaces the remedy `update cancel` with a manual rollback if that command cannot undo the
 /// failed update.
-fn replace_cancel(input: &Input<'_>, conditions: &mut [Condition]) {
+fn use_manual_rollback(input: &Input<'_>, conditions: &mut [Condition]) {
     let components = input.facts.components.as_ref();
     let Some(rollback) = components.and_then(|facts| facts.manual_rollback.as_ref())
     else {

@@ -35,7 +35,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
             }
             _ => false,
         };
-    for copy in shown(&ranking) {
+    for copy in copies_to_show(&ranking) {
         let mut row = describe(copy);
         if is_choice {
             row.action = action(model, &ranking, copy);
@@ -49,7 +49,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
 /// may be the newest. They are followed by all copies of the newest readable cluster and of any
 /// later cluster, and by the best copy of each earlier cluster. Copies of unknown clusters that
 /// nobody has tried to read come last.
-fn shown(ranking: &Ranking) -> Vec<&KnownCopy> {
+fn copies_to_show(ranking: &Ranking) -> Vec<&KnownCopy> {
     let newest = ranking.newest_readable().and_then(|copy| copy.cluster);
     let (mut unknown, mut known) = (Vec::new(), Vec::new());
     let mut earlier = BTreeSet::new();

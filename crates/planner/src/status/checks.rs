@@ -120,6 +120,6 @@ pub(super) fn sort_by_urgency(conditions: &mut [Condition]) {
 }
 
 /// A condition of the service that one command fixes.
-fn risk(code: Code, cause: impl Into<String>, fix: Action) -> Condition {
+fn fixable_condition(code: Code, cause: impl Into<String>, fix: Action) -> Condition {
     Condition::of_service(code, cause).with([Remedy::command("Run", fix)])
 }

@@ -44,7 +44,7 @@ const EXPLANATIONS: &[Explanation] = &[
         ],
         symptoms: &[Code::Degraded, Code::RepeatedCrashes],
         applies: |input, cause, symptom| {
-            cause.pod().is_none() && runs_unseen(input, symptom)
+            cause.pod().is_none() && runs_without_responding(input, symptom)
         },
         effect: Effect::Hide,
     },
@@ -154,7 +154,7 @@ fn explain(
 
 /// Whether the member's task runs, and only its responses are missing. A member that is being
 /// updated is excluded, because the update may be the cause of its fault.
-fn runs_unseen(input: &Input<'_>, symptom: &Condition) -> bool {
+fn runs_without_responding(input: &Input<'_>, symptom: &Condition) -> bool {
     symptom.pod().is_some_and(|pod| {
         let slot = &input.model.state.slots()[pod];
         slot.runs() && slot.updating().is_none() && input.model.status(pod).is_fault()

@@ -104,7 +104,7 @@ pub(crate) fn is_destroyed(model: &Model, volume: &Volume) -> bool {
 
 fn copies(model: &Model, volume: &Volume) -> Vec<ShownCopy> {
     let shown = |copy: &DataCopy| ShownCopy {
-        cluster_id: known(copy.cluster_id),
+        cluster_id: known_cluster_id(copy.cluster_id),
         last_entry: copy.found.map(|found| found.log_end),
         custody: Some(match &copy.custody {
             Custody::Superseded(Successor::Voters) => {
@@ -158,7 +158,7 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
     };
     let clusters: BTreeSet<ClusterId> = volume
         .former_members()
-        .filter_map(|member| known(member.cluster_id))
+        .filter_map(|member| known_cluster_id(member.cluster_id))
         .collect();
     let only = clusters.first().copied().filter(|_| clusters.len() == 1);
     let cluster_id = state
@@ -180,7 +180,7 @@ fn custody_of_former_member(model: &Model, volume: &Volume) -> Custody {
     }
 }
 
-fn known(cluster: ClusterId) -> Option<ClusterId> {
+fn known_cluster_id(cluster: ClusterId) -> Option<ClusterId> {
     Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
 }
 

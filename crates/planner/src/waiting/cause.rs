@@ -140,7 +140,7 @@ pub enum Cause {
         megabytes: u64,
         quota_megabytes: u64,
     },
-    #[error("etcd exited {crashes} times in a row: {exit}{}", after_line(.fatal_line.as_deref()))]
+    #[error("etcd exited {crashes} times in a row: {exit}{}", fatal_line_suffix(.fatal_line.as_deref()))]
     EtcdKeepsExiting {
         crashes: u32,
         exit: String,
@@ -291,7 +291,7 @@ impl From<Cause> for String {
     }
 }
 
-fn after_line(line: Option<&str>) -> String {
+fn fatal_line_suffix(line: Option<&str>) -> String {
     line.map(|line| format!(", after \"{line}\""))
         .unwrap_or_default()
 }

@@ -49,7 +49,7 @@ enum Fault {
 const LAST: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
-struct Disks {
+struct Scenario {
     /// How many committed entries each volume has.
     committed: [u64; 3],
     fault: Fault,
@@ -57,7 +57,7 @@ struct Disks {
 
 /// A bug that is injected on purpose, to show that the search detects it.
 #[derive(Clone, Copy, PartialEq)]
-enum Planted {
+enum InjectedBug {
     Nothing,
     LateResultCountsAsCurrent,
     FencedVolumeIsNotUnread,
@@ -134,12 +134,12 @@ impl State {
     }
 }
 
-impl Disks {
+impl Scenario {
     fn has(self, volume: usize, fault: Fault) -> bool {
         volume == LAST && self.fault == fault
     }
 
-    fn kept(self, volume: usize) -> KeptData {
+    fn reported_copy(self, volume: usize) -> KeptData {
         let lacks_wal = self.has(volume, Fault::LacksWal);
         // The oldest log belongs to a deposed leader, and has many entries that were never
         // committed.
@@ -160,7 +160,7 @@ impl Disks {
         }
     }
 
-    fn at_stop(self, planted: Planted) -> State {
+    fn initial_state(self, bug: InjectedBug) -> State {
         let mut table = PersistedState::new(TargetId(String::new()));
         *table.cluster_mut() = Cluster::formed(Incarnation {
             token: etcd_launch::ClusterToken(String::new()),
@@ -183,7 +183,7 @@ impl Disks {
                         ..Origin::default()
                     },
                 ));
-            } else if planted != Planted::FencedVolumeIsNotUnread {
+            } else if bug != InjectedBug::FencedVolumeIsNotUnread {
                 table.change_volume(&volume(number), Volume::mark_unread);
             }
         }
@@ -203,18 +203,21 @@ impl Disks {
         };
         state
             .table
-            .begin_upload(&volume(from), self.kept(from), upload);
+            .begin_upload(&volume(from), self.reported_copy(from), upload);
         state.uploads.push(from);
     }
 
-    fn successors(self, state: &State, planted: Planted) -> Vec<State> {
+    fn successors(self, state: &State, bug: InjectedBug) -> Vec<State> {
         let mut successors = Vec::new();
         let mut add =
             |change: &dyn Fn(&mut State)| change(successors.push_mut(state.clone()));
         for number in (0..3).filter(|number| state.is_in_slot(*number)) {
             add(&|next| {
-                next.table
-                    .record_set_aside(&volume(number), &[self.kept(number)], 3)
+                next.table.record_set_aside(
+                    &volume(number),
+                    &[self.reported_copy(number)],
+                    3,
+                )
             });
             // An empty report from the fenced volume is not explored, because no bookkeeping can
             // protect a volume that an executor has found empty.
@@ -237,7 +240,7 @@ impl Disks {
             });
             add(&|next| {
                 next.saved[*from] = true;
-                let is_mistaken = planted == Planted::LateResultCountsAsCurrent;
+                let is_mistaken = bug == InjectedBug::LateResultCountsAsCurrent;
                 next.end_upload(
                     &if is_mistaken {
                         state.uploads.len() - 1
@@ -246,7 +249,7 @@ impl Disks {
                     }
                     .to_string(),
                 );
-                if planted == Planted::TermIsIgnored
+                if bug == InjectedBug::TermIsIgnored
                     && let Some((end, _)) = &mut next.table.edit_replaced()[0].successor
                 {
                     end.term = 3;
@@ -260,7 +263,8 @@ impl Disks {
         if state.uploads.is_empty() {
             add(&|next| {
                 next.saved[0] = true;
-                next.table.record_reseed(self.kept(0).owner, NEXT_CLUSTER);
+                next.table
+                    .record_reseed(self.reported_copy(0).owner, NEXT_CLUSTER);
             });
         }
         if state.discarded == [false; 3] {
@@ -293,9 +297,11 @@ impl Disks {
         let in_slots: Vec<usize> =
             (0..3).filter(|number| state.is_in_slot(*number)).collect();
         for &number in &in_slots {
-            state
-                .table
-                .record_set_aside(&volume(number), &[self.kept(number)], 3);
+            state.table.record_set_aside(
+                &volume(number),
+                &[self.reported_copy(number)],
+                3,
+            );
         }
         for _ in 0..3 {
             if let Some(&from) = state.sources().first() {
@@ -344,9 +350,9 @@ impl Disks {
         bits
     }
 
-    fn search(self, planted: Planted) -> Result<(), String> {
+    fn search(self, bug: InjectedBug) -> Result<(), String> {
         let (mut seen, mut queue) =
-            (HashSet::new(), VecDeque::from([self.at_stop(planted)]));
+            (HashSet::new(), VecDeque::from([self.initial_state(bug)]));
         while let Some(state) = queue.pop_front() {
             if self.loses_an_entry(&state) {
                 return Err(format!("an entry of {self:?} is lost: {:?}", state.table));
@@ -354,7 +360,7 @@ impl Disks {
             if !self.can_release_all(state.clone()) {
                 return Err(format!("a copy of {self:?} stays: {:?}", state.table));
             }
-            let successors = self.successors(&state, planted).into_iter();
+            let successors = self.successors(&state, bug).into_iter();
             queue.extend(successors.filter(|next| seen.insert(self.fingerprint(next))));
         }
         Ok(())
@@ -363,7 +369,7 @@ impl Disks {
 
 /// Runs the search for each ordering of the three log positions and each fault. Only the relative
 /// order matters, so combinations of positions with a gap are skipped.
-fn search_all(planted: Planted) -> Result<(), String> {
+fn search_all(bug: InjectedBug) -> Result<(), String> {
     for digits in 0..27 {
         let ends = [digits % 3 + 1, digits / 3 % 3 + 1, digits / 9 + 1];
         if ends
@@ -376,11 +382,11 @@ fn search_all(planted: Planted) -> Result<(), String> {
                 if matches!(fault, Fault::Fenced | Fault::Corrupt) && ends.contains(&3) {
                     continue;
                 }
-                Disks {
+                Scenario {
                     committed: ends,
                     fault,
                 }
-                .search(planted)?;
+                .search(bug)?;
             }
         }
     }
@@ -389,7 +395,7 @@ fn search_all(planted: Planted) -> Result<(), String> {
 
 #[test]
 fn no_entry_is_lost_and_each_copy_can_be_released() {
-    search_all(Planted::Nothing).unwrap();
+    search_all(InjectedBug::Nothing).unwrap();
 }
 
 /// Runs a small part of `search_all`, because the full search takes many minutes without
@@ -398,17 +404,19 @@ fn no_entry_is_lost_and_each_copy_can_be_released() {
 fn one_order_of_the_logs_holds_with_each_fault() {
     for fault in [Fault::Fenced, Fault::None, Fault::LacksWal, Fault::Corrupt] {
         let committed = [1, 1, 2];
-        Disks { committed, fault }.search(Planted::Nothing).unwrap();
+        Scenario { committed, fault }
+            .search(InjectedBug::Nothing)
+            .unwrap();
     }
 }
 
 #[test]
 fn the_search_finds_each_planted_defect() {
-    for planted in [
-        Planted::LateResultCountsAsCurrent,
-        Planted::FencedVolumeIsNotUnread,
-        Planted::TermIsIgnored,
+    for bug in [
+        InjectedBug::LateResultCountsAsCurrent,
+        InjectedBug::FencedVolumeIsNotUnread,
+        InjectedBug::TermIsIgnored,
     ] {
-        assert!(search_all(planted).unwrap_err().starts_with("an entry"));
+        assert!(search_all(bug).unwrap_err().starts_with("an entry"));
     }
 }

@@ -166,21 +166,24 @@ fn catalogs() -> Vec<Catalog> {
 }
 
 /// Returns every combination of backup catalog and cluster state that a deletion may meet.
-fn moments() -> Vec<(Catalog, Voters)> {
-    let mut services = vec![Service::NeverFormed, Service::Unknown];
+fn situations() -> Vec<(Catalog, Voters)> {
+    let mut cluster_states = vec![ClusterState::NeverFormed, ClusterState::Unknown];
     for cluster in [RESEEDED, ClusterId(3)] {
-        services.extend([Service::WithoutQuorum(cluster), Service::Serving(cluster)]);
+        cluster_states.extend([
+            ClusterState::WithoutQuorum(cluster),
+            ClusterState::Serving(cluster),
+        ]);
     }
-    let mut moments = Vec::new();
+    let mut situations = Vec::new();
     for catalog in catalogs() {
-        for &service in &services {
+        for &cluster_state in &cluster_states {
             for with_lost_member in [BTreeSet::new(), [POD].into()] {
                 for unsaved in [vec![], vec![FORMER.cluster_id]] {
                     let with_lost_member = with_lost_member.clone();
-                    moments.push((
+                    situations.push((
                         catalog.clone(),
                         Voters {
-                            service,
+                            cluster_state,
                             with_lost_member,
                             unsaved,
                         },
@@ -189,20 +192,21 @@ fn moments() -> Vec<(Catalog, Voters)> {
             }
         }
     }
-    moments
+    situations
 }
 
 fn have_voters_its_writes(voters: &Voters) -> bool {
-    voters.service == Service::NeverFormed
-        || matches!(voters.service, Service::Serving(_)) && voters.unsaved.is_empty()
+    voters.cluster_state == ClusterState::NeverFormed
+        || matches!(voters.cluster_state, ClusterState::Serving(_))
+            && voters.unsaved.is_empty()
 }
 
 /// The expected answer to whether a copy may be deleted. It lists the cases that prove the copy
 /// redundant, and in any other case the guard has to keep the copy.
-fn is_spare(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
+fn is_redundant(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
     let is_in_backup = copy.backup_id().is_some() && catalog.is_proof;
     let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))
-        && voters.service == Service::Serving(RESEEDED);
+        && voters.cluster_state == ClusterState::Serving(RESEEDED);
     let is_with_voters = copy.custody == Custody::Superseded(Successor::Voters)
         && have_voters_its_writes(voters);
     is_in_backup || is_in_cluster || is_with_voters || copy.custody == Custody::Discarded
@@ -211,14 +215,14 @@ fn is_spare(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
 #[test]
 fn a_copy_goes_only_with_a_proof_that_holds_now() {
     let volume = Volume::new(POD, Placement::sample("r"));
-    for (catalog, voters) in moments() {
+    for (catalog, voters) in situations() {
         for copy in copies() {
             let is_permitted =
                 permit(Subject::Copy(&volume, &copy), &catalog.backups(), &voters)
                     .is_ok();
             assert_eq!(
                 is_permitted,
-                is_spare(&copy, &catalog, &voters),
+                is_redundant(&copy, &catalog, &voters),
                 "{copy:?} {catalog:?} {voters:?}"
             );
         }
@@ -227,18 +231,19 @@ fn a_copy_goes_only_with_a_proof_that_holds_now() {
 
 #[test]
 fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
-    let (moments, mut permits) = (moments(), 0);
+    let (situations, mut permits) = (situations(), 0);
     for volume in volumes() {
         let (listing, copies) = (&volume.contents().listing, &volume.contents().copies);
         let is_listed = matches!(listing, Listing::Listed(_));
         let has_unsaved_copy = copies.iter().any(DataCopy::is_unsaved);
-        for (catalog, voters) in &moments {
+        for (catalog, voters) in &situations {
             let is_awaited = *listing == Listing::Requested
                 || has_unsaved_copy && (is_listed || !voters.unsaved.is_empty());
             let is_unclaimed =
                 volume.is_unowned() && voters.with_lost_member.is_empty() && !is_awaited;
-            let are_copies_spare =
-                copies.iter().all(|copy| is_spare(copy, catalog, voters));
+            let are_copies_spare = copies
+                .iter()
+                .all(|copy| is_redundant(copy, catalog, voters));
             let is_data_spare = match volume.owner() {
                 Owner::Nobody(_, Some(Decision::Discard)) => true,
                 Owner::Nobody(_, Some(Decision::DeleteIfSaved)) => {

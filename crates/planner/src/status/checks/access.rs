@@ -5,7 +5,7 @@ use std::fmt;
 
 use etcd_conditions::{Code, Condition, Remedy, Severity};
 
-use super::risk;
+use super::fixable_condition;
 use crate::status::facts::{
     AccessFacts, ComponentFacts, CredentialProblem, OutdatedContent, OutdatedFile,
 };
@@ -35,7 +35,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
         };
         let cause = "Anyone who reaches the scheduler's API can read and delete all data";
         conditions.push(
-            risk(Code::OpenApi, cause, facts.set_at_start(&[fix]))
+            fixable_condition(Code::OpenApi, cause, facts.set_at_start(&[fix]))
                 .with_severity(severity),
         );
     }
@@ -47,7 +47,8 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
             ("scheduler.tls_key", "KEY_FILE"),
         ];
         conditions.push(
-            risk(Code::NoApiTls, cause, facts.set_at_start(&fix)).with_severity(severity),
+            fixable_condition(Code::NoApiTls, cause, facts.set_at_start(&fix))
+                .with_severity(severity),
         );
     }
     if facts.access.is_state_world_writable {
@@ -66,7 +67,7 @@ fn api_and_state(facts: &ComponentFacts) -> Vec<Condition> {
             "Anyone who reaches ZooKeeper can change the scheduler's state. {step}"
         );
         let fix = facts.set_at_start(&[("scheduler.zookeeper_credentials", placeholder)]);
-        conditions.push(risk(Code::OpenState, cause, fix));
+        conditions.push(fixable_condition(Code::OpenState, cause, fix));
     }
     let users = Vec::from_iter(facts.access.other_state_users.iter().cloned());
     if !users.is_empty() {

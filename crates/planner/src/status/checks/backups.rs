@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Remedy, Severity};
 use etcd_launch::EtcdVersion;
 
-use super::{replaced_data, risk};
+use super::{fixable_condition, replaced_data};
 use crate::changes::lifecycle::rebuild::awaits_backup;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -41,13 +41,13 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
                 "Backups are on the scheduler's disk, and are lost with it"
             };
             conditions.push(
-                risk(Code::LocalBackups, cause, off_host)
+                fixable_condition(Code::LocalBackups, cause, off_host)
                     .with_severity(Severity::Serious),
             );
         }
         Some(url) if url.starts_with("file:") => {
             let cause = "Backups are lost with the scheduler's host, unless their directory is a network mount";
-            conditions.push(risk(Code::LocalBackups, cause, off_host));
+            conditions.push(fixable_condition(Code::LocalBackups, cause, off_host));
         }
         Some(_) => {}
     }
@@ -60,7 +60,7 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     }));
     if backup.schedule.is_empty() {
         let hourly = Action::set(&[("backup.schedule", "@hourly")]);
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::NoBackupSchedule,
             "No backups are scheduled",
             hourly,
@@ -79,7 +79,7 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
             ("etcd.uri", "ARCHIVE_URL"),
             ("etcd.sha256", "SHA256"),
         ]);
-        conditions.push(risk(code, cause, upgrade));
+        conditions.push(fixable_condition(code, cause, upgrade));
     } else if !backup.continuous {
         let now = facts
             .backups
@@ -89,7 +89,7 @@ fn setup(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
             "Writes since the newest backup are lost if all members fail{}",
             now.unwrap_or_default()
         );
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::NoContinuousBackup,
             cause,
             Action::set(&[("backup.continuous", "true")]),
@@ -132,7 +132,7 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     }
     conditions.extend(
         match (facts.backups.newest_age, facts.backups.last_verification) {
-            (None, _) => Some(risk(
+            (None, _) => Some(fixable_condition(
                 Code::NoBackup,
                 "The store has no backup of this cluster",
                 create,
@@ -141,7 +141,7 @@ fn state(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
                 let cause = "The backup that was verified last cannot be restored";
                 Some(Condition::of_service(Code::BackupDamaged, cause).with([new_backup]))
             }
-            (_, None) => Some(risk(
+            (_, None) => Some(fixable_condition(
                 Code::NoVerifiedBackup,
                 "No backup has been verified by a test restore",
                 verify,

@@ -17,8 +17,8 @@ use crate::status::facts::{
 const SECONDS_PER_DAY: u64 = 24 * 3600;
 
 /// Returns the fault of a member whose certificate is unusable or expired, so that no new client
-/// can connect. `place` is the phrase that says where to put the files, such as "on every agent".
-pub(super) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Condition> {
+/// can connect. `location` is the phrase that says where to put the files, such as "on every agent".
+pub(super) fn fault(model: &Model, pod: SlotName, location: &str) -> Option<Condition> {
     let (code, cause, remedy) = if let Some(error) =
         certificates::unusable_files(model, pod)
     {
@@ -28,7 +28,7 @@ pub(super) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Conditi
             error.cause
         );
         let text = format!(
-            "Put the right certificate and key into {file} and {key} {place}. No restart is needed"
+            "Put the right certificate and key into {file} and {key} {location}. No restart is needed"
         );
         (
             Code::CertificateUnusable,
@@ -37,7 +37,11 @@ pub(super) fn fault(model: &Model, pod: SlotName, place: &str) -> Option<Conditi
         )
     } else if certificates::has_expired(model, pod) {
         let cause = "its certificate has expired, so clients cannot connect to it".into();
-        (Code::CertificateExpired, cause, renewal(model, pod, place))
+        (
+            Code::CertificateExpired,
+            cause,
+            renewal(model, pod, location),
+        )
     } else {
         return None;
     };
@@ -55,14 +59,14 @@ pub(super) fn outage(model: &Model, pod: SlotName) -> Option<Condition> {
     Some(outage)
 }
 
-fn renewal(model: &Model, pod: SlotName, place: &str) -> Remedy {
+fn renewal(model: &Model, pod: SlotName, location: &str) -> Remedy {
     let launch_config = model.state.slots()[pod].last_launch_config();
     match launch_config
         .and_then(|launch_config| launch_config.tuning.certificate.as_ref())
     {
         Some([file, _key]) => Remedy::new(
             format!(
-                "Put a renewed certificate into {file} {place}. No restart is needed"
+                "Put a renewed certificate into {file} {location}. No restart is needed"
             ),
             [Action::ReplaceCertificate { file: file.clone() }],
         ),

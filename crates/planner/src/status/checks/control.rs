@@ -34,11 +34,11 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     };
     conditions.extend(other_clusters::of_earlier_clusters(model));
     // The uninstall has no waiting reason of its own while the service waits for something else, such as a master.
-    let is_said = matches!(
+    let is_reported = matches!(
         input.facts.service_waiting,
         Some(WaitingReason::Uninstalling { .. } | WaitingReason::Uninstalled { .. })
     );
-    if model.state.uninstall().is_some() && !is_said {
+    if model.state.uninstall().is_some() && !is_reported {
         conditions.push(Condition::of_service(
             Code::Uninstalling,
             "the service is being uninstalled",

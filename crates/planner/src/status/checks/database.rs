@@ -12,26 +12,26 @@ use crate::model::alarm::{Alarm, AlarmKind};
 use crate::model::assessment::Assessment;
 
 /// `status` warns once a database has reached this percentage of its quota.
-const WARNS_FROM_PERCENT: u64 = 80;
+const WARNING_PERCENT: u64 = 80;
 
 /// The ID of a nonexistent member, for which restores by earlier releases raised an alarm to block
 /// client writes. Snapshots from those releases can still contain the alarm. The ID spells
 /// "restore" in ASCII.
-const HOLDS_WRITES: MemberId = MemberId(0x0072_6573_746f_7265);
+const RESTORE_ALARM_MEMBER: MemberId = MemberId(0x0072_6573_746f_7265);
 
 pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
     let state = &model.state;
     let pods = alarms::full_members(model).into_iter();
-    let told: Vec<String> = pods.map(|pod| describe_usage(model, pod)).collect();
-    if told.is_empty() {
+    let usages: Vec<String> = pods.map(|pod| describe_usage(model, pod)).collect();
+    if usages.is_empty() {
         return None;
     }
     let cause = format!(
         "the database is full, and etcd refuses writes: {}",
-        told.join(", ")
+        usages.join(", ")
     );
-    let is_mended = alarms::is_freeing_space(state);
-    if let Some(pod) = alarms::blocking_member(model).filter(|_| is_mended) {
+    let is_being_freed = alarms::is_freeing_space(state);
+    if let Some(pod) = alarms::blocking_member(model).filter(|_| is_being_freed) {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
         let slot = &model.state.slots()[pod];
         if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {
@@ -54,7 +54,7 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
         let cause = "the NOSPACE alarm is being cleared, since the databases have enough space again";
         return Some(Condition::of_service(Code::NoSpace, cause));
     }
-    if is_mended {
+    if is_being_freed {
         let cause =
             format!("{cause}. Space is being freed, see `plan status maintenance`");
         return Some(Condition::of_service(Code::NoSpace, cause));
@@ -127,7 +127,7 @@ pub(super) fn near_quota(model: &Model) -> Option<Condition> {
         ))
     });
     let (percent, pod, quota, in_use) = usage.max()?;
-    if percent < WARNS_FROM_PERCENT {
+    if percent < WARNING_PERCENT {
         return None;
     }
     let cause = format!(
@@ -171,7 +171,7 @@ fn describe_alarm(model: &Model, alarm: &Alarm) -> String {
         AlarmKind::NoSpace => {
             ": the database is full, so etcd refuses writes. Free space with `defragment --free-space`."
         }
-        _ if *member_id == HOLDS_WRITES => {
+        _ if *member_id == RESTORE_ALARM_MEMBER => {
             ": a restore by release 1.0.0 has blocked writes. The scheduler clears the alarm."
         }
         _ => "",

@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, Code, Condition, Severity};
 use etcd_config::extra_flags::hazards;
 
-use super::risk;
+use super::fixable_condition;
 use crate::model::Model;
 use crate::status::facts::{ComponentFacts, EtcdBugs};
 
@@ -52,7 +52,7 @@ fn bugs_of(known: &EtcdBugs) -> Option<Condition> {
                 ("etcd.uri", "ARCHIVE_URL"),
                 ("etcd.sha256", "SHA256"),
             ]);
-            risk(
+            fixable_condition(
                 Code::EtcdBugs,
                 format!("{cause}; etcd {fixed} fixes {fixes}"),
                 upgrade,
@@ -75,7 +75,11 @@ fn debug_flags(model: &Model) -> Vec<Condition> {
     flags
         .iter()
         .filter_map(|flag| {
-            Some(risk(Code::DebugRequests, flag.disclosure()?, fix.clone()))
+            Some(fixable_condition(
+                Code::DebugRequests,
+                flag.disclosure()?,
+                fix.clone(),
+            ))
         })
         .collect()
 }
@@ -87,6 +91,8 @@ fn unsafe_flags(model: &Model) -> Vec<Condition> {
     let fix = Action::set(&[("etcd.extra_flags", &safe.join(","))]);
     let hazards = hazards(flags, &[]).into_iter();
     hazards
-        .map(|cause| risk(Code::UnsafeFlag, format!("The flag {cause}"), fix.clone()))
+        .map(|cause| {
+            fixable_condition(Code::UnsafeFlag, format!("The flag {cause}"), fix.clone())
+        })
         .collect()
 }

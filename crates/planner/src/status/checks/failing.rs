@@ -20,7 +20,7 @@ use crate::status::remedies::hosts;
 
 /// How long a member has to be failing before remedies are shown. A normal start or election takes
 /// less time.
-pub(super) const ADVISED_AFTER: Duration = Duration::from_secs(30);
+pub(super) const ADVICE_DELAY: Duration = Duration::from_secs(30);
 
 /// How many crashes in a series are reported as repeated crashes. Fewer can be a coincidence.
 const REPEATED_CRASHES: u32 = 3;
@@ -32,7 +32,7 @@ fn diagnostics(model: &Model, pod: SlotName) -> Option<&Diagnostics> {
 pub(super) fn condition(model: &Assessment<'_>, pod: SlotName) -> Condition {
     let status = model.status(pod);
     let condition = Condition::new(Code::Degraded, pod, describe(model, pod));
-    if status.has_failed_for(ADVISED_AFTER, model.clock) {
+    if status.has_failed_for(ADVICE_DELAY, model.clock) {
         condition.with(remedies(model, pod))
     } else {
         // Advise at once if the executor is silent. Nothing would restart etcd in that case, so
@@ -201,8 +201,7 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
     // time of the fault.
     let streak = model.retries.streaks.get(&pod);
     if !model.runs(pod)
-        && streak
-            .is_some_and(|streak| streak.last_at.since(streak.since) >= ADVISED_AFTER)
+        && streak.is_some_and(|streak| streak.last_at.since(streak.since) >= ADVICE_DELAY)
     {
         return Some(super::refusals::mesos_remedy(None));
     }
@@ -214,20 +213,20 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
         }
         && launch.is_some_and(|launch| {
             let since = launch.issued.max(model.started.unwrap_or_default());
-            model.clock.since(since) >= ADVISED_AFTER
+            model.clock.since(since) >= ADVICE_DELAY
         });
     let is_slow_defragmentation = status
         == MemberStatus::OutOfService {
             operation: Operation::Defragmentation,
         }
-        && model.clock.since(model.finding(pod).since) >= ADVISED_AFTER;
-    let is_long_unobserved = matches!(status, MemberStatus::Unobserved { since, .. } if model.clock.since(since) >= ADVISED_AFTER);
+        && model.clock.since(model.finding(pod).since) >= ADVICE_DELAY;
+    let is_long_unobserved = matches!(status, MemberStatus::Unobserved { since, .. } if model.clock.since(since) >= ADVICE_DELAY);
     let logs = Action::logs(pod);
     let text = if is_slow_start {
         format!("Read {logs} to see how far {pod} has started")
     } else if is_slow_defragmentation {
         format!("Read {logs} to see whether etcd still defragments {pod}")
-    } else if status.has_failed_for(ADVISED_AFTER, model.clock) || is_long_unobserved {
+    } else if status.has_failed_for(ADVICE_DELAY, model.clock) || is_long_unobserved {
         format!(
             "Follow the recovery of {pod} in `events`, and read {logs} if it does not advance"
         )
@@ -242,11 +241,11 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
 pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let symptom = status.symptom();
-    let is_at_work = matches!(
+    let is_joining_or_leaving = matches!(
         symptom,
         Some(Symptom::Recovering(Operation::Join | Operation::Removal))
     );
-    if model.is_unreachable(pod) || is_at_work || slot.paused().is_some() {
+    if model.is_unreachable(pod) || is_joining_or_leaving || slot.paused().is_some() {
         return Vec::new();
     }
     let Some(launch) = slot.running() else {
@@ -260,7 +259,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         };
     };
     if slot.is_told_to_stop() {
-        return Vec::from_iter(on_host(model, pod));
+        return Vec::from_iter(host_remedy(model, pod));
     }
     let updating = slot.updating();
     if let Some(updating) =
@@ -270,7 +269,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         // usual time before it is blamed.
         let is_first_start = launch.generation.0 == updating.generation.0 + 1
             && !has_not_served_since_crash(model, pod);
-        if is_first_start && model.clock.since(launch.issued) < ADVISED_AFTER {
+        if is_first_start && model.clock.since(launch.issued) < ADVICE_DELAY {
             return Vec::new();
         }
         let launch_configs = updating.previous_config.as_ref().zip(slot.launch_config());
@@ -293,7 +292,7 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
         return Vec::new();
     }
     let mut remedies = Vec::from_iter(correct_extra_flags(model, pod));
-    remedies.extend(on_host(model, pod));
+    remedies.extend(host_remedy(model, pod));
     if model.finding(pod).is_only_cut_off() {
         return remedies;
     }
@@ -351,7 +350,7 @@ fn waits_for_majority(model: &Assessment<'_>, pod: SlotName) -> bool {
 
 /// Returns advice on what to check on the member's host, if the symptom points to a particular
 /// cause.
-fn on_host(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
+fn host_remedy(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
     let (slot, status) = (&model.state.slots()[pod], model.status(pod));
     let placement = slot.placement()?;
     let (host, needs) = (&placement.hostname, &placement.needs);

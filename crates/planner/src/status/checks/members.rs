@@ -5,7 +5,7 @@ use etcd_conditions::{
 };
 use etcd_launch::SlotName;
 
-use super::failing::{self, ADVISED_AFTER};
+use super::failing::{self, ADVICE_DELAY};
 use super::{certificates, evidence, flapping, waiting};
 use crate::changes::agents;
 use crate::changes::lifecycle::rollback;
@@ -113,7 +113,7 @@ fn changing(model: &Assessment<'_>, pod: SlotName) -> Condition {
             .state
             .cluster()
             .since()
-            .is_some_and(|since| model.clock.since(since) >= ADVISED_AFTER);
+            .is_some_and(|since| model.clock.since(since) >= ADVICE_DELAY);
     if !is_slow_bootstrap {
         return Condition::new(Code::MemberChanging, pod, status.to_string());
     }
@@ -170,7 +170,7 @@ fn is_unlisted(model: &Model, slot: &Slot) -> bool {
         .placement()
         .and_then(|placement| model.observed.volumes_seen.get(&placement.reservation_id));
     let is_new = slot.launch().is_none()
-        && offered.is_none_or(|volume| model.clock.since(volume.newest) < ADVISED_AFTER);
+        && offered.is_none_or(|volume| model.clock.since(volume.newest) < ADVICE_DELAY);
     let agents = model.observed.agents.as_ref().filter(|_| {
         !is_new || offered.is_none() && slot.membership().enrolled().is_some()
     });

@@ -50,7 +50,7 @@ fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
         "cluster {later} has tasks on {}, but the scheduler's state has {}, and may be an older copy. So no member \
          is stopped or started",
         hosts(model, &tasks),
-        recorded(model)
+        recorded_cluster(model)
     );
     let adopt = Remedy::manual(format!("To continue with cluster {later}, {ADOPT}"));
     let give_up = Remedy::manual(format!(
@@ -73,7 +73,7 @@ pub(super) fn of_earlier_clusters(model: &Assessment<'_>) -> Vec<Condition> {
         let cause = format!(
             "The earlier cluster {cluster} has tasks on {}, which may serve old data. They are stopped as soon as {} serves",
             hosts(model, &tasks_of(model, cluster)),
-            recorded(model)
+            recorded_cluster(model)
         );
         Condition::of_service(Code::MemberNote, cause)
     };
@@ -87,7 +87,7 @@ fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m Labell
     tasks
 }
 
-fn recorded(model: &Model) -> String {
+fn recorded_cluster(model: &Model) -> String {
     match model.state.cluster().id() {
         Some(cluster) => format!("cluster {cluster}"),
         None => "another cluster".to_owned(),

@@ -87,7 +87,7 @@ fn shut_out(
     let members = group_by_error(&silent);
     let (cause, remedies) =
         WaitingReason::ShutOut { is_served, silent }.cause_and_remedies();
-    match seen_failing(model, &quorum::voters(&model.state)) {
+    match evidence_against_quorum(model, &quorum::voters(&model.state)) {
         Some(failing) if !is_served => {
             let cause =
                 format!("{failing}, and the scheduler gets no answer from {members}");
@@ -133,7 +133,7 @@ fn bring_back_voters(
         remedies.push(Remedy::manual(format!(
             "Bring back {} of: {}. The cluster then continues by itself",
             needed.saturating_sub(up),
-            listed(model, down.iter())
+            describe_voters(model, down.iter())
         )));
         remedies.extend(
             with_data
@@ -157,7 +157,10 @@ fn bring_back_voters(
             "All members with data have run for minutes without electing a leader"
                 .to_owned()
         } else {
-            format!("Too many are permanently gone: {}", listed(model, gone))
+            format!(
+                "Too many are permanently gone: {}",
+                describe_voters(model, gone)
+            )
         }));
         remedies.extend(recovery::remedies(model));
     } else {
@@ -218,7 +221,10 @@ fn if_port_is_blocked(model: &Assessment<'_>, pod: SlotName) -> Option<Remedy> {
 
 /// Describes the first evidence against a quorum: a voter whose probe shows a fault or, failing
 /// that, a voter that does not serve its own executor.
-fn seen_failing(model: &Assessment<'_>, voters: &[SlotName]) -> Option<String> {
+fn evidence_against_quorum(
+    model: &Assessment<'_>,
+    voters: &[SlotName],
+) -> Option<String> {
     let answering = voters
         .iter()
         .find_map(|pod| match model.finding(*pod).probe {
@@ -236,7 +242,7 @@ fn seen_failing(model: &Assessment<'_>, voters: &[SlotName]) -> Option<String> {
         .or_else(witnessed)
 }
 
-fn listed<'b>(
+fn describe_voters<'b>(
     model: &Assessment<'_>,
     pods: impl Iterator<Item = &'b (SlotName, String)>,
 ) -> String {

@@ -4,7 +4,7 @@
 use etcd_conditions::{Action, Code, Condition, Remedy};
 use etcd_config::Signer;
 
-use super::risk;
+use super::fixable_condition;
 use crate::model::Model;
 use crate::status::facts::ComponentFacts;
 
@@ -28,7 +28,11 @@ pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition
             "Your copy of the scheduler's files is outdated: {} changed. Copy them off this host again first",
             rebuild.changed_files.join(", ")
         );
-        conditions.push(risk(Code::KeptFilesOutdated, cause, Action::MarkFilesKept));
+        conditions.push(fixable_condition(
+            Code::KeptFilesOutdated,
+            cause,
+            Action::MarkFilesKept,
+        ));
     }
     if rebuild.is_store_overridden {
         let cause = "The options file lacks the backup.store or backup.credentials in use, so a rebuild would not find the backups";
@@ -62,20 +66,20 @@ fn missing_copy(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
             format!("{cause}. Their copies need a key that you keep off this host");
         if has_cas {
             let ((option, key), keep_key) = facts.current_ca_key();
-            risk(
+            fixable_condition(
                 Code::NoStateCopy,
                 format!("{cause}. {keep_key}"),
                 facts.set_at_start(&[(option, &key)]),
             )
         } else {
-            risk(
+            fixable_condition(
                 Code::NoStateCopy,
                 cause,
                 facts.set_at_start(&[facts.new_ca_key()]),
             )
         }
     } else {
-        risk(
+        fixable_condition(
             Code::NoStateCopy,
             cause,
             Action::set(&[

@@ -20,8 +20,8 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     }
     let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (pod, slot) in model.state.slots().iter() {
-        let is_subject = slot.votes() && !slot.is_to_be_replaced() && !pod.is_leaving();
-        if is_subject
+        let is_eligible = slot.votes() && !slot.is_to_be_replaced() && !pod.is_leaving();
+        if is_eligible
             && model.status(pod).has_failed_for(DOWN_AFTER, model.clock)
             && let Some(reason) = reason(model, pod)
         {

@@ -37,30 +37,31 @@ impl HostTrouble {
     pub(crate) fn find(model: &Assessment<'_>) -> Option<Self> {
         let mut affected = quorum::voters(&model.state);
         let majority = quorum::majority(affected.len());
-        let condition = match lacks_resources(model).or_else(|| is_overloaded(model)) {
-            Some(condition) => condition,
-            None => {
-                affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
-                let is_repeated = |pod: &SlotName| {
-                    model
-                        .history(*pod)
-                        .interruptions
-                        .repeated(model.clock)
-                        .is_some()
-                };
-                // Client checks can fail before there have been enough gaps in service to count as
-                // repeated, so failed checks are evidence too.
-                let has_failed_check = model
-                    .pods()
-                    .any(|pod| evidence::failed_client_check(model, pod).is_some());
-                if !(affected.iter().any(is_repeated)
-                    || has_failed_check && affected.len() >= majority)
-                {
-                    return None;
+        let condition =
+            match resource_limit_condition(model).or_else(|| overload_condition(model)) {
+                Some(condition) => condition,
+                None => {
+                    affected.retain(|pod| has_gaps_only_for_scheduler(model, *pod));
+                    let is_repeated = |pod: &SlotName| {
+                        model
+                            .history(*pod)
+                            .interruptions
+                            .repeated(model.clock)
+                            .is_some()
+                    };
+                    // Client checks can fail before there have been enough gaps in service to count as
+                    // repeated, so failed checks are evidence too.
+                    let has_failed_check = model
+                        .pods()
+                        .any(|pod| evidence::failed_client_check(model, pod).is_some());
+                    if !(affected.iter().any(is_repeated)
+                        || has_failed_check && affected.len() >= majority)
+                    {
+                        return None;
+                    }
+                    packet_loss_condition(&affected)
                 }
-                loses_packets(&affected)
-            }
-        };
+            };
         Some(HostTrouble {
             condition,
             affects_majority: affected.len() >= majority,
@@ -121,7 +122,7 @@ fn condition(cause: String, remedy: Remedy) -> Condition {
     Condition::of_service(Code::SchedulerHost, cause).with([remedy])
 }
 
-fn lacks_resources(model: &Model) -> Option<Condition> {
+fn resource_limit_condition(model: &Model) -> Option<Condition> {
     let (at, error) = model.observed.host.error.as_ref()?;
     if model.clock.since(*at) > ERROR_EXPIRES_AFTER {
         return None;
@@ -135,7 +136,7 @@ fn lacks_resources(model: &Model) -> Option<Condition> {
 
 /// Reports that the scheduler is overloaded. A single discarded probe is no fault, so this is
 /// reported only once a member has gone unchecked for a long time.
-fn is_overloaded(model: &Assessment<'_>) -> Option<Condition> {
+fn overload_condition(model: &Assessment<'_>) -> Option<Condition> {
     let is_recent =
         model.clock.since(model.observed.host.overloaded_at?) <= ERROR_EXPIRES_AFTER;
     let has_gap = model
@@ -170,7 +171,7 @@ fn pauses(model: &Model) -> Option<Condition> {
     Some(condition(cause, remedy))
 }
 
-fn loses_packets(pods: &[SlotName]) -> Condition {
+fn packet_loss_condition(pods: &[SlotName]) -> Condition {
     let names: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     let cause = format!(
         "the scheduler's connections to {} keep failing, although the executors there see no gap in service",

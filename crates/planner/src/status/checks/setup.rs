@@ -12,7 +12,7 @@ use etcd_config::Signer;
 use etcd_launch::spec::AutoCompaction;
 use etcd_launch::{SlotName, TlsStage};
 
-use super::risk;
+use super::fixable_condition;
 
 pub(super) fn conditions(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     [
@@ -27,7 +27,7 @@ fn database(model: &Model) -> Vec<Condition> {
     let target = &model.target;
     let mut conditions = Vec::new();
     if target.keeps_history && target.tuning.auto_compaction.is_none() {
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::NoCompaction,
             "Compaction is off, so history fills the quota and writes then fail",
             Action::set(&[("etcd.reclaim_history", "true")]),
@@ -44,7 +44,7 @@ fn database(model: &Model) -> Vec<Condition> {
             "The database has {size} MB and a member {memory} MB of memory, so reads wait for the disk and a start takes minutes"
         );
         let enough = (size * 3 / 2).next_multiple_of(256).to_string();
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::DatabaseExceedsMemory,
             cause,
             Action::set(&[("node.mem", &enough)]),
@@ -68,7 +68,11 @@ fn unsafe_compaction(target: &Target) -> Option<Condition> {
         "{option} enables etcd's own compaction, which can crash all members and lose keys after a transaction \
          that deletes with --from-key and puts the same keys again (etcd#22376). The scheduler's compaction avoids that bug"
     );
-    Some(risk(Code::UnsafeCompaction, cause, Action::set(&changes)))
+    Some(fixable_condition(
+        Code::UnsafeCompaction,
+        cause,
+        Action::set(&changes),
+    ))
 }
 
 /// Reports missing access protection. TLS, client certificates and authentication are listed in
@@ -78,7 +82,7 @@ fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     let mut conditions = Vec::from_iter(encryption(model, facts));
     if !target.tuning.client_cert_auth {
         let cause = "Anyone who reaches a member can read and write all keys. Enable TLS and give each client a certificate (`tls issue`) first";
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::NoClientCertificates,
             cause,
             Action::set(&[("etcd.client_cert_auth", "true")]),
@@ -86,7 +90,7 @@ fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     }
     if !target.authentication {
         let cause = "Authentication is off, so every client has full access. Require client certificates and give each client a user with a role first";
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::NoAuth,
             cause,
             Action::set(&[("etcd.auth_enabled", "true")]),
@@ -94,7 +98,7 @@ fn access(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     }
     if target.user == "root" {
         let cause = "etcd runs as root. Changing `service.user` replaces the members, one at a time";
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::RunsAsRoot,
             cause,
             Action::set(&[("service.user", "nobody")]),
@@ -122,7 +126,7 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
         } else {
             Action::set(&[enable])
         };
-        return Some(risk(
+        return Some(fixable_condition(
             Code::NoTls,
             "Client and peer traffic is not encrypted",
             fix,
@@ -134,7 +138,7 @@ fn encryption(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
         .filter_map(|slot| slot.last_launch_config());
     launch_configs.any(|launch_config| launch_config.tls != TlsStage::On).then(|| {
         let cause = "Members still accept http. When the plan switch-tls pauses, move all clients to https first";
-        risk(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
+        fixable_condition(Code::PlaintextAccepted, cause, Action::plan(PlanCommand::Resume, PlanName::SwitchTls))
     })
 }
 
@@ -161,7 +165,7 @@ fn self_signed(model: &Model, facts: &ComponentFacts) -> Condition {
             facts.set_at_start(&[("etcd.use_auto_tls", "false")]),
         )
     };
-    risk(
+    fixable_condition(
         Code::SelfSigned,
         format!("Self-signed certificates authenticate nobody. {step}"),
         fix,
@@ -181,7 +185,7 @@ fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
     }
     let mut conditions = Vec::new();
     if target.members == 1 {
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::OneMember,
             "A single member tolerates no failure",
             Action::set(&[("node.count", "3")]),
@@ -198,7 +202,7 @@ fn availability(model: &Model, facts: &ComponentFacts) -> Vec<Condition> {
             pod: Pod(pods[pods.len() - 1]),
             elsewhere: true,
         };
-        conditions.push(risk(
+        conditions.push(fixable_condition(
             Code::OneZone,
             format!("{cause}. Provide an agent in a zone without a member first"),
             fix,
@@ -226,7 +230,7 @@ fn state_on_one_disk(model: &Model, facts: &ComponentFacts) -> Option<Condition>
         options.insert(0, (key_option, &key));
         cause = format!("{cause}. {keep_key}");
     }
-    Some(risk(
+    Some(fixable_condition(
         Code::StateOnOneDisk,
         cause,
         facts.set_at_start(&options),

@@ -8,7 +8,7 @@ pub(super) fn conditions(facts: &ComponentFacts) -> Vec<Condition> {
     [restarts(facts), standby_files(facts), standbys(facts)].concat()
 }
 
-fn on_its_host(code: Code, cause: String, step: &str) -> Condition {
+fn restart_condition(code: Code, cause: String, step: &str) -> Condition {
     let restart = Action::Shell {
         command: "systemctl restart etcd-mesos".to_owned(),
     };
@@ -39,7 +39,7 @@ fn restarts(facts: &ComponentFacts) -> Vec<Condition> {
     )]);
     all.filter(|(_, files, _)| !files.is_empty() && !facts.process.is_on_dcos)
         .map(|(name, files, step)| {
-            on_its_host(
+            restart_condition(
                 Code::RestartNeeded,
                 format!("Changed since {name} started: {}", files.join(", ")),
                 step,
@@ -61,8 +61,9 @@ fn is_newer(version: &str, than: &str) -> bool {
 fn standbys(facts: &ComponentFacts) -> Vec<Condition> {
     let (standbys, own_version) = (&facts.standbys, facts.process.version);
     let mut conditions = Vec::new();
-    let mut add =
-        |code, cause: String, step: &str| conditions.push(on_its_host(code, cause, step));
+    let mut add = |code, cause: String, step: &str| {
+        conditions.push(restart_condition(code, cause, step))
+    };
     if facts.options.scheduler.standby && standbys.is_empty() {
         let cause = "scheduler.standby is set, but no other scheduler stands by";
         add(

@@ -6,7 +6,7 @@ use etcd_conditions::{
 };
 use etcd_launch::SlotName;
 
-use super::failing::ADVISED_AFTER;
+use super::failing::ADVICE_DELAY;
 use super::role;
 use crate::changes::update;
 use crate::changes::volumes::retained;
@@ -270,7 +270,7 @@ pub(super) fn with_remedies(
 fn may_recover_by_itself(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod);
     slot.is_some_and(|slot| slot.failures().in_a_row <= 2)
-        && !model.status(pod).has_failed_for(ADVISED_AFTER, model.clock)
+        && !model.status(pod).has_failed_for(ADVICE_DELAY, model.clock)
 }
 
 fn is_replaced_in_place(model: &Model, pod: SlotName) -> bool {
