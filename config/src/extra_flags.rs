@@ -1,10 +1,12 @@
-//! `etcd.extra_flags`: parses the spellings that people bring, and refuses what the scheduler owns.
+//! Parses `etcd.extra_flags` in the notations that operators commonly use, and refuses the flags
+//! that the scheduler manages itself.
 
 use std::fmt;
 
 use crate::load::of_etcd::instead_of_flag;
 
-/// Their values have commas, at which DC/OS and the environment split a list.
+/// The etcd flags whose values contain commas. DC/OS and environment variables split a list at
+/// commas, so the parser has to join the parts of these values again.
 const LIST_VALUED: [&str; 6] = [
     "auth-token",
     "cipher-suites",
@@ -14,7 +16,8 @@ const LIST_VALUED: [&str; 6] = [
     "host-whitelist",
 ];
 
-/// Always on, as flags of etcd 3.5 and as feature gates of later versions.
+/// The etcd safety features that are always enabled, by their flag names in etcd 3.5 and by their
+/// feature gate names in later versions.
 const SAFEGUARDS: [&str; 4] = [
     "initial-corrupt-check",
     "stop-grpc-service-on-defrag",
@@ -22,7 +25,8 @@ const SAFEGUARDS: [&str; 4] = [
     "StopGRPCServiceOnDefrag",
 ];
 
-/// One flag. It is displayed as one argument, so it cannot take the next one as its value.
+/// One etcd flag with its value. It is displayed as the single argument `--name=value`, so etcd
+/// cannot mistake the next argument for its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flag {
     name: String,
@@ -35,7 +39,8 @@ impl fmt::Display for Flag {
     }
 }
 
-/// Accepts `--name=value`, `--name value` as one item or two, `name=value` and `ETCD_NAME=value`.
+/// Parses the items of `etcd.extra_flags`. Accepts `--name=value`, `--name value` as one item or
+/// two, `name=value` and `ETCD_NAME=value`.
 #[must_use]
 pub fn parse(items: &[String]) -> Vec<Flag> {
     let mut flags = Vec::<Flag>::new();
@@ -70,13 +75,15 @@ pub fn parse(items: &[String]) -> Vec<Flag> {
     flags
 }
 
-/// Whether a flag's value has commas, at which a list may have been split.
+/// Whether any flag has a value with commas. Such a value may have been split into several list
+/// items.
 #[must_use]
 pub fn has_split_value(items: &[String]) -> bool {
     parse(items).iter().any(|flag| flag.value.contains(','))
 }
 
-/// Whether an item is the value of the bare flag before it, as in argv, and not a flag without dashes.
+/// Whether `item` is the value of the preceding `flag`, as in `["--log-level", "debug"]`, rather
+/// than another flag written without dashes.
 fn is_value_of(flag: &str, item: &str) -> bool {
     let name = item.split(['=', ' ']).next().unwrap_or(item);
     let is_name = name
@@ -89,8 +96,9 @@ fn is_value_of(flag: &str, item: &str) -> bool {
         && (!is_name || LIST_VALUED.contains(&flag.trim_start_matches('-')))
 }
 
-/// Why flags that release 1.2.0 accepted are unsafe. Only their new use is refused: those that are also in
-/// `running` are left out.
+/// Returns a warning for each flag in `items` that is unsafe, although release 1.2.0 accepted it.
+/// Flags that are also in `running` are skipped, because only a new use of an unsafe flag is
+/// refused.
 #[must_use]
 pub fn hazards(items: &[String], running: &[String]) -> Vec<String> {
     let running = parse(running);
@@ -101,13 +109,13 @@ pub fn hazards(items: &[String], running: &[String]) -> Vec<String> {
         .collect()
 }
 
-/// Whether `--cipher-suites` leaves no TLS 1.2 suite for a key of this type: `ECDSA` or `RSA`.
+/// Whether `--cipher-suites` allows no TLS 1.2 suite for `key_type`, which is `ECDSA` or `RSA`.
 #[must_use]
 pub fn excludes_key_type(flags: &[Flag], key_type: &str) -> bool {
     cipher_suites(flags).is_some_and(|suites| !suites.contains(&format!("_{key_type}_")))
 }
 
-/// Whether `--cipher-suites` lacks both suites of which HTTP/2 requires one.
+/// Whether `--cipher-suites` rules out HTTP/2, which requires at least one of two specific suites.
 #[must_use]
 pub fn excludes_http2(flags: &[Flag]) -> bool {
     cipher_suites(flags).is_some_and(|suites| {
@@ -116,15 +124,16 @@ pub fn excludes_http2(flags: &[Flag]) -> bool {
     })
 }
 
-/// `None` for Go's default list.
+/// Returns the value of `--cipher-suites`, or `None` if etcd uses Go's default list.
 fn cipher_suites(flags: &[Flag]) -> Option<&str> {
-    // Of two equal flags, etcd takes the later one.
+    // If a flag is given twice, etcd uses the last value.
     let flag = flags.iter().rfind(|flag| flag.name == "cipher-suites")?;
     Some(flag.value.as_str()).filter(|suites| !suites.is_empty())
 }
 
 impl Flag {
-    /// What the flag reveals, as a sentence. `--debug` is the form of etcd 3.4.
+    /// Returns a warning if this flag enables debug logging, with which etcd exposes recent values
+    /// without authentication. `--debug` is the flag of etcd 3.4 for this.
     #[must_use]
     pub fn disclosure(&self) -> Option<String> {
         let value = self.value.to_ascii_lowercase();
@@ -135,7 +144,8 @@ impl Flag {
         is_debug.then(|| format!("{self} makes etcd serve recent values at /debug/requests, without authentication"))
     }
 
-    /// Whether it names a safeguard that the executor enables, as a feature gate from etcd 3.6 on.
+    /// Whether this flag names a safety feature that the executor always enables. From etcd 3.6 on,
+    /// the executor enables it as a feature gate.
     #[must_use]
     pub fn is_safeguard(&self) -> bool {
         SAFEGUARDS.contains(&self.name.trim_start_matches("experimental-"))
@@ -150,7 +160,8 @@ impl Flag {
                     "locks the whole database in memory, so all members die together when it grows",
                 )
             }
-            // 0 keeps all files. The check of node.disk counts on etcd's default.
+            // The value 0 keeps all files. The validation of `node.disk` assumes etcd's default of
+            // 5.
             "max-wals" | "max-snapshots"
                 if !matches!(self.value.parse(), Ok(1..=5_u64)) =>
             {
@@ -185,7 +196,8 @@ impl Flag {
             })
     }
 
-    /// Why it is refused, and what to do instead.
+    /// Checks that this flag may be passed to etcd. The error explains why it is refused, and what
+    /// to do instead.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let name = self.name.trim_start_matches("experimental-");
         if name.is_empty()

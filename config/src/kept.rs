@@ -1,11 +1,11 @@
-//! What the options `backup.keep_*` mean together.
+//! Computes the effective backup retention from the `backup.keep_*` options.
 
 use std::fmt;
 
 use crate::BackupOptions;
 
-/// The options that say how many backups are kept. It matters whether an operator has given them, so the DC/OS package
-/// has no defaults for them.
+/// The options that set how many backups are kept. The DC/OS package has no defaults for them,
+/// because the retention depends on whether an operator has set them explicitly.
 pub const KEEP_OPTIONS: [&str; 5] = [
     "backup.keep_last",
     "backup.keep_hourly",
@@ -14,21 +14,22 @@ pub const KEEP_OPTIONS: [&str; 5] = [
     "backup.keep_monthly",
 ];
 
-/// How many of the newest backups the default store keeps at least.
+/// The minimum number of newest backups that are kept in the default store, which is on the
+/// scheduler's own disk.
 const MIN_IN_DEFAULT_STORE: u64 = 3;
 
-/// How many backups stay. If all counts are 0, all backups stay.
+/// How many backups retention keeps. If all counts are 0, all backups are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeepCounts {
-    /// The newest ones.
+    /// The number of newest backups to keep.
     pub last: u64,
-    /// One an hour.
+    /// The number of hours for which one backup each is kept.
     pub hourly: u64,
-    /// One a day.
+    /// The number of days for which one backup each is kept.
     pub daily: u64,
-    /// One a week.
+    /// The number of weeks for which one backup each is kept.
     pub weekly: u64,
-    /// One a month.
+    /// The number of months for which one backup each is kept.
     pub monthly: u64,
 }
 
@@ -44,8 +45,11 @@ impl BackupOptions {
         ]
     }
 
-    /// The retention of the store. The defaults are too much for the scheduler's own disk, so there only the options count
-    /// that have another value, or whose name `is_given`.
+    /// Returns the effective retention counts.
+    ///
+    /// The default counts would keep too many backups for the scheduler's own disk. So without
+    /// `backup.store`, an option applies only if it differs from its default, or if `is_given`
+    /// returns true for its name.
     #[must_use]
     pub fn keep_counts(&self, is_given: impl Fn(&str) -> bool) -> KeepCounts {
         let mut counts = self.keep_values();
@@ -80,7 +84,7 @@ impl fmt::Display for KeepCounts {
             (self.monthly, "months"),
         ];
         let periods = periods.into_iter().filter(|(count, _)| *count > 0);
-        // The newest backup is also that of the present hour, day, week and month.
+        // The newest backup also counts for the current hour, day, week and month.
         let last = self.last.max(1);
         let most = last + periods.clone().map(|(count, _)| count - 1).sum::<u64>();
         let periods: Vec<String> = periods

@@ -1,7 +1,8 @@
-//! The defaults that a release has changed, and the new options that act by default.
+//! Lists the defaults that a release has changed, and the new options that are enabled by default.
 //!
-//! A service gets each of them at the first start of that release, with an event, unless an operator has set the option.
-//! So none of them may restart or replace a member.
+//! An existing service gets each new default, and logs an event, when it first starts with that
+//! release, unless an operator has set the option. So no new default may restart or replace a
+//! member.
 
 use crate::Value;
 
@@ -11,16 +12,18 @@ pub const DEFAULTS_REVISION: u32 = 1;
 /// An option that behaves differently than in earlier releases if nobody sets it. Its default is in the option table.
 #[derive(Debug)]
 pub struct NewDefault {
-    /// The option's dotted name.
+    /// The option's full name, such as `backup.schedule`.
     pub option: &'static str,
-    /// The default of earlier releases. For a new option, the value that does what they did.
+    /// The default in earlier releases. For a new option, this is the value that reproduces their
+    /// behavior.
     pub earlier: Value,
-    /// Options that were stored with a lower revision predate this default. Each release that adds rows takes the next
-    /// number: 1 is release 2.0.0.
+    /// The revision of the defaults that introduced this default. Options that were stored with a
+    /// lower revision predate it. Each release that adds rows takes the next number: 1 is release
+    /// 2.0.0.
     pub revision: u32,
 }
 
-/// All new defaults. Rows stay, since an upgrade may skip releases.
+/// All new defaults. Never remove a row, because an upgrade may skip releases.
 pub const NEW_DEFAULTS: &[NewDefault] = &[
     NewDefault {
         option: "backup.schedule",

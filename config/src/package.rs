@@ -1,14 +1,15 @@
-//! The options that the DC/OS package keeps to itself.
+//! How the DC/OS package treats options: which of them it sets itself, and in which form its schema
+//! takes the others.
 
 use crate::{KEEP_OPTIONS, OptionRow, PROTECTIONS};
 
-/// Options that the Marathon app sets: an operator cannot know them before the scheduler
-/// runs.
+/// The options that the package's Marathon app sets, and that an operator cannot set. Their values
+/// are not known before the scheduler runs.
 const SET_BY_THE_APP: [&str; 17] = [
     "scheduler.client_ca",
-    // Files of the operator do not follow the scheduler to another host.
+    // An operator's key file would be missing once the scheduler moves to another host.
     "scheduler.ca_key_file",
-    // Admin Router speaks to the scheduler inside the cluster.
+    // Clients reach the scheduler through Admin Router, which connects to it inside the cluster.
     "scheduler.tls_certificate",
     "scheduler.tls_key",
     "scheduler.programs_listen",
@@ -16,7 +17,7 @@ const SET_BY_THE_APP: [&str; 17] = [
     "scheduler.advertise_url",
     "scheduler.state_dir",
     "scheduler.token_file",
-    // Marathon starts another scheduler by itself.
+    // No standby is needed, because Marathon starts a new scheduler by itself.
     "scheduler.standby",
     "scheduler.mesos_credential",
     "scheduler.mesos_certificate",
@@ -27,30 +28,34 @@ const SET_BY_THE_APP: [&str; 17] = [
     "scheduler.etcd_dir",
 ];
 
-/// The option that only Marathon gets, and the scheduler does not. Cosmos escapes every string, so the app's `constraints`
-/// need an array in the schema. It prints an array with quotes, so no environment variable can have the same value.
+/// The option that the package passes only to Marathon, and not to the scheduler.
+///
+/// Cosmos escapes every string, so the schema has to declare an array for the app's `constraints`.
+/// Cosmos renders an array with its quotes unescaped, so the same value cannot also go into an
+/// environment variable.
 pub const SCHEDULER_CONSTRAINTS: &str = "scheduler.placement_constraint";
 
-/// The package's default of `scheduler.dcos_url`: Admin Router, as agents reach it.
+/// The package's default for `scheduler.dcos_url`: the address at which agents reach Admin Router.
 pub const PACKAGE_DCOS_URL: &str = "http://master.mesos";
 
 impl OptionRow {
-    /// Whether an operator of the DC/OS package cannot set it.
+    /// Whether the DC/OS package sets this option itself, so that an operator cannot set it.
     #[must_use]
     pub fn is_set_by_package(&self) -> bool {
         SET_BY_THE_APP.contains(&self.name)
     }
 
-    /// Whether the package's schema has a default for it. Cosmos fills that in, and the scheduler then cannot tell
-    /// whether an operator has given the option.
+    /// Whether the package's schema has a default for this option. Cosmos fills in such a default,
+    /// so the scheduler cannot tell whether an operator has set the option.
     #[must_use]
     pub fn has_package_default(&self) -> bool {
         !PROTECTIONS.contains(&self.name) && !KEEP_OPTIONS.contains(&self.name)
     }
 }
 
-/// An options file as the package's schema takes it: lists, the members' constraints and unset values as strings,
-/// and words in the schema's spelling. An option that is wrong stays as it is.
+/// Converts an options file to the form that the DC/OS package's schema accepts. Lists, the
+/// members' placement constraints and unset values become strings, and enum values get the schema's
+/// spelling. An invalid option is left unchanged.
 #[cfg(feature = "load")]
 #[must_use]
 pub fn for_package(file: &serde_json::Value) -> serde_json::Value {

@@ -1,6 +1,7 @@
 //! The options that protect etcd's data, and that are therefore never switched off by omission.
 
-/// The options that an operator has to name in order to switch them off: with `false`, or with an empty value.
+/// The options that an operator can disable only explicitly, with `false` or an empty value.
+/// Omitting one of them from new options does not disable it.
 pub const PROTECTIONS: [&str; 5] = [
     "etcd.tls_enabled",
     "etcd.client_cert_auth",
@@ -14,7 +15,8 @@ mod validation {
     use super::PROTECTIONS;
     use crate::{GivenOptions, Options, Refusal, Value, find_option};
 
-    /// Each of these needs those before it, so `false` for one also names the later ones.
+    /// The access control options. Each requires those before it in this list, so setting one to
+    /// `false` also counts as explicitly disabling the later ones.
     const ACCESS_CONTROL: [&str; 3] = [PROTECTIONS[0], PROTECTIONS[1], PROTECTIONS[2]];
 
     fn value_of(option: &str, options: &Options) -> Value {
@@ -29,7 +31,8 @@ mod validation {
     }
 
     impl GivenOptions {
-        /// Refuses each protection that `current` has and `new` lacks, unless these options switch it off by name.
+        /// Returns a refusal for each of the [`PROTECTIONS`] that is enabled in `current` and
+        /// disabled in `new`, unless the given options disable it explicitly.
         #[must_use]
         pub fn validate_protections(
             &self,

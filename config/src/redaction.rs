@@ -1,15 +1,17 @@
-//! Hides the values of options that lead to a secret.
+//! Hides the values of options that give access to a secret.
 //!
-//! Whoever knows the signed URL of a key can fetch the key, so the option table marks such options. Events, logs and
-//! clients without write access get [`HIDDEN`] in place of their values. Any other option may still be a URL with a
-//! password or a signature, and loses those parts.
+//! Whoever knows the signed URL of a key can fetch the key, so the option table marks such options.
+//! Events, logs and clients without write access get [`HIDDEN`] in place of their values. Any other
+//! option may still be a URL with a password or a signature, and those parts of it are hidden.
 
 use crate::{Change, Value, find_option, hide_url_passwords};
 
-/// Stands for a value that is not shown. No option accepts it, so that such output cannot be stored by mistake.
+/// The placeholder for a redacted value. No option accepts it, so that redacted output cannot be
+/// stored by mistake.
 pub const HIDDEN: &str = "<hidden>";
 
-/// An option's value as anyone may see it. An empty value stays, since it only says that the option is not used.
+/// Returns an option's value with its secrets hidden. An empty value is kept, because it only shows
+/// that the option is not used.
 #[must_use]
 pub fn redact(option: &str, value: &Value) -> Value {
     match value {
@@ -22,7 +24,8 @@ pub fn redact(option: &str, value: &Value) -> Value {
 }
 
 fn redact_text(option: &str, text: &str) -> String {
-    // An option of another release may lead to a secret too.
+    // An unknown option comes from another release and may give access to a secret, so it is hidden
+    // too.
     let leads_to_secret = find_option(option).is_none_or(|row| row.leads_to_secret);
     if leads_to_secret && !text.is_empty() {
         HIDDEN.to_owned()
@@ -52,13 +55,15 @@ pub fn redact_document(document: &mut serde_json::Value) {
     }
 }
 
-/// Whether a value was copied from output in which all or a part of it was hidden.
+/// Whether `text` contains a redaction placeholder, which means that it was copied from redacted
+/// output.
 #[must_use]
 pub fn is_redacted(text: &str) -> bool {
     text.contains(HIDDEN) || (text.contains("://") && text.contains("...@"))
 }
 
-/// A text without the passwords and the queries of its URLs. A query may have a signature.
+/// Hides the password and the query string of each URL in `text`. A query string may contain a
+/// signature.
 #[must_use]
 pub fn hide_url_secrets(text: &str) -> String {
     replace_urls(&hide_url_passwords(text), |url| match url.split_once('?') {
@@ -94,7 +99,7 @@ pub fn replace_urls(text: &str, replace: impl Fn(&str) -> String) -> String {
 }
 
 impl Change {
-    /// This change as anyone may see it.
+    /// Returns this change with the secrets in its old and new values hidden.
     #[must_use]
     pub fn redacted(&self) -> Change {
         Change {

@@ -1,4 +1,5 @@
-//! The example files mean the same however an editor has saved them, or are refused with a position.
+//! Tests that the example options files parse to the same options however an editor has saved them,
+//! or are refused with the position of the error.
 
 use etcd_config::GivenOptions;
 use etcd_config::load::Origin;
@@ -69,7 +70,8 @@ fn broken_json_is_refused_with_its_file_line_and_column() {
     }
 }
 
-/// etcd's own compaction replaces the scheduler's, and can lose keys (etcd#22376).
+/// Enabling etcd's auto-compaction replaces the scheduler's compaction, and can lose keys
+/// (etcd#22376).
 #[test]
 fn no_example_enables_the_compaction_of_etcd() {
     for example in EXAMPLES {

@@ -1,10 +1,10 @@
-//! Options as people write them.
+//! Tests the different ways in which operators write option values.
 
 use etcd_config::GivenOptions;
 use etcd_config::load::{Origin, cleared, read_limited};
 use serde_json::{Map, Value, json};
 
-/// The options as they were understood, or the errors.
+/// Returns the parsed options as JSON, or the error messages.
 fn parsed(document: &[u8]) -> String {
     GivenOptions::parse(document, &Origin::Request)
         .map_or_else(|errors| errors.to_string(), |it| it.to_json().to_string())

@@ -1,9 +1,11 @@
-//! When backups are taken.
+//! Warns about a `backup.schedule` that is valid but probably a mistake.
 
 use super::Findings;
 
 impl Findings<'_> {
-    /// A star for the minute means every minute. With only some hours, that is most likely a mistake.
+    /// Warns if the cron schedule has `*` as its minute and restricts another field, as in `* 3 * *
+    /// *`. Such a schedule takes a backup every minute of the chosen hours, which is most likely a
+    /// mistake.
     pub(super) fn backups(&mut self) {
         let fields = self.options.backup.schedule.split_whitespace();
         let fields: Vec<&str> = fields.filter(|it| !it.contains('=')).collect();

@@ -6,10 +6,12 @@ use crate::text_file;
 const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing commas. They are ignored here, \
     but `dcos package install` does not accept them";
 
-/// Replaces them with spaces, so that the position of an error is still right.
+/// Replaces comments and trailing commas with spaces, so that the parser reports errors at their
+/// original line and column.
 pub(super) fn strip(text: &str) -> String {
     let mut bytes = text.as_bytes().to_vec();
-    // It stops only at a slash that begins no comment, and has blanked that too: `/5` would be read as 5.
+    // `strip_slice` fails only at a slash that starts no comment, and has already blanked that
+    // slash. Restore it, or the invalid `/5` would be read as 5.
     let is_complete = json_strip_comments::strip_slice(&mut bytes).is_ok();
     if !is_complete
         && let Some(slash) = bytes
@@ -19,14 +21,15 @@ pub(super) fn strip(text: &str) -> String {
     {
         bytes[slash] = b'/';
     }
-    // It also blanks the line ends inside a block comment.
+    // `strip_slice` also blanks the newlines inside a block comment. Restore them to keep the line
+    // numbers.
     for (line_end, _) in text.match_indices('\n') {
         bytes[line_end] = b'\n';
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// The lines for stderr about an options file that was accepted.
+/// Returns the warnings and notes to print to stderr about an options file that was accepted.
 #[must_use]
 pub fn file_remarks(file: &[u8]) -> Vec<String> {
     let text = text_file::decode(file).unwrap_or_default();

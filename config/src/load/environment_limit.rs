@@ -4,10 +4,12 @@
 use super::variable_of;
 use crate::{Refusal, Value, option_table};
 
-/// Linux starts no process with a longer argument or variable, including its null byte: `MAX_ARG_STRLEN` in execve(2).
+/// Linux refuses to start a process with an argument or environment variable that is longer than
+/// this, including the null byte. See `MAX_ARG_STRLEN` in execve(2).
 const STRING_LIMIT_BYTES: usize = 128 << 10;
 
-/// What that JSON string has for each variable, beside its name and value.
+/// The overhead of each variable, in addition to its name and value, in the JSON string in which
+/// Mesos passes the environment.
 const JSON_BYTES: usize = r#"{"name":"","value":""},"#.len();
 
 /// Returns a refusal if the options of a document do not fit into the scheduler's environment. It names the largest one.
@@ -20,7 +22,7 @@ pub fn validate_environment(document: &serde_json::Value) -> Vec<Refusal> {
     let mut lengths = Vec::new();
     for row in option_table().filter(|row| !row.is_set_by_package()) {
         let (section, key) = row.name.split_once('.').unwrap_or_default();
-        // The package takes lists as strings too.
+        // The DC/OS package takes lists as strings too, so measuring strings covers them.
         let length = document[section][key].as_str().map_or(0, str::len);
         total += JSON_BYTES + variable_of(row.name).len() + length;
         lengths.push((length, row.name));
@@ -48,7 +50,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a process starts with the least that Mesos would pass for these options.
+    /// Whether the kernel starts a process whose argument is the smallest JSON string that Mesos
+    /// would pass for these options.
     fn starts(document: &serde_json::Value) -> bool {
         let variables: Vec<_> = option_table()
             .filter(|row| !row.is_set_by_package())

@@ -1,6 +1,7 @@
-//! Names the characters that make a wrong name or value look right.
+//! Error hints for invisible characters and stray spaces, which make a wrong option name or value
+//! look correct.
 
-/// Invisible characters that do not count as spaces.
+/// Invisible characters that `char::is_whitespace` does not match.
 const INVISIBLE: &str = "\u{ad}\u{200b}\u{200c}\u{200d}\u{200e}\u{200f}\u{2060}";
 
 /// Advice for a character that is invisible, or that looks like an ASCII space.

@@ -1,19 +1,18 @@
-//! JSON that people wrote. No error has a part of the text, because that may be a secret.
+//! Parses handwritten JSON. Errors never quote a value from the input, because it may be a secret.
 
 use serde_json::Value as Json;
 
 use super::layers::text_of;
 use super::suggest::nearest_word;
 
-/// Where a text is no JSON, and why.
+/// A JSON syntax error with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {reason}")]
 pub struct BrokenJson {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong there.
     pub reason: String,
 }
 
@@ -21,12 +20,12 @@ pub struct BrokenJson {
 ///
 /// # Errors
 ///
-/// Where it is wrong, and what the parser expected.
+/// Returns the position of the syntax error, and what the parser expected there.
 pub fn parse(text: &str) -> Result<Json, BrokenJson> {
     serde_json::from_str(text).map_err(|error| {
         // `serde_json` has no accessor for the message without its position.
         let position = format!(" at line {} column {}", error.line(), error.column());
-        // It counts bytes, while editors count characters.
+        // `serde_json` counts columns in bytes, while editors count characters.
         let line = text.lines().nth(error.line().saturating_sub(1));
         let before = line.unwrap_or_default().char_indices();
         let column = before.take_while(|(at, _)| *at < error.column()).count();
@@ -38,11 +37,12 @@ pub fn parse(text: &str) -> Result<Json, BrokenJson> {
     })
 }
 
-/// The texts that a JSON object has under these names, all of which are needed.
+/// Parses a JSON object, and returns the values of the required fields `names` as strings.
 ///
 /// # Errors
 ///
-/// Which one is missing. It has none of the texts.
+/// Fails if the JSON is invalid, or if a field is missing or empty. The message contains none of
+/// the values.
 pub fn texts<const COUNT: usize>(
     text: &str,
     names: [&'static str; COUNT],

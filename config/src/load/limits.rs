@@ -1,4 +1,5 @@
-//! Limits on the time and memory that checking options takes, and on the size of its errors.
+//! Limits the time and memory that the validation of options can take, and the length of its error
+//! messages.
 
 use serde_json::Value as Json;
 
@@ -8,10 +9,10 @@ use crate::{OptionRow, Options, Value, extra_flags, option_table};
 
 const MAX_LIST_ITEMS: usize = 1000;
 
-/// Enough characters to recognize a name or a value in an error.
+/// The maximum number of characters of a name or value that an error message quotes.
 pub(super) const MAX_QUOTED_CHARS: usize = 120;
 
-/// Keeps the start and the end of a text that has more than `max_chars` characters.
+/// Shortens a text of more than `max_chars` characters by replacing its middle with `...`.
 #[must_use]
 pub fn abbreviate(text: &str, max_chars: usize) -> String {
     let length = text.chars().count();
@@ -23,12 +24,14 @@ pub fn abbreviate(text: &str, max_chars: usize) -> String {
     format!("{start}...{end}")
 }
 
-/// Refuses a request whose lists or patterns are too costly to check. Call it before the options are parsed, which
-/// compiles the patterns. What the `current` options have already is never refused.
+/// Refuses a request whose lists or regular expressions are too expensive to validate. Call this
+/// before the options are parsed, because parsing compiles the regular expressions. A value that
+/// the `current` options already have is never refused.
 ///
 /// # Errors
 ///
-/// Each option that exceeds a limit, or why the request is no options document.
+/// Returns an error for each option that exceeds a limit, or a single error if the request is not
+/// an options document.
 pub fn validate_limits(request: &[u8], current: &Options) -> Result<(), LoadErrors> {
     let (_, document) = read_document(request, &Origin::Request)
         .map_err(|error| LoadErrors(vec![error]))?;
@@ -67,7 +70,7 @@ fn exceeded_limit(row: &OptionRow, value: &Json, current: &Options) -> Option<St
     };
     let count = |items: &[String]| {
         if row.name == "etcd.extra_flags" {
-            // One item can have several flags.
+            // One list item can contain several flags.
             extra_flags::parse(items).len().max(items.len())
         } else {
             items.len()

@@ -1,5 +1,5 @@
-//! The names of etcd's own settings. People bring them from other clusters, as flags, variables or lines of
-//! its configuration file.
+//! Maps etcd's own settings to the options of this framework. Operators copy those settings from
+//! other clusters, as flags, environment variables or lines of etcd's configuration file.
 
 use serde_json::Value as Json;
 
@@ -7,26 +7,30 @@ use super::layers::text_of;
 use super::suggest::seconds_in;
 use crate::find_option;
 
-/// A setting of etcd that has another name here, or none.
+/// A group of etcd flags for which this framework has an option with a different name, or no
+/// option.
 #[derive(Debug)]
 pub struct OfEtcd {
-    /// The flags, without dashes before them. `*` stands for any end.
+    /// The flag names, without leading dashes. A trailing `*` matches any suffix.
     pub flags: &'static [&'static str],
-    /// What is done here instead.
+    /// Advice on what to do instead of setting these flags.
     pub here: &'static str,
 }
 
-/// The variables of etcd begin so.
+/// The prefix of etcd's environment variables.
 const VARIABLE: &str = "ETCD_";
-/// For flags that the scheduler leaves to the operator.
+/// The advice for flags that the scheduler does not manage, and that an operator may set in
+/// `etcd.extra_flags`.
 const PASSED_ON: &str = "set etcd.extra_flags";
-/// For flags that are refused only when a change introduces an unsafe use.
+/// The advice for flags that should be omitted. `etcd.extra_flags` refuses them only when a change
+/// introduces an unsafe use.
 const LEFT_ALONE: &str = "leave it out: the scheduler enables the safeguards, and sizes the memory and the volume";
 
 const QUOTA: &str = "quota-backend-bytes";
 const RETENTION: &str = "auto-compaction-retention";
 
-/// All of them. Settings with the same name and unit are not here.
+/// The known etcd flags, with advice for each. A flag is not listed if an option has the same name
+/// and unit.
 pub const OF_ETCD: [OfEtcd; 31] = [
     OfEtcd {
         flags: &[QUOTA],
@@ -209,7 +213,8 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
 ];
 
-/// What is done here instead of a setting of etcd, with its value where that has another unit.
+/// Returns advice on what to use instead of the etcd setting `name`, or `None` if it is not a known
+/// setting. If the corresponding option has another unit, the advice includes the converted value.
 pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
     let flag = key.to_ascii_lowercase().replace('_', "-");
@@ -246,7 +251,8 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
     Some(converted.unwrap_or_else(|| found.here.to_owned()))
 }
 
-/// What to do instead of a flag that `etcd.extra_flags` must not have.
+/// Returns what to do instead of a flag that is not allowed in `etcd.extra_flags`, or `None` if the
+/// flag is allowed.
 pub(crate) fn instead_of_flag(flag: &str, value: &str) -> Option<String> {
     without_prefix(&flag.replace('-', "_"), value)
         .filter(|instead| ![PASSED_ON, LEFT_ALONE].contains(&instead.as_str()))
@@ -260,7 +266,8 @@ fn without_prefix(name: &str, value: &str) -> Option<String> {
     }
 }
 
-/// What to do instead of a variable that only an etcd reads. `None` for all others.
+/// Returns a message with advice if `variable` is an `ETCD_*` environment variable that only etcd
+/// itself reads, and `None` for any other variable.
 pub(super) fn without_effect(variable: &str, value: &str) -> Option<String> {
     let name = variable.strip_prefix(VARIABLE)?.to_ascii_lowercase();
     let instead = without_prefix(&name, value)?;

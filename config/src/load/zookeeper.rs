@@ -5,7 +5,8 @@ use serde_json::Value as Json;
 const OPTIONS: [&str; 2] = ["scheduler.masters", "scheduler.zookeeper"];
 const DEFAULT_PORT: u16 = 2181;
 
-/// The value in its canonical form, if the option takes a `zk://` URL and this is one.
+/// Returns the canonical form of a `zk://` URL, with a port for each server. Returns `None` if
+/// `option` takes no ZooKeeper URL, or if `value` is not such a URL or contains credentials.
 pub(super) fn normalized(option: &str, value: &Json) -> Option<Json> {
     let (scheme, rest) = url_of(option, value)?.split_once("://")?;
     if !scheme.eq_ignore_ascii_case("zk") || rest.contains('@') {
@@ -22,7 +23,8 @@ pub(super) fn normalized(option: &str, value: &Json) -> Option<Json> {
     Some(format!("zk://{}{path}", servers.collect::<Vec<_>>().join(",")).into())
 }
 
-/// What is wrong with a value that is meant as a ZooKeeper URL.
+/// Returns an explanation if the value of a ZooKeeper option has a common mistake, such as a wrong
+/// scheme or embedded credentials.
 pub(super) fn mistake(option: &str, value: &Json) -> Option<&'static str> {
     let url = url_of(option, value)?;
     match url.split_once("://") {

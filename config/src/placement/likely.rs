@@ -1,4 +1,5 @@
-//! Why a text is no list of constraints, and what was probably meant.
+//! Explains why placement constraints cannot be parsed, and suggests what the operator probably
+//! meant.
 
 use regex_lite::Regex;
 
@@ -6,25 +7,25 @@ use super::parse::{FIELDS, OPERATORS};
 use super::{BadConstraint, PlacementConstraints, limits};
 use crate::load::nearest_word;
 
-/// Mistakes, and what stands in their place. They are corrected one after the other, until the text
-/// is understood.
+/// Common syntax mistakes, each as a regular expression and its replacement. They are applied one
+/// after another until the text parses.
 const CORRECTIONS: [(&str, &str); 11] = [
-    // Quotes of other languages, and quotes that were escaped once too often.
+    // Quotes that were escaped once too often, and single, back or typographic quotes.
     (r#"\\+""#, "\""),
     ("['`\u{2018}\u{2019}\u{201c}\u{201d}\u{201e}]", "\""),
     (";", ","),
-    // A star as in the names of files.
+    // A shell-style `*` where a regular expression needs `.*`.
     (r#"([:"])\*"#, "$1.*"),
     // Too many brackets, or too few.
     (r"^\s*\[\s*\[(\s*\[.*\]\s*)\]\s*\]\s*$", "[$1]"),
     (r"^\s*(\[\s*[^\[\s].*\]\s*,\s*\[.*\])\s*$", "[$1]"),
     (r#""\s*\]\s*,\s*\[\s*""#, "\", \""),
-    // A comma at the end.
+    // A trailing comma.
     (r",\s*(\]|$)", "$1"),
-    // Spaces in the place of colons.
+    // Spaces or `=` instead of colons.
     (r"^([^\s:=\[]+)[\s=]+(\w+)[\s=]+(\S+)$", "$1:$2:$3"),
     (r"^([^\s:=\[]+)[\s=]+(\w+)$", "$1:$2"),
-    // Quotes are missing.
+    // Unquoted strings in a JSON array.
     (r#"([\[,]\s*)([^\[\],"\s][^\[\],"]*)"#, "$1\"$2\""),
 ];
 
@@ -32,13 +33,15 @@ const OPERATOR_WORDS: [&str; 8] = [
     "UNIQUE", "CLUSTER", "GROUP_BY", "LIKE", "UNLIKE", "MAX_PER", "IS", "IS_NOT",
 ];
 const FIELD_WORDS: [&str; 3] = ["hostname", "@zone", "@region"];
-/// So many words of a text may be misspelled.
+/// The maximum number of attempts to parse a text. Each failed attempt corrects one misspelled
+/// word.
 const MISSPELLED: usize = 4;
-/// Each correction parses the text again, so longer ones get no suggestion.
+/// Longer texts get no suggestion, because each correction parses the whole text again.
 const MAX_CORRECTED_BYTES: usize = 1000;
 
 impl PlacementConstraints {
-    /// Why a text is refused. `None` if it is understood.
+    /// Returns the parse error for `text`, with a suggested correction if there is one, or `None`
+    /// if `text` is valid.
     pub(crate) fn why_not(text: &str) -> Option<String> {
         let why = text.parse::<Self>().err()?;
         let meant = likely(text).map(|it| format!("; did you mean {it}?"));
@@ -63,7 +66,8 @@ fn likely(text: &str) -> Option<PlacementConstraints> {
     found.filter(|it| !it.constraints().is_empty())
 }
 
-/// Understands a text whose fields and operators may be misspelled.
+/// Parses constraints, and corrects misspelled field names and operators on the way. Returns `None`
+/// if the text still does not parse.
 fn spelled_right(text: &str) -> Option<PlacementConstraints> {
     let mut text = text.to_owned();
     for _ in 0..MISSPELLED {

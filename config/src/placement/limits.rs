@@ -1,4 +1,5 @@
-//! Limits for new constraints. A short pattern with nested repetitions can compile to many megabytes.
+//! Size limits for new placement constraints. A short regular expression with nested repetitions
+//! can compile to many megabytes.
 
 use regex_lite::RegexBuilder;
 
@@ -7,10 +8,12 @@ use super::{PlacementConstraints, Rule};
 
 const MAX_CONSTRAINTS: usize = 100;
 
-/// The compiled size that the new patterns of one text share.
+/// The total compiled size that is allowed for the new regular expressions of one constraint list.
+/// Each gets an equal share.
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 
-/// The limit that `text` exceeds with what it adds to `current`. Syntax errors are left to the parser.
+/// Returns an error message if the constraints in `text` exceed a limit. What the `current`
+/// constraints already have is not refused, and syntax errors are left to the parser.
 pub(crate) fn exceeded(text: &str, current: &PlacementConstraints) -> Option<String> {
     let rows = parse::rows(text).ok()?;
     if rows.len() > MAX_CONSTRAINTS.max(current.0.len()) {
@@ -31,7 +34,7 @@ pub(crate) fn exceeded(text: &str, current: &PlacementConstraints) -> Option<Str
     let share = MAX_COMPILED_BYTES.checked_div(patterns.len())?;
     for pattern in patterns {
         let compiled = RegexBuilder::new(pattern).size_limit(share).build();
-        // The errors of regex-lite have no kind.
+        // regex-lite has no error kinds, so the message has to be matched.
         if compiled.is_err_and(|error| error.to_string().contains("size limit")) {
             return Some(format!(
                 "each of its patterns may compile to at most {} kB. Use fewer patterns or smaller repetition counts",
