@@ -1,9 +1,11 @@
-//! `/v1/agents`: what the service has on each agent of Mesos.
+//! Types of `/v1/agents`: the pods, volumes and reservations that the service has on each Mesos
+//! agent.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The code of a refusal that may pass by itself: the scheduler works on it. Ask again.
+/// The error code of a temporary refusal. The scheduler is working on its cause, so the client
+/// should retry.
 pub const MAY_PASS: &str = "not_yet";
 
 /// An agent with pods, volumes or reservations of the service.

@@ -1,8 +1,12 @@
-//! The syntax of backup ids: that of a full backup, then perhaps `_rREVISION` or `_tMILLISECONDS` for a
-//! moment of the continuous backup, then perhaps `_unleased`, then perhaps `_users-MILLISECONDS` for the users that a
-//! restore has saved at that time.
+//! The syntax of backup IDs. An ID is the ID of a full backup, followed by these optional suffixes
+//! in this order:
 //!
-//! The request for a restore may instead end with `_leased` and with a [`UserChoice`], which are no part of an id.
+//! * `_rREVISION` or `_tMILLISECONDS` selects a recovery point of the continuous backup.
+//! * `_unleased` leaves out leases and their keys.
+//! * `_users-MILLISECONDS` selects the etcd users that a restore saved at that time.
+//!
+//! A restore request may instead end with `_leased` and with a [`UserChoice`], which are not part
+//! of an ID.
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
@@ -11,15 +15,17 @@ use serde::{Deserialize, Serialize};
 
 use etcd_keys::rewriting::Leases;
 
-/// Stands for the id of the newest backup.
+/// The alias for the ID of the newest backup.
 pub const LATEST: &str = "latest";
-/// Appended to an id for the same data without leases and their keys.
+/// The ID suffix that selects a backup's data without its leases and their keys.
 pub const UNLEASED: &str = "_unleased";
 
-/// Appended to the request for a restore with `--with-leased`, before its [`UserChoice`].
+/// The suffix that `--with-leased` appends to the backup ID in a restore request. It precedes the
+/// suffix for the [`UserChoice`].
 pub const WITH_LEASED: &str = "_leased";
 
-/// Precedes a [`UserChoice`], or the time of saved users.
+/// The start of the suffix that holds a [`UserChoice`], or the time at which a restore saved the
+/// etcd users.
 const USERS: &str = "_users-";
 
 /// Whose users and roles a restored cluster gets.
@@ -33,7 +39,7 @@ pub enum UserChoice {
 }
 
 impl UserChoice {
-    /// The value of `--users`.
+    /// Returns this choice as a value of the flag `--users`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -42,7 +48,7 @@ impl UserChoice {
         }
     }
 
-    /// From a value of `--users`.
+    /// Parses a value of the flag `--users`.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         let all = [UserChoice::Current, UserChoice::Backup];
@@ -50,7 +56,7 @@ impl UserChoice {
     }
 }
 
-/// The derive would add a list of the variants' doc comments to `--help`.
+/// Implemented by hand, because the derive macro would add the variants' doc comments to `--help`.
 impl ValueEnum for UserChoice {
     fn value_variants<'a>() -> &'a [Self] {
         &[UserChoice::Current, UserChoice::Backup]
@@ -61,7 +67,7 @@ impl ValueEnum for UserChoice {
     }
 }
 
-/// The request to restore an id or a URL with these users.
+/// Appends the suffix for `choice`, if any, to the backup ID or URL of a restore request.
 #[must_use]
 pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
     match choice {
@@ -70,13 +76,15 @@ pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
     }
 }
 
-/// The reverse of [`with_user_choice`].
+/// Splits the [`UserChoice`] suffix off a restore request. This is the inverse of
+/// [`with_user_choice`].
 #[must_use]
 pub fn split_user_choice(request: &str) -> (&str, Option<UserChoice>) {
     split_users(request, UserChoice::parse)
 }
 
-/// The id or URL in a request without its [`UserChoice`], and whether the operator has chosen to keep leased keys.
+/// Splits the `_leased` suffix off a restore request whose [`UserChoice`] was already removed.
+/// Returns the backup ID or URL, and whether the operator has chosen to keep leased keys.
 #[must_use]
 pub fn split_with_leased(request: &str) -> (&str, bool) {
     match request.strip_suffix(WITH_LEASED) {
@@ -85,13 +93,15 @@ pub fn split_with_leased(request: &str) -> (&str, bool) {
     }
 }
 
-/// The id of the same keys with the users that were saved at this time, in milliseconds since 1970.
+/// Returns the ID that combines the keys of backup `id` with the etcd users that were saved at
+/// `saved_at_ms`, in milliseconds since 1970.
 #[must_use]
 pub fn with_saved_users(id: &str, saved_at_ms: u64) -> String {
     format!("{id}{USERS}{saved_at_ms}")
 }
 
-/// The reverse of [`with_saved_users`].
+/// Splits the time of the saved etcd users off a backup ID. This is the inverse of
+/// [`with_saved_users`].
 #[must_use]
 pub fn split_saved_users(id: &str) -> (&str, Option<u64>) {
     split_users(id, |digits| digits.parse().ok())
@@ -106,17 +116,17 @@ fn split_users<T>(text: &str, parse: fn(&str) -> Option<T>) -> (&str, Option<T>)
     (text, None)
 }
 
-/// A moment of the continuous backup, as an operator asks for it.
+/// A recovery point of the continuous backup, as an operator specifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
-    /// A revision of etcd.
+    /// An etcd revision.
     Revision(i64),
-    /// In milliseconds since 1970.
+    /// A time in milliseconds since 1970.
     Time(u64),
 }
 
 impl Point {
-    /// The id of this moment on the timeline of a full backup.
+    /// Returns the ID of this recovery point, based on the ID of the full backup `backup`.
     #[must_use]
     pub fn id(self, backup: &str) -> String {
         match self {
@@ -126,13 +136,14 @@ impl Point {
     }
 }
 
-/// The id of the full backup behind an id, and what follows it.
+/// Splits an ID into the ID of its full backup and its suffixes, which may be empty.
 #[must_use]
 pub fn split(id: &str) -> (&str, &str) {
     id.split_at(id.find('_').unwrap_or(id.len()))
 }
 
-/// The full backup, the moment and the treatment of leases, unless the id has an unknown suffix.
+/// Parses an ID into its full backup, its optional recovery point, and whether leases are kept.
+/// Returns `None` if the ID has an unknown suffix.
 #[must_use]
 pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
     let (backup, suffix) = split(split_saved_users(id).0);
@@ -149,13 +160,14 @@ pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
     Some((backup, point, leases))
 }
 
-/// Whether an id names a moment of the continuous backup.
+/// Whether `id` names a recovery point of the continuous backup, and not just a full backup.
 #[must_use]
 pub fn is_moment(id: &str) -> bool {
     matches!(parse(id), Some((_, Some(_), _)))
 }
 
-/// Whether a word is `latest` or starts like `20261218-014000`, and so is no key and no file.
+/// Whether `word` looks like a backup ID, and not like a key or a file name. An ID starts with
+/// `latest` or with a timestamp like `20261218-014000`.
 #[must_use]
 pub fn is_id(word: &str) -> bool {
     let backup = split(word).0;

@@ -1,4 +1,4 @@
-//! Generates the reference of all conditions from their table.
+//! Generates `docs/reference/conditions.md` from the table of condition codes.
 
 use std::path::Path;
 

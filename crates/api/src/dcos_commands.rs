@@ -1,16 +1,17 @@
-//! The `dcos` commands that messages advise, each complete for one service.
+//! Builds the `dcos` command lines that messages recommend to operators.
 //!
-//! Without a name, `dcos etcd` goes to the service that `dcos config` names, which may be another one. So the name is
-//! always there. Each command works with the Go client and with the Python client.
+//! Every `dcos etcd` command includes the service name. Without it, the command would go to the
+//! service that `dcos config` names, which may be a different one. Each command works with both the
+//! Go and the Python version of the DC/OS CLI.
 
-/// Writes the commands for one service.
+/// Builds `dcos` command lines for one service.
 #[derive(Clone, Copy, Debug)]
 pub struct DcosCommands<'a> {
     service: &'a str,
 }
 
 impl<'a> DcosCommands<'a> {
-    /// `service` is its name, or the ID of its Marathon app.
+    /// `service` is the service name, or the ID of its Marathon app.
     #[must_use]
     pub fn new(service: &'a str) -> Self {
         DcosCommands {
@@ -18,32 +19,35 @@ impl<'a> DcosCommands<'a> {
         }
     }
 
-    /// `dcos etcd` with these arguments.
+    /// Returns the `dcos etcd` command for this service with these arguments.
     #[must_use]
     pub fn subcommand(self, arguments: &str) -> String {
         format!("dcos etcd --name={} {arguments}", self.service)
     }
 
-    /// Shows the scheduler's log. Marathon begins a task's ID with that of its app, and a dot.
+    /// Returns the command that shows the scheduler's log. It selects the task by prefix: a
+    /// Marathon task ID starts with the app ID and a dot.
     #[must_use]
     pub fn scheduler_log(self) -> String {
         let task = self.service.replace('/', "_");
         format!("dcos task log --all --lines=50 {task}.")
     }
 
-    /// Restarts the scheduler, also during a deployment.
+    /// Returns the command that restarts the scheduler, even during a Marathon deployment.
     #[must_use]
     pub fn restart_app(self) -> String {
         format!("dcos marathon app restart --force /{}", self.service)
     }
 
-    /// Removes the scheduler, and nothing else.
+    /// Returns the command that removes the scheduler's Marathon app, and nothing else of the
+    /// service.
     #[must_use]
     pub fn remove_app(self) -> String {
         format!("dcos marathon app remove --force /{}", self.service)
     }
 
-    /// The steps to another package version on open DC/OS, whose Cosmos refuses that.
+    /// Returns the commands that upgrade the service to another package version on open-source
+    /// DC/OS, where Cosmos refuses such an upgrade.
     #[must_use]
     pub fn upgrade(self, version: &str) -> [String; 4] {
         [
@@ -76,7 +80,7 @@ mod tests {
                 (commands.remove_app(), "remove --force /team/etcd"),
                 (describe, " --name=team/etcd describe"),
                 (update, "update /team/etcd <"),
-                // These two concern the package.
+                // These two commands refer to the package, so they do not name the service.
                 (render, " --package-version=1.7.0 "),
                 (install, " --package-version=1.7.0"),
             ] {

@@ -1,4 +1,4 @@
-//! `/v1/doctor`: what makes the service unfit for production.
+//! Types of `/v1/doctor`, which reports the problems that make the service unfit for production.
 
 use etcd_conditions::{Action, Code, Condition, Remedy, Report, explanation};
 use schemars::JsonSchema;
@@ -14,7 +14,8 @@ pub struct DoctorReport {
 }
 
 impl DoctorReport {
-    /// The report on these conditions. `cli` is how the CLI is called in its commands.
+    /// Builds the report from the service's conditions. `cli` is the name by which the suggested
+    /// commands invoke the CLI.
     #[must_use]
     pub fn of(mut conditions: Vec<Condition>, cli: &str) -> Self {
         conditions.retain(|condition| Severity::of(condition.severity).is_some());
@@ -28,7 +29,7 @@ impl DoctorReport {
         }
     }
 
-    /// The findings as people read them: what does not work now comes before the risks.
+    /// Returns the findings in display order: current faults first, then risks.
     #[must_use]
     pub fn faults_first(&self) -> Vec<&Finding> {
         let mut findings: Vec<&Finding> = self.findings.iter().collect();
@@ -36,7 +37,6 @@ impl DoctorReport {
         findings
     }
 
-    /// The number of serious findings.
     #[must_use]
     pub fn serious(&self) -> usize {
         self.findings
@@ -61,7 +61,8 @@ pub struct Finding {
 
 impl Finding {
     fn of(condition: &Condition, cli: &str) -> Option<Self> {
-        // A fault changes quickly, and `status` shows whether its remedies still apply.
+        // A current fault gets no fix command, because it changes quickly. Its finding points to
+        // `status`, which shows whether the remedies still apply.
         let is_fix = |remedy: &Remedy| {
             !condition.is_current()
                 && remedy.only_if.is_none()
@@ -87,7 +88,8 @@ impl Finding {
     }
 }
 
-/// `None` unless there are actions, and all are commands.
+/// Joins the actions into one shell command line. Returns `None` if there are no actions, or if any
+/// of them is not a command.
 fn command_line(actions: &[Action], cli: &str) -> Option<String> {
     let lines: Vec<String> = actions
         .iter()
@@ -97,7 +99,7 @@ fn command_line(actions: &[Action], cli: &str) -> Option<String> {
 }
 
 impl Severity {
-    /// `None` for a condition that is no finding.
+    /// Converts a condition's severity. Returns `None` for `Info`, which `doctor` does not report.
     pub(crate) const fn of(severity: etcd_conditions::Severity) -> Option<Self> {
         match severity {
             etcd_conditions::Severity::Info => None,

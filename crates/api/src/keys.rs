@@ -1,13 +1,14 @@
-//! Keys of backups and of the cluster, and the restore of a prefix.
+//! API types for reading the keys of backups and of the cluster, and for restoring the keys under a
+//! prefix.
 
 pub use etcd_keys::report::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The media type of answers with one [`KeyLine`] in each line.
+/// The media type of responses that have one [`KeyLine`] per line.
 pub const LINES: &str = "application/x-ndjson";
 
-/// Stands for the cluster, where a backup could be named.
+/// The word that selects the live cluster where a backup ID is expected.
 pub const NOW: &str = "now";
 
 /// `GET /v1/partial-restore`: the restore of a prefix.
@@ -49,7 +50,7 @@ pub enum PartialState {
 }
 
 impl PartialState {
-    /// What follows "the restore" in a sentence.
+    /// Returns the state as a phrase that completes the sentence "the restore ...".
     pub fn said(self) -> &'static str {
         match self {
             PartialState::Running => "is in progress",
@@ -61,7 +62,7 @@ impl PartialState {
 }
 
 impl PartialRestore {
-    /// How far it is, in words that name no key.
+    /// Describes the progress for operators, without naming any key.
     pub fn progress(&self) -> String {
         let written = self.keys.writes();
         let count = match (self.state, self.writes) {
@@ -78,7 +79,8 @@ impl PartialRestore {
     }
 }
 
-/// A size that can be small. The units have 2^10 and 2^20 bytes, as those of the options.
+/// Formats a byte count, using B or kB for small values. As in the options, a kB is 2^10 bytes and
+/// an MB is 2^20 bytes.
 pub fn size(bytes: u64) -> String {
     match bytes {
         0..10_000 => format!("{bytes} B"),

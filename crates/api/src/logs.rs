@@ -1,4 +1,4 @@
-//! `GET /v1/pod/{pod}/logs`: what a pod's etcd writes.
+//! The response of `GET /v1/pod/{pod}/logs`: the log output of a pod's etcd.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

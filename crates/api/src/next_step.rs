@@ -1,15 +1,15 @@
-//! What an operator should do first. `dcos-etcd status` and the page show it below the headline.
+//! Selects what an operator should do first. `dcos-etcd status` and the web UI show this advice
+//! below the headline.
 
 use etcd_conditions::{Condition, accepted, advice};
 
 use crate::status::ServiceStatus;
 
-/// The most urgent trouble, and what to do about it. Commands stand between backticks.
+/// The most urgent problem, and what to do about it. Commands in the texts are enclosed in
+/// backticks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextStep {
-    /// What to do.
     pub advice: String,
-    /// What is wrong.
     pub cause: String,
 }
 
@@ -23,14 +23,17 @@ impl NextStep {
 }
 
 impl ServiceStatus {
-    /// What an operator should do first. `None` if the scheduler needs no help.
+    /// Returns what an operator should do first, or `None` if no condition has a remedy to follow
+    /// now.
     pub fn next_step(&self) -> Option<NextStep> {
         most_urgent(&self.conditions).map(NextStep::of)
     }
 }
 
-/// The condition whose remedies are the next step. Faults come before planned work, and what concerns a
-/// pod that decides the verdict comes before what concerns another pod.
+/// Returns the condition whose remedies an operator should follow first.
+///
+/// Faults rank before planned work. Among faults, those of a pod that determines the service's
+/// verdict rank before those of other pods.
 #[must_use]
 pub fn most_urgent(conditions: &[Condition]) -> Option<&Condition> {
     let faults = || conditions.iter().filter(|condition| condition.is_fault());

@@ -61,7 +61,7 @@ pub enum OperationState {
 }
 
 impl OperationState {
-    /// As in JSON.
+    /// Returns the state as it is spelled in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -30,22 +30,24 @@ pub use route::{Method, Route, Scope};
 
 /// A request of the scheduler's HTTP API.
 pub trait ApiRequest: Serialize + DeserializeOwned + JsonSchema {
-    /// Its method, path, required scope and documented responses. `{name}` in the path stands for a field.
+    /// The request's method, path, required scope and documented responses. `{name}` in the path
+    /// stands for the field of that name.
     const ROUTE: Route;
 
-    /// The JSON of a successful response, or of each line of it. `()` if the response is not JSON.
+    /// The JSON body of a successful response, or one line of a line-delimited response. `()` if
+    /// the response is not JSON.
     type Response: DeserializeOwned;
 }
 
-/// Parses an argument of the CLI that becomes a segment of a path.
+/// Parses a CLI argument that becomes a segment of a URL path.
 ///
 /// # Errors
 ///
-/// If it is empty, `.` or `..`.
+/// Fails if the argument is empty, `.` or `..`.
 pub fn parse_name(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("a name cannot be empty"),
-        // URLs take these for directories, however they are encoded.
+        // In a URL path, these mean the current and the parent directory, even if percent-encoded.
         "." | ".." => Err("this cannot be used as a name"),
         _ => Ok(text.to_owned()),
     }

@@ -1,4 +1,5 @@
-//! `GET /v1/pod/{pod}/retained-volumes`: the volumes that a pod has left, and the results of their saves.
+//! The response of `GET /v1/pod/{pod}/retained-volumes`: the volumes that a pod no longer uses but
+//! keeps, and whether their data has been saved as backups.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! `/v1/state/restore`: the CAs and options of a lost installation, from the backup store.
+//! The response of `/v1/state/restore`, which restores the CAs and options of a lost installation
+//! from the backup store.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! `GET /v1/volumes`: every volume of the service, what it holds, and why it stays.
+//! The response of `GET /v1/volumes`: every volume of the service, the data on it, and why it is
+//! kept.
 
 use etcd_conditions::Remedy;
 use schemars::JsonSchema;

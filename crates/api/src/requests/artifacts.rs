@@ -1,4 +1,5 @@
-//! Requests of agents and executors. The secret in the path takes the place of a token.
+//! Requests that Mesos agents and executors send. They are authorized by a secret in the path
+//! instead of a token.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

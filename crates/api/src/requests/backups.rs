@@ -1,4 +1,4 @@
-//! Requests that take, transfer and keep backups.
+//! Requests that create, transfer and manage backups.
 
 use clap::Args;
 use schemars::JsonSchema;
@@ -302,7 +302,7 @@ pub enum ArchiveFormat {
 }
 
 impl ArchiveFormat {
-    /// The end of a file's name, without the dot.
+    /// Returns the file name extension, without the leading dot.
     #[must_use]
     pub fn extension(self) -> &'static str {
         match self {

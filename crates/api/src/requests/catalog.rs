@@ -9,14 +9,13 @@ use super::{
     plans, pods, restores, service, state, tls, web_ui,
 };
 
-/// What a request's type says about it.
+/// The metadata of one API request, derived from its type.
 #[derive(Debug)]
 pub struct RequestInfo {
-    /// Its method, path, scope and responses.
     pub route: Route,
-    /// Its doc comment, with one line for each paragraph.
+    /// The request's doc comment, with each paragraph on one line.
     pub description: String,
-    /// Its parameters in the path and the query.
+    /// The request's path and query parameters.
     pub parameters: Vec<Parameter>,
 }
 

@@ -138,7 +138,8 @@ const OFFERS: &[Response] = &[json::<DebugOffers>("200", "Counts and outcomes.")
 const NO_MASTER: Response =
     problem("503", "The Mesos master does not answer, or refuses it.");
 
-/// The SDK's debug routes report a wrong query with status 200.
+/// Describes a response that is either `T` or an error. The DC/OS SDK's debug routes report an
+/// invalid query with status 200 too.
 const fn json_or_invalid_input<T: JsonSchema>() -> Response {
     let bodies = const { &[Content::json::<T>(), Content::json::<InvalidInput>()] };
     response("200", "The plans, or what is wrong with the query.", bodies)

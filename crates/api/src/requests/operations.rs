@@ -1,4 +1,5 @@
-//! Requests that show the accepted changes and their results.
+//! Requests about operations, which are the changes that the scheduler has accepted, and their
+//! results.
 
 use clap::Args;
 use schemars::JsonSchema;

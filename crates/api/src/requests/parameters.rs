@@ -1,6 +1,8 @@
-//! Converts between a request's struct and the names and values of a path, a query or a plan's parameters.
+//! Converts between a request struct and the name-value pairs of a URL path, a query string or a
+//! plan's parameters.
 //!
-//! These are all text. The struct's JSON schema says which of them are numbers or switches.
+//! The values in these pairs are always strings. The struct's JSON schema determines which of them
+//! are parsed as numbers or booleans.
 
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -8,18 +10,17 @@ use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use serde::{Serialize, forward_to_deserialize_any};
 use serde_json::{Map, Value};
 
-/// A field of a request.
+/// A path, query or plan parameter, which is one field of a request struct.
 #[derive(Clone, Debug)]
 pub struct Parameter {
-    /// Its name in the API.
+    /// The parameter's name in the API, after any serde renaming.
     pub name: &'static str,
-    /// Its doc comment.
+    /// The field's doc comment.
     pub description: String,
-    /// Which values it takes.
     pub kind: Kind,
-    /// Whether it needs a value that is not empty.
+    /// Whether the parameter must be given with a non-empty value.
     pub is_required: bool,
-    /// Whether it can be given several times.
+    /// Whether the parameter can be given several times.
     pub is_repeated: bool,
 }
 
@@ -28,49 +29,47 @@ pub struct Parameter {
 pub enum Kind {
     /// `true` or `false`.
     Boolean,
-    /// Anything but `false` is true, as in `?verbose`. Only for reads: the field has the schema extension `lenient`.
+    /// A boolean for which any value except `false` is true, as in `?verbose`. Only read-only
+    /// requests use this kind, by giving a field the schema extension `lenient`.
     LenientBoolean,
-    /// A whole number that is not negative.
+    /// A non-negative integer.
     Integer,
-    /// A whole number from the first to the second.
+    /// An integer between a minimum and a maximum, both inclusive.
     Range(u64, u64),
-    /// One of these words.
+    /// One of the listed strings.
     Enum(Vec<String>),
-    /// Any text.
     Text,
 }
 
-/// Why some values do not make a request.
+/// Why name-value pairs cannot be decoded into a request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParameterError {
-    /// A required parameter is missing, or empty as from a script's unset variable.
+    /// A required parameter is missing or empty. An empty value typically comes from an unset
+    /// variable in a script.
     #[error("{0} must be given")]
     Missing(&'static str),
-    /// A parameter with one value has several.
+    /// A parameter that takes a single value was given more than once.
     #[error("{0} is given twice")]
     Repeated(&'static str),
-    /// A value is not of its parameter's kind.
+    /// A value cannot be parsed as the [`Kind`] of its parameter.
     #[error("{name} must be {expected}, not {value:?}")]
     Invalid {
-        /// The parameter.
         name: &'static str,
-        /// What it takes.
         expected: String,
-        /// What it was given.
         value: String,
     },
-    /// The struct refuses values that its schema allows.
+    /// The values match the JSON schema, but the request struct cannot be deserialized from them.
     #[error("{0}")]
     Refused(String),
 }
 
-/// The doc comment of a request, with one line for each paragraph.
+/// Returns the doc comment of request type `T`, with each paragraph on one line.
 #[must_use]
 pub fn description<T: JsonSchema>() -> String {
     description_of(&schema::<T>())
 }
 
-/// The fields of a request, in the order of their declaration.
+/// Returns the parameters of request type `T`, in the order in which its fields are declared.
 #[must_use]
 pub fn describe<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
     let names = field_names::<T>();
@@ -92,11 +91,11 @@ pub fn describe<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
     names.iter().map(parameter).collect()
 }
 
-/// Builds a request from names and values. Names that it does not have are ignored.
+/// Builds a request from name-value pairs. Unknown names are ignored.
 ///
 /// # Errors
 ///
-/// The first parameter that is invalid, or else the first one that is missing.
+/// Reports the first invalid parameter. If none is invalid, reports the first missing one.
 pub fn decode<T: JsonSchema + DeserializeOwned>(
     values: &[(String, String)],
 ) -> Result<T, ParameterError> {
@@ -125,7 +124,8 @@ pub fn decode<T: JsonSchema + DeserializeOwned>(
         .map_err(|error| ParameterError::Refused(error.to_string()))
 }
 
-/// The names and values of a request, in the order of its fields. `None` and `false` are left out.
+/// Converts a request to name-value pairs, in the order of its fields. Fields that are `None` or
+/// `false` are omitted.
 #[must_use]
 pub fn encode<T: Serialize + DeserializeOwned>(
     request: &T,
@@ -183,7 +183,7 @@ impl Parameter {
 
 impl Kind {
     fn of(field: &Value) -> Self {
-        // The schema of an `Option` has its type in a list, with `null`.
+        // The schema of an `Option` has a list as its type, such as `["boolean", "null"]`.
         let is = |name: &str| field["type"] == name || field["type"][0] == name;
         if is("boolean") && field["lenient"] == true {
             Kind::LenientBoolean
@@ -224,10 +224,11 @@ fn description_of(schema: &Value) -> String {
     unwrapped.join("\n\n")
 }
 
-/// A schema sorts its properties by name. serde has the declared order, and passes it to a deserializer.
+/// Returns the field names of `T` in declaration order. A JSON schema sorts its properties by name,
+/// so the names are taken from the list that serde passes to a deserializer.
 fn field_names<T: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &[&str] = &[];
-    // This always fails, once the names are noted.
+    // `FieldNames` records the names and then always returns an error.
     let _ = T::deserialize(FieldNames(&mut names));
     names
 }
@@ -265,7 +266,7 @@ mod tests {
     use crate::requests::restores::RestoreKeys;
     use crate::requests::service::GetHealth;
 
-    /// The query after decoding and encoding it, or the error.
+    /// Decodes `query` and encodes it again. Returns the resulting query, or the error message.
     fn round_trip<T: Serialize + DeserializeOwned + JsonSchema>(query: &str) -> String {
         let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
         let values: Vec<_> = pairs

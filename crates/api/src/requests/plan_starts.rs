@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::{Scope, parse_name};
 use crate::backup_id::UserChoice;
 
-/// The parameters of a plan.
+/// A command that is sent as the start of a plan. The struct's fields are the plan's parameters.
 pub trait PlanStart: Serialize + DeserializeOwned + JsonSchema {
-    /// The plan.
+    /// The name of the plan that the command starts.
     const PLAN: &'static str;
-    /// The scope that a client needs, which may be more than that of the route.
+    /// The scope that a client needs for this command. It may be higher than the scope of the route
+    /// that starts plans.
     const SCOPE: Scope;
 }
 

@@ -99,5 +99,5 @@ const PLAN_COMMAND: &[Response] = &[
     text_or_problem("409", "Not possible for this plan, or not now."),
 ];
 
-/// What plans take: a JSON object of environment variables.
+/// The request body of a plan command: a JSON object of environment variables.
 const VARIABLES: Content = Content::json::<BTreeMap<String, String>>();

@@ -266,7 +266,8 @@ const PARTIAL_RESTORE: &[Response] = &[
 ];
 
 impl RestoreKeys {
-    /// Whether the keys that had a lease are restored.
+    /// Whether this request restores keys that had a lease, either explicitly or because another
+    /// flag implies it.
     #[must_use]
     pub fn includes_leased_keys(&self) -> bool {
         let is_implied = self.drop_ended_leases || self.overwrite_leased;

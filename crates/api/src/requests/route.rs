@@ -8,18 +8,15 @@ use crate::keys::KeyLine;
 /// An HTTP method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
-    /// GET. Its routes answer HEAD too.
+    /// A GET route also answers HEAD requests.
     Get,
-    /// POST.
     Post,
-    /// PUT.
     Put,
-    /// DELETE.
     Delete,
 }
 
 impl Method {
-    /// As OpenAPI writes it.
+    /// Returns the method in lower case, as OpenAPI writes it.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -30,7 +27,7 @@ impl Method {
         }
     }
 
-    /// The method of the route that answers a request with this HTTP method.
+    /// Parses the method of an HTTP request. HEAD maps to GET, and an unsupported method to `None`.
     #[must_use]
     pub fn of_request(method: &str) -> Option<Self> {
         match method {
@@ -43,31 +40,31 @@ impl Method {
     }
 }
 
-/// What a route requires, and what a token allows. Each scope includes those before it.
+/// The access level that a route requires and that a token grants. Each scope includes the scopes
+/// declared before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// No token is needed.
     Public,
-    /// Reading the service's status.
+    /// Allows reading the service's status.
     Read,
-    /// Running the service: plans, pods and new backups.
+    /// Allows operating the service: controlling plans and pods, and creating backups.
     Operate,
-    /// Changing options, and reading or deleting the data of all clients.
+    /// Allows changing options, and reading or deleting the data of all etcd clients.
     Write,
 }
 
-/// The fixed part of a request.
+/// The static definition of an API endpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// The method.
     pub method: Method,
     /// The path, with `{name}` for a parameter.
     pub path: &'static str,
     /// The scope that a client needs.
     pub scope: Scope,
-    /// The body of the request, if it takes one.
+    /// The type of the request body, or `None` if the route takes no body.
     pub body: Option<Content>,
-    /// Its responses, beside the errors that all routes share.
+    /// The documented responses, apart from the errors that all routes share.
     pub responses: &'static [Response],
 }
 
@@ -126,34 +123,32 @@ impl Route {
         }
     }
 
-    /// Whether the parameter of this name is a part of the path, and not of the query.
+    /// Whether `name` is a path parameter of this route, and not a query parameter.
     #[must_use]
     pub fn has_in_path(&self, name: &str) -> bool {
         self.path.contains(&format!("{{{name}}}"))
     }
 }
 
-/// A documented response.
+/// A response that the OpenAPI document lists for a route.
 #[derive(Clone, Copy, Debug)]
 pub struct Response {
-    /// The HTTP status, or `default` for all others.
+    /// The HTTP status code, or `default` for every status that is not listed.
     pub status: &'static str,
-    /// What it means.
     pub description: &'static str,
-    /// The bodies that it can have.
+    /// The body types that the response can have. Empty if it has no body.
     pub bodies: &'static [Content],
 }
 
-/// The type of a body.
+/// The type of a request or response body.
 #[derive(Clone, Copy, Debug)]
 pub enum Content {
     /// JSON with this schema.
     Json(fn(&mut SchemaGenerator) -> Schema),
-    /// One JSON object with this schema in each line.
+    /// Newline-delimited JSON, in which each line has this schema.
     Lines(fn(&mut SchemaGenerator) -> Schema),
-    /// Plain text.
     Text,
-    /// Anything of this media type.
+    /// A body without a schema, of the given media type.
     Other(&'static str),
 }
 
@@ -182,7 +177,7 @@ pub(crate) const fn json<T: JsonSchema>(
     response(status, description, const { &[Content::json::<T>()] })
 }
 
-/// An error with a code for programs.
+/// Describes an error response whose body is a [`Problem`], which has a machine-readable code.
 pub(crate) const fn problem(status: &'static str, description: &'static str) -> Response {
     json::<Problem>(status, description)
 }
@@ -191,7 +186,8 @@ pub(crate) const fn text(status: &'static str, description: &'static str) -> Res
     response(status, description, &[Content::Text])
 }
 
-/// An error that is plain text where the DC/OS SDK has it too, and a [`Problem`] otherwise.
+/// Describes an error response that is plain text for errors that the DC/OS SDK also has, and a
+/// [`Problem`] for all others.
 pub(crate) const fn text_or_problem(
     status: &'static str,
     description: &'static str,

@@ -1,4 +1,4 @@
-//! What the CLI and the web UI show below the headline.
+//! The details that the CLI and the web UI show below the status headline.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,7 @@ use etcd_conditions::{Category, Code, Condition};
 use crate::status::{PodStatus, ServiceStatus};
 
 impl ServiceStatus {
-    /// The most urgent condition of a pod. A cause comes before its symptom.
+    /// Returns the most urgent condition of `pod`. A cause ranks before its symptom.
     #[must_use]
     pub fn condition_of(&self, pod: &PodStatus) -> Option<Condition> {
         let (faults, waits) = self.faults_and_waits();
@@ -23,14 +23,17 @@ impl ServiceStatus {
             .cloned()
     }
 
-    /// The conditions behind `warnings`, the most severe first, without those that repeat a fault.
+    /// Returns the conditions that the status lists as `warnings`, the most severe first. A warning
+    /// that only repeats a fault is omitted.
     #[must_use]
     pub fn notices(&self) -> Vec<Condition> {
         let mut notices = self.conditions.clone();
         let is_alarm_a_fault = notices.iter().any(|condition| {
             [Code::NoSpace, Code::CorruptAlarm].contains(&condition.code)
         });
-        // An unhealthy member has a cause of its own, such as its lack of a leader.
+        // The alarm notice is redundant if a fault already reports the alarm, or if only unhealthy
+        // members have alarms. An unhealthy member has its own condition, such as the lack of a
+        // leader.
         let repeats = is_alarm_a_fault
             || self
                 .pods
@@ -44,7 +47,8 @@ impl ServiceStatus {
         notices
     }
 
-    /// Whether a restore has completed. Backups from before it do not count as the newest.
+    /// Whether a restore has completed. A backup from before the restore does not count as the
+    /// cluster's newest backup.
     #[must_use]
     pub fn was_restored(&self) -> bool {
         self.plans.iter().any(|plan| {
@@ -57,7 +61,8 @@ impl ServiceStatus {
     }
 }
 
-/// A notice with its advice. If it sums up several facts, `details` says how to see them.
+/// Formats a notice with its advice. A notice that summarizes several facts is followed by
+/// `details` instead, which tells the operator how to list them.
 #[must_use]
 pub fn notice_text(notice: &Condition, details: &str) -> String {
     if notice.details.is_empty() {
@@ -67,7 +72,7 @@ pub fn notice_text(notice: &Condition, details: &str) -> String {
     }
 }
 
-/// A duration in one unit, rounded down.
+/// Formats a duration in a single unit, rounded down, such as `5 min`.
 #[must_use]
 pub fn duration(milliseconds: u64) -> String {
     let seconds = milliseconds / 1000;

@@ -1,4 +1,5 @@
-//! The first line of `status`: the verdict, without what the lines below it say.
+//! Builds the first line of `status`: the overall verdict and its reason, without repeating the
+//! lines below it.
 
 use std::slice;
 
@@ -8,23 +9,23 @@ use super::{LEAVING, LONGEST_REASON, SAYS_ALL, Summary, shortened};
 use crate::next_step::most_urgent;
 use crate::status::{ClusterState, ServiceStatus};
 
-/// The first line of `status`, and what it covers.
+/// The first line of `status`, with the condition and the plan that the line already describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstLine {
-    /// The verdict and its reason. For a healthy service, [`ServiceStatus::headline`].
+    /// The whole line: the verdict and its reason. For a healthy service, this is
+    /// [`ServiceStatus::headline`].
     pub text: String,
-    /// The reason alone. Empty for a healthy service.
+    /// The reason without the verdict. Empty for a healthy service.
     pub reason: String,
-    /// What is in progress, without the causes that it waits for.
+    /// The work in progress, without the reasons why it waits.
     pub activity: Option<String>,
-    /// The condition whose whole cause is in the text.
+    /// The condition whose complete cause is already part of `text`.
     pub condition: Option<Condition>,
-    /// The plan whose progress is in the text.
+    /// The name of the plan whose progress is already part of `text`.
     pub plan: Option<String>,
 }
 
 impl ServiceStatus {
-    /// The first line of `status`.
     #[must_use]
     pub fn first_line(&self) -> FirstLine {
         let conditions = &self.conditions;
@@ -38,7 +39,8 @@ impl ServiceStatus {
         let plan = self
             .moving_plan()
             .filter(|_| activity.is_some() && replaced.is_none());
-        // The summary's text for a replacement has causes, which belong to the rows.
+        // The summary describes a replacement with its causes. Those belong in the rows below the
+        // first line, so only the step is shown here.
         let activity = activity.map(|activity| match replaced {
             Some((pod, _)) => {
                 let name = pod.name.trim_end_matches(LEAVING);
@@ -105,12 +107,13 @@ impl ServiceStatus {
     }
 }
 
-/// Whether planned work explains all that holds.
+/// Whether planned work explains all conditions, which means that none of them is a fault.
 pub(super) fn is_planned(conditions: &[Condition]) -> bool {
     !conditions.iter().any(Condition::is_fault)
 }
 
-/// The most urgent fault that is enough for the verdict. `degraded` comes last, since it names only a symptom.
+/// Returns the most urgent fault that causes `verdict` on its own. `degraded` is the last choice,
+/// because it names only a symptom.
 fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Condition> {
     conditions
         .iter()
@@ -120,7 +123,8 @@ fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Conditi
         .min_by_key(|fault| fault.code == Code::Degraded)
 }
 
-/// A condition's name and subject. The lines below the first have its cause.
+/// Returns a short label for a fault: its name and subject. Its cause is shown below the first
+/// line.
 fn brief(fault: &Condition) -> String {
     match (fault.code, &fault.subject) {
         (Code::Degraded, _) => return shortened(&fault.labelled_cause()),
@@ -136,7 +140,9 @@ fn brief(fault: &Condition) -> String {
     }
 }
 
-/// The condition of the service that says more than a count of voters. A long cause stays in the list of faults.
+/// Returns a service-wide condition that explains an outage better than the count of healthy voters
+/// does. A fault whose cause is too long for the first line is skipped, and appears only in the
+/// list of faults.
 fn outage(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| {
         let is_brief = condition.cause.chars().count() <= LONGEST_REASON;
