@@ -1,4 +1,5 @@
-//! Delays that double with each failure. The caller counts the failures, and may store that count.
+//! Exponential backoff: a delay that doubles with each failure. The caller counts the failures, and
+//! may persist that count.
 
 #![forbid(unsafe_code)]
 
@@ -12,19 +13,21 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// From the delay after the first failure up to `longest`.
+    /// Creates a backoff that waits for `first` after the first failure, and doubles the delay up
+    /// to `longest`.
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Backoff { first, longest }
     }
 
-    /// The same in seconds.
+    /// Like [`Self::new`], with both delays in seconds.
     #[must_use]
     pub const fn from_secs(first: u64, longest: u64) -> Self {
         Backoff::new(Duration::from_secs(first), Duration::from_secs(longest))
     }
 
-    /// The delay after this many failures in a row. Zero without a failure.
+    /// Returns the delay after `failures` consecutive failures, which is zero if there was no
+    /// failure.
     #[must_use]
     pub fn delay(self, failures: u32) -> Duration {
         let factor = failures

@@ -1,4 +1,4 @@
-//! What the service needs of the etcd cluster.
+//! The interface through which the backup service observes and accesses the etcd cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,18 +15,20 @@ use etcd_launch::{ClusterId, EtcdVersion, MemberId, SlotName};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-/// The cluster whose backups the service keeps.
+/// The etcd cluster that the backup service backs up.
 ///
-/// The implementation chooses the members, and protects them from requests that could harm them.
+/// The implementation chooses which member serves a request, and protects the members from requests
+/// that could harm them.
 #[async_trait]
 pub trait Cluster: Send + Sync {
-    /// Returns what is known of the cluster now. This must not block.
+    /// Returns the latest known state of the cluster. This must not block.
     fn view(&self) -> Arc<ClusterView>;
 
-    /// Returns once [`Self::view`] gives another value than `seen`.
+    /// Waits until [`Self::view`] returns a different value than `seen`.
     async fn changed(&self, seen: &Arc<ClusterView>);
 
-    /// Waits a few seconds at most, until the view no longer lacks members that have only not been checked yet.
+    /// Waits, for a few seconds at most, until every member has been probed. Before that, the view
+    /// may omit a healthy member only because it has not been probed yet.
     async fn wait_for_probes(&self);
 
     /// Opens a connection to the member with this client URL.
@@ -36,24 +38,28 @@ pub trait Cluster: Send + Sync {
         limits: RequestLimits,
     ) -> Result<Box<dyn Member>, EtcdError>;
 
-    /// Begins a snapshot on the best of the `donors`. The error says why none gives one.
+    /// Starts a snapshot on the most suitable member that `donors` allows. The error explains why
+    /// no member can provide a snapshot.
     async fn snapshot(
         &self,
         donors: Donors,
         initiator: Initiator,
     ) -> Result<MemberSnapshot, String>;
 
-    /// Reads how much the member with this client URL has written. `None` if its metrics do not tell in time.
+    /// Reads the write counters from the metrics of the member with this client URL. Returns `None`
+    /// if the member does not report them in time.
     async fn write_counters(&self, url: &str) -> Option<WriteCounters>;
 
-    /// Restores a backup into a temporary etcd on another machine, and reports what that etcd has found.
+    /// Verifies a backup by restoring it into a temporary etcd on another machine, and returns what
+    /// that etcd contains.
     async fn verify(
         &self,
         request: VerificationRequest,
     ) -> Result<Verified, VerificationError>;
 }
 
-/// A connection to one member. Each method is the request of the same name in [`etcd_admin::MemberClient`].
+/// A connection to one etcd member. Each method sends the request of the same name in
+/// [`etcd_admin::MemberClient`].
 #[async_trait]
 #[expect(
     missing_docs,
@@ -74,11 +80,15 @@ pub trait Member: Send + Sync {
         writes: &[Write],
     ) -> Result<Result<(), KeyRemark>, EtcdError>;
 
-    /// Tells whether authentication is enabled. The revision is 0 on versions of etcd that cannot be asked for it safely.
+    /// Returns whether authentication is enabled, and the auth revision. The revision is 0 on etcd
+    /// versions where it cannot be queried safely.
     async fn authentication(&self) -> Result<AuthStatus, EtcdError>;
 
-    /// Watches all keys. The member first loads the `backlog_bytes` of changes since `start_revision` into its memory, which
-    /// can kill it. So the caller awaits the returned future once the watch has caught up, and drops it otherwise.
+    /// Watches all keys from `start_revision` on.
+    ///
+    /// The member first loads the `backlog_bytes` of changes since that revision into memory, which
+    /// can kill it. The returned future reports to the circuit breaker that the member has survived
+    /// this. The caller must await it once the watch has caught up, and drop it otherwise.
     async fn watch(
         &self,
         start_revision: i64,
@@ -87,68 +97,70 @@ pub trait Member: Send + Sync {
     ) -> Result<(Watch, BoxFuture<'static, ()>), EtcdError>;
 }
 
-/// How long the requests on a connection may take.
+/// The timeouts for the requests on a connection to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestLimits {
-    /// A member that does not answer within a few seconds counts as down.
+    /// Timeouts of a few seconds. A member that does not answer in that time counts as down.
     Short,
-    /// The requests may read or write much data.
+    /// The client's default timeouts, for requests that may read or write a lot of data.
     Default,
 }
 
-/// Who has asked for a request that is costly for a member. After a member has died under such a request, only an
-/// operator's later command may repeat it.
+/// Who initiated a request that is expensive for a member, such as a snapshot.
+///
+/// After a member has died during such a request, the circuit breaker suspends the request, because
+/// it could kill the next member too. Only a later command of an operator may repeat it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Initiator {
-    /// The service acts by itself, or for a client that only reads.
+    /// The backup service acts on its own, or for a read-only client.
     Service,
-    /// An operator gave a command at this time of [`Host::monotonic_ms`](crate::Host::monotonic_ms).
+    /// An operator gave a command. The value is the time of the command, from
+    /// [`Host::monotonic_ms`](crate::Host::monotonic_ms).
     Operator(u64),
-    /// An operator previews a repair.
+    /// An operator previews a repair, such as a prefix restore, with a dry run.
     DryRun,
 }
 
 /// Which members may provide a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Donors {
-    /// Only this member may, if it is healthy, and even if it leads.
+    /// Only the given member, if it is healthy. It may be the leader.
     Only(SlotName),
-    /// The members that have every acknowledged write may.
+    /// The healthy members, which have every acknowledged write.
     Healthy,
-    /// After the loss of the quorum, the members that are left may too.
+    /// The healthy members or, after the loss of the quorum, any member that still runs.
     Left,
 }
 
-/// A member that can be asked.
+/// The address and the expected identity of an etcd member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEndpoint {
-    /// The member's pod.
     pub pod: SlotName,
-    /// The ID that has to answer at the URL.
+    /// The member ID that the server at `url` must report.
     pub member_id: MemberId,
-    /// The cluster that has to answer at the URL.
+    /// The cluster ID that the server at `url` must report.
     pub cluster_id: ClusterId,
     /// The member's client URL.
     pub url: String,
 }
 
-/// A snapshot that a member has begun to send.
+/// A snapshot that a member has started to stream.
 pub struct MemberSnapshot {
-    /// The member that sends it.
+    /// The member that sends the snapshot.
     pub source: MemberEndpoint,
     /// The length of the whole snapshot in bytes.
     pub length: u64,
-    /// The snapshot has at least this revision.
+    /// A lower bound for the snapshot's revision.
     pub revision: i64,
-    /// The member's etcd version.
+    /// The etcd version of the sending member.
     pub version: String,
-    /// The data. The stream ends without an error only if the checksum is right.
+    /// The snapshot data. The stream ends without an error only if the checksum matches.
     pub pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
-    /// The member is not defragmented until this is dropped.
+    /// A guard that keeps the sending member from being defragmented until it is dropped.
     pub reading: Box<dyn Send + Sync>,
 }
 
-/// Asks for the test restore of a backup.
+/// A request to verify a backup by restoring it into a temporary etcd.
 #[derive(Clone, Debug)]
 pub struct VerificationRequest {
     /// The backup's ID.
@@ -157,98 +169,101 @@ pub struct VerificationRequest {
     pub revision: i64,
     /// The size of the unpacked database.
     pub database_bytes: u64,
-    /// How long to look for a machine with enough resources.
+    /// How long to wait for a machine with enough resources for the temporary etcd.
     pub start_within: Duration,
 }
 
-/// Why a verification has no result. Each variant has the cause in words for operators.
+/// Why a backup verification ended without a result. Each variant holds a message for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerificationError {
-    /// No machine had the resources in time.
+    /// No machine had enough resources in time.
     #[error("{0}")]
     NotStarted(String),
-    /// The test restore has ended with an error, which a damaged archive can cause too.
+    /// The test restore failed. A damaged archive is one possible cause.
     #[error("{0}")]
     Failed(String),
-    /// The test restore has not ended in time.
+    /// The test restore did not finish in time.
     #[error("{0}")]
     TimedOut(String),
 }
 
-/// What is known of the cluster at one moment. The default describes a service that has no cluster yet.
+/// The known state of the etcd cluster at one point in time. The default value describes a service
+/// that has no cluster yet.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
-    /// The ID that the members report.
+    /// The cluster ID that the members report.
     pub id: Option<ClusterId>,
-    /// When the cluster with this ID began, in milliseconds since 1970.
+    /// When the cluster with the current ID was bootstrapped, in milliseconds since 1970.
     pub started_at_ms: Option<u64>,
-    /// The data with which it began.
     pub origin: ClusterOrigin,
-    /// Whether it has had a quorum, so that clients may have written.
+    /// Whether the cluster has ever had a quorum, so that clients may have written to it.
     pub is_formed: bool,
-    /// When a scheduler that had lost its state last took it over, in milliseconds since 1970.
+    /// When a scheduler that had lost its persisted state last adopted this cluster, in
+    /// milliseconds since 1970.
     pub adopted_at_ms: Option<u64>,
     /// Whether a plan is running, which may stop a member.
     pub has_running_plan: bool,
-    /// Whether an operator has stopped it, and its members do not serve again yet. No backup is due or expires then.
+    /// Whether an operator has stopped the cluster, and its members are not serving again yet.
+    /// During that time, no backup becomes due and none expires.
     pub is_stopped: bool,
-    /// Whether it is being uninstalled.
     pub is_uninstalling: bool,
-    /// The newest restore of all data.
     pub restore: RestoreView,
-    /// The health and the sizes of the members.
     pub members: MembersView,
-    /// The configuration that the members are to have.
     pub etcd: EtcdSettings,
-    /// The backups that have the data of retained volumes. Retention must not delete them.
+    /// The IDs of the backups that hold the data of retained volumes. Retention must not delete
+    /// them.
     pub volume_backups: BTreeSet<String>,
 }
 
-/// The data with which a cluster began.
+/// The data from which a cluster was bootstrapped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ClusterOrigin {
-    /// It began without data.
+    /// The cluster started without data.
     #[default]
     Empty,
-    /// It is being restored from the backup or recovery point with this ID.
+    /// The cluster is being restored from the backup or recovery point with this ID.
     Backup(String),
-    /// It is being started from the data of a member of this cluster.
+    /// The cluster is being started from the data of a member of the cluster with this ID, in a
+    /// reseed or a rollback.
     Cluster(ClusterId),
-    /// It began with data whose source is no longer known.
+    /// The cluster started with data whose source is no longer known.
     Unknown,
 }
 
-/// The newest restore of all data. The default means that there is none.
+/// The state of the most recent full restore of the cluster. The default value means that there was
+/// none.
 #[derive(Clone, Debug, Default)]
 pub struct RestoreView {
-    /// Whether it has yet to end.
     pub is_running: bool,
-    /// Whether it waits for the check of its source.
+    /// Whether the restore is waiting for its source backup to be checked.
     pub is_checking: bool,
-    /// Whether all data is lost, so that reading the archive beforehand would only prolong the outage.
+    /// Whether the restore may skip the check of its archive. That is the case if all data is lost,
+    /// because reading the archive first would only prolong the outage.
     pub may_skip_check: bool,
-    /// Whether the members prepare the restored data while they still serve.
+    /// Whether the members are preparing the restored data while they still serve the current data.
     pub is_staging: bool,
-    /// The backup or recovery point that its check has chosen.
+    /// The ID of the backup or recovery point to restore, once the check of the source has chosen
+    /// it.
     pub source: Option<String>,
 }
 
-/// The health and the sizes of the members.
+/// The health and the database sizes of the cluster's members.
 #[derive(Clone, Debug, Default)]
 pub struct MembersView {
     /// Whether the scheduler has seen a member serve with a quorum.
     pub is_any_healthy: bool,
-    /// Whether anybody has seen a voter serve, even one that the scheduler cannot reach.
+    /// Whether any voter is known to serve. This includes a voter that only its executor can reach.
     pub is_any_serving: bool,
-    /// The healthy members, the best one first and the leader last.
+    /// The healthy members, with the most up-to-date follower first and the leader last.
     pub reachable: Vec<MemberEndpoint>,
-    /// The client URLs of all members that run.
+    /// The client URLs of all running members.
     pub running_urls: Vec<String>,
-    /// Why none of the [`Donors::Healthy`] can provide a snapshot now.
+    /// Why no healthy member can provide a snapshot now, or `None` if one of the
+    /// [`Donors::Healthy`] can.
     pub snapshot_obstacle: Option<String>,
-    /// The smallest memory limit of a member.
+    /// The smallest memory limit among the members.
     pub memory_bytes: u64,
-    /// The most data that a member has, with its history.
+    /// The largest database size in use among the members, including old revisions.
     pub used_bytes: u64,
     /// The size of the largest database file.
     pub file_bytes: u64,
@@ -256,52 +271,52 @@ pub struct MembersView {
     pub can_hash_keys: bool,
     /// Whether a member reports the NOSPACE alarm.
     pub has_no_space_alarm: bool,
-    /// How full the database of each answering member is.
+    /// The database usage of each member that responds.
     pub databases: Vec<DatabaseUsage>,
 }
 
-/// How full the database of one member is.
+/// The database size of one member, and its quota.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseUsage {
-    /// The member's pod.
     pub pod: SlotName,
-    /// The size of the file in bytes, which etcd compares with the quota.
+    /// The size of the database file in bytes, which etcd compares with the quota.
     pub file: u64,
-    /// The bytes of that file that are in use.
+    /// The number of bytes of the database file that are in use.
     pub in_use: u64,
     /// The quota in bytes with which the member runs.
     pub quota: u64,
 }
 
-/// The configuration that the members are to have.
+/// The parts of the members' target configuration that matter for backups and restores.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdSettings {
-    /// `None` if the version of the binaries is unknown.
+    /// The version of the etcd binaries, or `None` if it is unknown.
     pub version: Option<EtcdVersion>,
-    /// Why these binaries cannot restore a snapshot.
+    /// Why the etcd binaries cannot restore a snapshot, or `None` if they can.
     pub restore_obstacle: Option<&'static str>,
     /// `etcd.quota` in bytes.
     pub quota_bytes: u64,
     /// `etcd.max_request_bytes`, or 0 for etcd's default.
     pub max_request_bytes: u64,
-    /// Whether the members have certificates.
+    /// Whether the members have TLS certificates.
     pub has_certificates: bool,
-    /// Whether clients need a certificate.
     pub requires_client_certificates: bool,
     /// Whether the options enable authentication.
     pub wants_authentication: bool,
-    /// Whether the scheduler has enabled authentication, or cannot tell whether that has taken effect.
+    /// Whether authentication may be enabled: the scheduler has enabled it, or does not know
+    /// whether its request has taken effect.
     pub may_have_authentication: bool,
-    /// Whether the scheduler sets the password of `root`.
+    /// Whether the scheduler sets the password of etcd's `root` user.
     pub has_managed_root_password: bool,
-    /// Whether the members give JWTs to the clients that log in.
+    /// Whether the members issue JWTs to clients that authenticate.
     pub issues_jwts: bool,
-    /// Whether the first cluster starts from `backup.restore_from`.
+    /// Whether the initial cluster is bootstrapped from the snapshot in `backup.restore_from`.
     pub bootstraps_from_snapshot: bool,
 }
 
 impl ClusterView {
-    /// Whether a restore is about to replace all data, and saves the current data by itself.
+    /// Whether a restore is about to replace all data. Such a restore saves the current data
+    /// itself, so no other backup is needed.
     pub(crate) fn prepares_restore(&self) -> bool {
         self.restore.is_staging || self.restore.is_checking
     }

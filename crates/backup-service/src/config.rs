@@ -1,4 +1,4 @@
-//! The `backup.*` options in effect. They change without a restart.
+//! The `backup.*` options that are in effect. They can change without a restart of the scheduler.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use etcd_backup::Keep;
 use etcd_backup::catalog::{Policy, Trigger};
 use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
 
-/// The backups on the scheduler's own disk, in the state directory.
+/// The directory of the default backup store, within the scheduler's state directory.
 pub(crate) const OWN_DIRECTORY: &str = "backups";
 
 #[derive(Clone)]
@@ -19,18 +19,20 @@ pub(crate) struct Config {
     pub(crate) keep: Keep,
     /// The retention counts of `keep`, in the form that messages print.
     pub(crate) kept: KeepCounts,
-    /// Other clusters whose backups the retention applies to.
+    /// The IDs of other clusters whose backups are also subject to retention, from
+    /// `backup.take_over`.
     pub(crate) taken_over: Vec<String>,
     /// Whether each new backup is verified.
     pub(crate) verifies: bool,
 }
 
-/// The store on the scheduler's own disk.
+/// Returns the URL of the default backup store, which is on the scheduler's own disk.
 pub(crate) fn own_url(state_dir: &Path) -> String {
     format!("file://{}", state_dir.join(OWN_DIRECTORY).display())
 }
 
-/// The URL of `backup.store`, or else of the default store in the state directory.
+/// Returns `backup.store` if it is set, and otherwise the URL of the default store in the state
+/// directory.
 #[must_use]
 pub fn store_url(backup: &BackupOptions, state_dir: &Path) -> String {
     backup.store.clone().unwrap_or_else(|| own_url(state_dir))
@@ -42,7 +44,7 @@ impl Config {
         Policy {
             keep: self.keep,
             is_continuous: self.options.continuous,
-            // An option that cannot be read must not delete anything.
+            // If the window cannot be parsed, treat it as unlimited, so that nothing is deleted.
             window_ms: window
                 .and_then(|window| window.as_millis().try_into().ok())
                 .unwrap_or(u64::MAX),
@@ -51,7 +53,8 @@ impl Config {
         }
     }
 
-    /// The trigger of scheduled backups. Cosmos fills in the default, so it is known by its value.
+    /// Returns the trigger to record for scheduled backups. The default schedule is recognized by
+    /// its value, because Cosmos fills in the default as if an operator had set it.
     pub(crate) fn schedule_trigger(&self) -> Trigger {
         if self.options.schedule == BackupOptions::default().schedule {
             Trigger::DefaultSchedule
@@ -60,12 +63,13 @@ impl Config {
         }
     }
 
-    /// Whether both open the same store with the same credentials.
+    /// Whether `self` and `other` use the same backup store with the same credentials.
     pub(crate) fn has_same_access(&self, other: &Config) -> bool {
         self.url == other.url && self.credentials == other.credentials
     }
 
-    /// Whether these options would change nothing.
+    /// Whether this configuration already matches the given options, so that applying them would
+    /// change nothing.
     pub(crate) fn is_from(&self, backup: &BackupOptions, given: &GivenOptions) -> bool {
         self.options == *backup
             && self.kept == backup.keep_counts(|name| given.contains(name))

@@ -1,8 +1,9 @@
 //! Decides which backup to take, which to verify, and which files to delete.
 //!
-//! [`decide`] does no I/O. It reads the catalog with its time, the workers' requests and the pins, and dry runs call it
-//! as retention does. Only this module can create a [`BackupPermit`] or a [`SegmentPermit`], and the repository deletes
-//! nothing without one. So a new reason to keep a backup needs no change elsewhere.
+//! [`decide`] does no I/O. Its inputs are the catalog with its current time, the workers' requests
+//! and the pins, so dry runs and retention call the same function. Only this module can create a
+//! [`BackupPermit`] or a [`SegmentPermit`], and the repository deletes nothing without such a
+//! permit. A new reason to keep a backup therefore needs a change only here.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,18 +22,21 @@ use etcd_backup::{Keep, Manifest};
 
 use crate::pins::Pins;
 
-/// Each full backup reads all data of a member.
+/// The backoff after a failed scheduled backup. It is long because each full backup reads all data
+/// of a member.
 const SCHEDULE_BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 const CONTINUOUS_BACKOFF: Backoff = Backoff::from_secs(10, 600);
-/// Each verification downloads the whole backup.
+/// The backoff before a verification is retried. It is long because each verification downloads the
+/// whole backup.
 const VERIFICATION_BACKOFF: Backoff = Backoff::from_secs(30, 3600);
 
-/// What the options, the workers and operators ask for. The default asks for nothing.
+/// The work that the options, the workers and operators request from [`decide`]. The default value
+/// requests nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Requests {
-    /// `None` while no backup can begin.
+    /// The requests for a new full backup, or `None` while no backup can start.
     pub(crate) take: Option<TakeRequests>,
-    /// `None` while a verification runs.
+    /// The requests for a verification, or `None` while a verification is running.
     pub(crate) verify: Option<VerifyRequests>,
     pub(crate) delete: Option<DeleteRequest>,
     pub(crate) in_use: InUse,
@@ -43,52 +47,58 @@ pub(crate) struct TakeRequests {
     /// When the next scheduled backup is due, in milliseconds since 1970.
     pub(crate) scheduled_at_ms: Option<u64>,
     pub(crate) scheduled_failures: Attempts,
-    /// The cluster's users and roles, while the continuous backup records and a member can give a snapshot.
+    /// The cluster's authentication state, if the continuous backup may request a full backup.
+    /// `None` unless the continuous backup is recording and a member can provide a snapshot.
     pub(crate) continuous: Option<Auth>,
-    /// The full backups for it since it last needed none.
+    /// The full backups that were started for the continuous backup since the last time that it
+    /// needed none. They determine the backoff.
     pub(crate) continuous_attempts: Attempts,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct VerifyRequests {
-    /// The newest backup, if `backup.verify` applies to it.
+    /// The ID of the newest backup, if `backup.verify` applies to it.
     pub(crate) new_backup: Option<String>,
-    /// The backup whose verification was the last to end without a result. Only one is retried, or a broken agent would
-    /// have every kept backup downloaded once an hour.
+    /// The ID and the failed attempts of the last backup whose verification ended without a result.
+    /// Only this one backup is retried, because otherwise a broken agent would cause every stored
+    /// backup to be downloaded once an hour.
     pub(crate) retry: Option<(String, Attempts)>,
 }
 
 #[derive(Clone)]
 pub(crate) enum DeleteRequest {
-    /// What retention does not keep with these counts, as far as a backup with this trigger may displace it.
+    /// Delete what has expired under the retention counts `keep`. `trigger` is the trigger of the
+    /// backup for which retention runs, and limits which backups may be deleted.
     Expired { keep: Keep, trigger: Trigger },
-    /// What may make space for a new backup, in the order of deletion. Nothing, if all of it is less than the store lacks.
+    /// Select backups to delete, in order of preference, to make space for a new backup. Selects
+    /// none if all candidates together would free less than `missing_bytes`.
     ForSpace {
         keep: Keep,
         claim: SpaceClaim,
         missing_bytes: u64,
     },
-    /// `backup delete`.
+    /// Delete the backup that an operator has named in `backup delete`.
     ByOperator(Box<Manifest>),
-    /// What a backup has written before it failed or was cancelled.
+    /// Delete the files that a backup wrote before it failed or was cancelled.
     Failed(Box<Manifest>),
-    /// An upload that could not be read back, and whose data has been stored again.
+    /// Delete an upload that could not be read back, and whose data has since been stored again.
     Duplicate(Box<Manifest>),
 }
 
-/// The backup that a full store has no space for.
+/// The kind of new backup that needs space in a full store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SpaceClaim {
     /// A snapshot of a member.
     Snapshot(Trigger),
-    /// Replaced data or a retained volume, from an executor.
+    /// An executor's upload of data that a restore has replaced, or of a retained volume.
     Upload,
-    /// Its length is only a claim until its checksum has been read, and its data may turn out to be useless.
+    /// An imported snapshot. Its length is unverified until its checksum has been read, and its
+    /// data may turn out to be useless, so it may displace the fewest backups.
     Import,
 }
 
 impl SpaceClaim {
-    /// The trigger whose retention may run for it.
+    /// Returns the trigger whose retention rules apply when space is made for this backup.
     pub(crate) fn trigger(self) -> Trigger {
         match self {
             SpaceClaim::Snapshot(trigger) => trigger,
@@ -98,7 +108,8 @@ impl SpaceClaim {
     }
 }
 
-/// Consecutive attempts, for a backoff.
+/// The number of consecutive attempts and the time since the last one, from which a backoff is
+/// computed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Attempts {
     pub(crate) count: u32,
@@ -111,12 +122,14 @@ impl Attempts {
     }
 }
 
-/// The backups that are being read. Not even an operator can delete them.
+/// The backups that a restore or a verification is reading. Not even an operator can delete them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InUse {
-    /// A restore is checking its source, and `latest` may stand for any backup until then.
+    /// Whether all backups count as in use, because a restore is still checking its source. Until
+    /// that check ends, `latest` may resolve to any backup.
     pub(crate) is_any_needed: bool,
-    /// Restores need these, and the segments of their timelines.
+    /// The IDs of the backups that running restores need. The segments of their timelines are
+    /// needed too.
     pub(crate) restored: BTreeSet<String>,
     pub(crate) verified: Option<String>,
 }
@@ -141,9 +154,10 @@ pub(crate) enum Take {
 #[derive(Default)]
 pub(crate) struct Decision {
     pub(crate) take: Option<Take>,
-    /// How long until the schedule wants its next backup.
+    /// The time until the next scheduled backup, including any backoff.
     pub(crate) next_scheduled_in: Option<Duration>,
-    /// Whether the backoff of the continuous backup has passed without the need for another full backup.
+    /// Whether the continuous backup needs no further full backup although its backoff has elapsed.
+    /// The caller resets the backoff in that case.
     pub(crate) is_continuous_settled: bool,
     pub(crate) verify: Option<Manifest>,
     pub(crate) backups_to_delete: Vec<BackupPermit>,
@@ -168,7 +182,8 @@ impl BackupPermit {
         &self.manifest
     }
 
-    /// Whether a pin overrules this permit.
+    /// Whether a pin blocks this deletion. A pin protects only against retention, and not against
+    /// `backup delete` or the cleanup of a failed backup.
     pub(crate) fn is_pinned(&self, pins: &Pins) -> bool {
         match self.ground {
             Ground::Expired => pins.has_backup(&self.manifest.id),
@@ -176,8 +191,10 @@ impl BackupPermit {
         }
     }
 
-    /// The permit, if it holds with these pins and readers. A slow store takes minutes for the permits of one decision,
-    /// and a restore may begin meanwhile.
+    /// Returns the permit if the backup is still neither pinned nor in use.
+    ///
+    /// A permit has to be checked again before it is used. On a slow store, the deletions of one
+    /// decision take minutes, and a restore of the backup may start in the meantime.
     pub(crate) fn revalidate(self, pins: &Pins, in_use: &InUse) -> Option<Self> {
         if self.is_pinned(pins) || in_use.contains(&self.manifest.id) {
             return None;
@@ -186,10 +203,10 @@ impl BackupPermit {
     }
 }
 
-/// Allows the deletion of segments of one timeline.
+/// Allows the deletion of segments, the change files of the continuous backup, from one timeline.
 pub(crate) struct SegmentPermit {
     timeline: TimelineId,
-    /// In order.
+    /// The segments to delete, the oldest first.
     segments: Vec<Segment>,
 }
 
@@ -202,7 +219,8 @@ impl SegmentPermit {
         &self.segments
     }
 
-    /// The part of the permit that holds with these pins and readers, if there is any.
+    /// Removes the segments that a pin or a running restore needs from this permit. Returns `None`
+    /// if nothing is left to delete.
     pub(crate) fn revalidate(
         mut self,
         catalog: &Catalog,
@@ -234,7 +252,7 @@ impl Decision {
         self.backups_to_delete.is_empty() && self.segments_to_delete.is_empty()
     }
 
-    /// The catalog after the permits have been used.
+    /// Returns the catalog as it would be after the deletions of this decision.
     pub(crate) fn applied_to(&self, catalog: &Catalog) -> Catalog {
         let deleted: BTreeSet<&str> = self
             .backups_to_delete
@@ -290,7 +308,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
         }
-        // It was listed as complete, so pins and readers count.
+        // The duplicate was listed as complete, so it may be pinned or in use.
         Some(DeleteRequest::Duplicate(manifest)) => {
             let permit = BackupPermit {
                 manifest: Manifest::clone(manifest),
@@ -299,7 +317,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
         }
-        // Nobody was told that it is complete, so no pin or reader can rely on it.
+        // A failed backup was never reported as complete, so no pin or restore can rely on it.
         Some(DeleteRequest::Failed(manifest)) => {
             decision.backups_to_delete.push(BackupPermit {
                 manifest: Manifest::clone(manifest),
@@ -351,13 +369,18 @@ fn backup_to_verify<'a>(
     Some(&catalog.get(id)?.manifest)
 }
 
-/// Nobody has asked for the default schedule, so all other files stay as they would without it. But its backups take the
-/// place of the daily ones of the continuous backup, after which retention has to run in full.
+/// Whether retention after a backup with this trigger may delete only backups of the default
+/// schedule.
+///
+/// No operator has asked for the default schedule, so it must not cause the deletion of files that
+/// would have been kept without it. The exception is a service with a continuous backup. There the
+/// scheduled backups replace the continuous backup's daily full backups, after which retention has
+/// to run in full.
 fn displaces_only_its_kind(catalog: &Catalog, trigger: Trigger) -> bool {
     trigger == Trigger::DefaultSchedule && !catalog.has_continuous_backup()
 }
 
-/// The expired backups that may go for one with this trigger.
+/// Returns the expired backups that retention may delete after a backup with this trigger.
 fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
     let is_limited = displaces_only_its_kind(catalog, trigger);
     let may_go = |entry: &&Entry| {
@@ -367,8 +390,13 @@ fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
     expired.map(|entry| entry.manifest.clone()).collect()
 }
 
-/// What a full store gives up for a new backup, in this order: what has expired, and in the default store the older backups
-/// of the default schedule, and then the oldest one that `backup.keep_last` keeps.
+/// Returns the backups that may be deleted from a full store to make space for a new backup, in
+/// this order:
+///
+/// 1. The expired backups.
+/// 2. In the default store only, the older backups of the default schedule.
+/// 3. In the default store only, and only for a member's snapshot, the oldest backup that
+///    `backup.keep_last` keeps.
 fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifest> {
     let expired_with = |keep, trigger| {
         expired(&catalog.with(|_, _, policy| policy.keep = keep), trigger)
@@ -399,18 +427,22 @@ fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifes
     backups
 }
 
-/// The backups that an operator could delete so that the store has `missing_bytes` more for a safety backup.
+/// The backups that an operator could delete to make space for a safety backup in a full store.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeletionAdvice {
     pub(crate) backups: Vec<String>,
-    /// Those of them that may have the only copy of a write: safety backups, and whatever is pinned.
+    /// The subset of `backups` that may hold the only copy of a write: safety backups and pinned
+    /// backups.
     pub(crate) irreplaceable: Vec<String>,
 }
 
-/// Chooses the backups whose deletion loses least. `None` if none has to be deleted, or all together would not be enough.
+/// Chooses backups that an operator could delete to free `missing_bytes` with the least loss.
+/// Returns `None` if no deletion by an operator is needed, or if deleting all candidates would not
+/// be enough.
 ///
-/// Older unpinned backups come first. Of the others, the newest comes first: in a run of restores, the oldest safety backup
-/// has the writes of clients, whereas the later ones mostly repeat what was restored.
+/// Ordinary backups are chosen first, the oldest first. Pinned and safety backups follow, the
+/// newest first: after a series of restores, the oldest safety backup has the writes of clients,
+/// whereas the later ones mostly repeat what was restored.
 pub(crate) fn advise_deletion(
     catalog: &Catalog,
     keep: Keep,
@@ -418,7 +450,7 @@ pub(crate) fn advise_deletion(
     pins: &Pins,
     in_use: &InUse,
 ) -> Option<DeletionAdvice> {
-    // These make space without an operator.
+    // Subtract the backups that the service would delete by itself to make space.
     let mut displaced = BTreeSet::new();
     for permit in permits(
         displaceable(catalog, keep, SpaceClaim::Upload),

@@ -9,15 +9,16 @@ use etcd_keys::Scratch;
 
 use crate::error::BackupError;
 
-/// Disk space that a backup leaves free, because the scheduler still writes its state store and its copies of the binaries.
+/// The disk space that a backup must leave free, because the scheduler still has to write its state
+/// store and its copies of the binaries.
 const RESERVED_BYTES: u64 = 128 << 20;
 
-/// The state directory and its limit.
+/// The scheduler's state directory and its size limit.
 #[derive(Clone)]
 pub(crate) struct Disk {
     /// Creates temporary files in the state directory.
     pub(crate) scratch: Scratch,
-    /// `scheduler.disk` in bytes.
+    /// `scheduler.disk` in bytes, or `None` if there is no limit.
     limit: Option<u64>,
 }
 
@@ -46,7 +47,8 @@ impl Disk {
         checked.await.unwrap_or(Err(BackupError::Crashed))
     }
 
-    /// Checks the free space, and within the state directory also `scheduler.disk`, beyond which the scheduler is killed.
+    /// Checks that `bytes` more fit into `directory`. Within the state directory, this also checks
+    /// the limit `scheduler.disk`, because the scheduler is killed if it exceeds that limit.
     pub(crate) fn check_space(
         &self,
         directory: &Path,
@@ -67,12 +69,12 @@ impl Disk {
     }
 }
 
-/// Rounds up, so that a message never understates what is needed.
+/// Converts bytes to MB. Rounds up, so that a message never understates the space that is needed.
 pub(crate) fn megabytes(bytes: u64) -> u64 {
     bytes.div_ceil(1 << 20)
 }
 
-/// Counts as `du` does.
+/// Returns the disk usage of a directory tree, counting allocated blocks as `du` does.
 fn directory_bytes(directory: &Path) -> u64 {
     let entries = directory.read_dir().into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
@@ -83,14 +85,15 @@ fn directory_bytes(directory: &Path) -> u64 {
     sizes.sum()
 }
 
-/// Creates the directory if it is missing.
+/// Returns the free space of the file system that holds `directory`. Creates the directory if it is
+/// missing.
 fn free_bytes(directory: &Path) -> Result<u64, BackupError> {
     let disk_error = |source| BackupError::Disk {
         directory: directory.to_owned(),
         source,
     };
-    // A backup has all data of the members, so only we may read it. The parent directory belongs to a disk, and is not
-    // created here.
+    // A backup contains all of etcd's data, so only the scheduler's user may read the directory.
+    // The parent directory is expected to exist on the intended disk, and is not created here.
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             return Err(disk_error(error));
@@ -102,7 +105,8 @@ fn free_bytes(directory: &Path) -> Result<u64, BackupError> {
     Ok(statistics.f_bavail.saturating_mul(statistics.f_frsize))
 }
 
-/// This is asked before anything is read, since a disk that fills up takes the state store with it.
+/// Fails unless `free` bytes are enough for the database plus `RESERVED_BYTES`. This is checked
+/// before any data is read, because a full disk would also break the scheduler's state store.
 fn validate_free_space(
     directory: &Path,
     free: u64,

@@ -1,4 +1,5 @@
-//! What all workers share: the cluster, the host, the running jobs, and the state.
+//! The context that all workers of the backup service share: the cluster, the host, the running
+//! jobs, and the state.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -26,13 +27,14 @@ pub(crate) struct Environment {
     pub(crate) host: Arc<dyn Host>,
     pub(crate) service: String,
     pub(crate) disk: Disk,
-    /// The name of this machine, if the next scheduler has to fetch the default store from this one's sandbox.
+    /// This machine's name, if the default store is in a Mesos sandbox from which the next
+    /// scheduler has to fetch it. `None` otherwise.
     pub(crate) sandbox_machine: Option<String>,
     pub(crate) jobs: Jobs,
     /// The `backup.*` options in effect.
     pub(crate) config: watch::Sender<Arc<Config>>,
     state: Mutex<State>,
-    /// Wakes whoever waits for a change of the state.
+    /// Wakes the tasks that wait for a change of the state.
     changes: watch::Sender<()>,
 }
 
@@ -63,7 +65,7 @@ impl Environment {
         self.state.lock()
     }
 
-    /// Locks the whole state, as [`Self::state`] does, and gives one part of it.
+    /// Locks the whole state, as [`Self::state`] does, and returns a guard for one part of it.
     pub(crate) fn part<T>(
         &self,
         part: impl FnOnce(&mut State) -> &mut T,
@@ -71,14 +73,15 @@ impl Environment {
         MutexGuard::map(self.state(), part)
     }
 
-    /// Makes a change that somebody may wait for.
+    /// Changes the state, and wakes the tasks that wait for a change.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state());
         self.notify();
         result
     }
 
-    /// Wakes those who wait for the state, and the reader of the facts.
+    /// Wakes the tasks that wait for a change of the state, including the task that reads the
+    /// `BackupFacts`.
     pub(crate) fn notify(&self) {
         self.changes.send_replace(());
     }
@@ -87,7 +90,8 @@ impl Environment {
         self.changes.subscribe()
     }
 
-    /// Waits until `find` gives a value. Only [`Self::update`] and [`Self::notify`] make it look again.
+    /// Waits until `find` returns `Some` for the state. `find` is called again only after
+    /// [`Self::update`] or [`Self::notify`].
     pub(crate) async fn wait_for<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         let mut changes = self.subscribe();
         loop {
@@ -95,7 +99,7 @@ impl Environment {
             if let Some(found) = found {
                 return found;
             }
-            // This cannot fail, since `self` has the sender.
+            // This cannot fail, because `self` owns the sender.
             let _ = changes.changed().await;
         }
     }
@@ -104,7 +108,7 @@ impl Environment {
         self.wait_for(|state| holds(state).then_some(())).await;
     }
 
-    /// Waits until the state is saved for the next scheduler, or that has timed out.
+    /// Saves the state for the next scheduler. Returns when it is saved, or after a short timeout.
     pub(crate) async fn persist(&self) {
         self.host.save_state(&|| self.to_persisted()).await;
     }
@@ -143,12 +147,14 @@ impl Environment {
         }
     }
 
-    /// The ID of the cluster as manifests have it. It is empty before there is a cluster.
+    /// Returns the cluster ID in the form that backup manifests use, or an empty string if there is
+    /// no cluster yet.
     pub(crate) fn cluster_id(&self) -> String {
         self.view().id.map(|id| id.to_string()).unwrap_or_default()
     }
 
-    /// The highest revision that a member reports.
+    /// Queries all running members, and returns the highest revision that they report. Returns
+    /// `None` if no member responds.
     pub(crate) async fn current_revision(&self) -> Option<i64> {
         let view = self.view();
         let asked = view.members.running_urls.iter().map(async |url| {
@@ -162,8 +168,8 @@ impl Environment {
         join_all(asked).await.into_iter().max()?
     }
 
-    /// The parent of the jobs for a command that an operator gave at this calendar time. A time in the future counts as
-    /// equally far in the past.
+    /// Returns the root job for a command that an operator gave at the wall-clock time
+    /// `asked_at_ms`. A time in the future is treated as if it were equally far in the past.
     pub(crate) fn operator_request(&self, asked_at_ms: u64) -> Job {
         let age_ms = self.now_ms().abs_diff(asked_at_ms);
         Job::root(Initiator::Operator(
@@ -179,15 +185,17 @@ impl Environment {
         });
     }
 
-    /// Returns when this scheduler holds the lock. Meanwhile its host reports why it does not.
+    /// Waits until this scheduler holds the lock that makes it the active scheduler. In the
+    /// meantime, the host reports why the lock is not held.
     pub(crate) async fn wait_for_lock(&self) {
         while !self.host.holds_lock() {
             sleep(LOCK_POLL_INTERVAL).await;
         }
     }
 
-    /// Cancels the work when the lock is in doubt. The check precedes every poll, so that a process that resumes after a
-    /// pause takes no further step.
+    /// Runs `work`, and cancels it as soon as this scheduler may have lost the lock that makes it
+    /// the active scheduler. The lock is checked before every poll, so that a process that resumes
+    /// after a pause takes no further step.
     pub(crate) fn while_locked<T>(
         &self,
         work: impl Future<Output = T>,

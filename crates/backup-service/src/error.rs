@@ -1,4 +1,4 @@
-//! The errors of the service.
+//! The errors of the backup service.
 
 mod backup;
 mod keyspace;
@@ -10,7 +10,8 @@ use futures_util::FutureExt;
 pub use backup::{BackupError, LockNotHeld};
 pub use keyspace::KeyspaceError;
 
-/// Makes an error of a panic, for example of a store's library. Else nobody would hear of the end.
+/// Converts a panic in `work`, for example in an object store's library, into an error. Without
+/// this, the callers that wait for the work would never learn that it has ended.
 pub(crate) async fn catch_panic<T>(
     work: impl Future<Output = Result<T, BackupError>>,
 ) -> Result<T, BackupError> {

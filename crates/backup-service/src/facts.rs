@@ -1,4 +1,5 @@
-//! All that the service has to report, as one value. Taking it is cheap; what needs the whole catalog is a method.
+//! Everything that the backup service reports to the scheduler, as one value. The value is cheap to
+//! create, because whatever has to scan the whole catalog is computed by a method.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::recorder::{RecorderStatus, describe_due};
 use crate::schedule::Timetable;
 use crate::state::MovedStore;
 
-/// What the service knows at one moment, without asking a store or a member.
+/// What the backup service knows at one point in time, without querying a store or a member.
 ///
-/// The catalog is that of the last listing, so it may show a backup that is gone. It must therefore never justify the
-/// deletion of other data.
+/// The catalog comes from the last listing of the store, so it may show a backup that no longer
+/// exists. It must therefore never justify the deletion of other data.
 pub struct BackupFacts {
-    /// The backups and recovery points, with their defects.
+    /// The known backups and recovery points, with their defects.
     pub catalog: Catalog,
     /// The full backup that is in progress, or the last one if it has failed.
     pub attempt: Option<Backup>,
@@ -35,28 +36,32 @@ pub struct BackupFacts {
     pub prefix_restore: Option<PartialRestore>,
     /// The background jobs that make no progress.
     pub overdue_jobs: Vec<OverdueJob>,
-    /// The store says that an earlier installation's newer backups are elsewhere.
+    /// Set if a note in the store says that the newer backups of an earlier installation are in
+    /// another store.
     pub moved: Option<MovedStore>,
-    /// Why the current `backup.credentials` are unusable, so that the previous ones stay in force.
+    /// Why the current `backup.credentials` are unusable, if they are. The previous credentials
+    /// stay in use in that case.
     pub credentials_error: Option<String>,
     /// Why the last comparison of the members' data has failed.
     pub comparison_error: Option<String>,
-    /// Whether backups are still arriving from the sandbox of an earlier scheduler.
+    /// Whether backups are still being fetched from the sandbox of an earlier scheduler.
     pub is_fetching: bool,
-    /// Whether `migrate` has said within the last seconds that it runs.
+    /// Whether the CLI's `migrate` command has sent a heartbeat within the last few seconds.
     pub is_migration_running: bool,
     /// Whether a migration has begun, and has neither succeeded nor been dismissed.
     pub is_migration_incomplete: bool,
     pub(crate) config: Arc<Config>,
     pub(crate) cluster: Arc<ClusterView>,
     pub(crate) timetable: Timetable,
-    /// The backup whose verification failed last, and how.
+    /// The ID of the last backup whose verification failed, and the error message.
     pub(crate) not_verified: Option<(String, String)>,
-    /// How long the continuous backup has been on for this store and cluster.
+    /// How long the continuous backup has been enabled for the current store and cluster, or `None`
+    /// if it is disabled.
     pub(crate) recording_for: Option<Duration>,
-    /// The cluster's users and roles, while a watch runs.
+    /// The cluster's authentication state, which is known only while the continuous backup watches
+    /// a member.
     pub(crate) auth: Option<Auth>,
-    /// The warnings that follow from the workers' failures, and not from the catalog.
+    /// The warnings that come from failures of the background workers, and not from the catalog.
     pub(crate) worker_warnings: Vec<Warning>,
 }
 
@@ -67,7 +72,7 @@ impl BackupFacts {
         &self.config.options
     }
 
-    /// What operators should know about their backups.
+    /// Returns all warnings about backups that operators should see.
     #[must_use]
     pub fn warnings(&self) -> Vec<Warning> {
         let failure = self
@@ -105,13 +110,14 @@ impl BackupFacts {
         })
     }
 
-    /// How far the continuous backup is behind the cluster. `None` if it is off.
+    /// Returns how far the continuous backup lags behind the cluster, or `None` if it is disabled.
     #[must_use]
     pub fn continuous_lag(&self) -> Option<Duration> {
         Some(self.catalog.lag(self.recording_for?))
     }
 
-    /// The last revision of the current cluster that the continuous backup has stored. `None` if it is off.
+    /// Returns the last revision of the current cluster that the continuous backup has stored, or
+    /// `None` if the continuous backup is disabled.
     #[must_use]
     pub fn recorded_revision(&self) -> Option<i64> {
         if !self.options().continuous {
@@ -128,7 +134,8 @@ impl BackupFacts {
         Some(self.catalog.newest_intact_backup()?.begun_at_ms)
     }
 
-    /// Whether a test could restore the newest backup. `None` if it has not been tested.
+    /// Whether the newest backup has passed its verification, or `None` if it has not been
+    /// verified.
     #[must_use]
     pub fn is_newest_verified(&self) -> Option<bool> {
         Some(
@@ -141,7 +148,7 @@ impl BackupFacts {
         )
     }
 
-    /// Whether the stores are known to lack the archive with this path or URL.
+    /// Whether the archive at this path or URL is known to be missing from the backup stores.
     #[must_use]
     pub fn lacks_archive(&self, location: &str) -> bool {
         let listing = self.catalog.listing();

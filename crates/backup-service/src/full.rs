@@ -1,5 +1,6 @@
-//! Full backups, one at a time. `procedure` takes one from a member, `import` and `volume_upload` store an upload, and
-//! `attempt` follows each of them from its ID to its result.
+//! Creates full backups, one at a time. `procedure` takes a backup from a member, `import` and
+//! `volume_upload` store uploaded data as a backup, and `attempt` tracks each backup from the
+//! assignment of its ID to its result.
 
 mod attempt;
 mod import;

@@ -1,4 +1,4 @@
-//! What the service needs of the process that runs it.
+//! The interface through which the backup service uses the scheduler process that hosts it.
 
 use std::path::PathBuf;
 
@@ -11,114 +11,127 @@ use etcd_keys::restoring::Deletions;
 
 use crate::state::PersistedState;
 
-/// The process that runs the service: its lock, its clock, its state store and its event log.
+/// The process that runs the backup service. It provides the scheduler's lock, the clocks, the
+/// state store and the event log.
 #[async_trait]
 pub trait Host: Send + Sync {
-    /// Whether this process is still the active one. If not, the service writes nothing.
+    /// Whether this process is still the active scheduler. While it is not, the backup service
+    /// writes nothing.
     fn holds_lock(&self) -> bool;
 
-    /// The calendar time in milliseconds since 1970.
+    /// The wall-clock time in milliseconds since 1970.
     fn now_ms(&self) -> u64;
 
-    /// The time in milliseconds on a clock that never steps, and that goes on while the machine is suspended.
+    /// The time in milliseconds on a monotonic clock that keeps running while the machine is
+    /// suspended.
     fn monotonic_ms(&self) -> u64;
 
-    /// The reader of `backup.credentials`.
+    /// Returns the reader for the secret that `backup.credentials` names.
     fn secrets(&self) -> &dyn SecretSource;
 
-    /// Stores what `current` returns for the next process, and waits a short time at most. Calls must take turns, and ask
-    /// for the state only in their turn, so that an older state never overwrites a newer one.
+    /// Persists the state that `current` returns for the next scheduler process, and waits only a
+    /// short time for the write.
+    ///
+    /// The implementation must serialize concurrent calls, and call `current` only once the
+    /// previous write has ended. Otherwise an older state could overwrite a newer one.
     async fn save_state(&self, current: &(dyn Fn() -> PersistedState + Sync));
 
-    /// Stores the newest prefix restore, so that the next process goes on with it.
+    /// Persists the newest prefix restore, so that the next scheduler process can continue it.
     async fn save_prefix_restore(&self, restore: PartialRestore) -> Result<(), String>;
 
-    /// Stores which keys clients have deleted under the prefix restore that began at this time, in place of any earlier record.
+    /// Persists which keys clients have deleted during the prefix restore that started at
+    /// `begun_at_ms`. This replaces any deletions that were saved before.
     async fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
     ) -> Result<(), String>;
 
-    /// Reads what [`Self::save_deletions`] has stored for the prefix restore that began at this time.
+    /// Reads what [`Self::save_deletions`] has stored for the prefix restore that started at
+    /// `begun_at_ms`.
     async fn read_deletions(&self, begun_at_ms: u64)
     -> Result<Option<Deletions>, String>;
 
-    /// Takes the result of the newest prefix restore. The same result may come again.
+    /// Receives the result of the newest prefix restore. This may be called more than once with the
+    /// same result.
     ///
-    /// `begun_at_ms` identifies the restore. It is `None` if the restore's record cannot be read.
+    /// `begun_at_ms` identifies the restore. It is `None` if the persisted restore cannot be read.
     fn end_prefix_restore(&self, begun_at_ms: Option<u64>, result: PrefixRestoreResult);
 
-    /// Adds an event for operators.
+    /// Adds an event to the event log that operators read.
     fn announce(&self, event: BackupEvent);
 
-    /// Lists the default store that an earlier process has left in this directory on this machine.
+    /// Lists the files of the default backup store that an earlier scheduler has left in
+    /// `directory` of its sandbox on the agent `machine`.
     async fn open_sandbox(
         &self,
         machine: &str,
         directory: &str,
     ) -> Result<SandboxFiles, SandboxError>;
 
-    /// Gets each store that the service opens. Tests put a stand-in for its faults around it.
+    /// Called for each backup store that the service opens. Tests override this to wrap the store
+    /// and inject faults.
     fn wrap_store(&self, store: Store) -> Store {
         store
     }
 }
 
-/// Reads secrets.
 #[async_trait]
 pub trait SecretSource: Send + Sync {
-    /// Returns the text of the secret at this path or URL. The error must not contain the secret.
+    /// Returns the text of the secret at the given path or URL. The error must not contain the
+    /// secret.
     async fn read_text(&self, place: &str) -> Result<String, String>;
 }
 
-/// The settings of the process, which only its restart changes.
+/// The settings of the scheduler process, which change only when it restarts.
 #[derive(Clone, Debug)]
 pub struct HostSettings {
     /// `service.name`, which is part of every path in a store.
     pub service: String,
-    /// The absolute path of `scheduler.state_dir`, which has the default store, the caches and temporary files.
+    /// The absolute path of `scheduler.state_dir`, which holds the default backup store, the caches
+    /// and temporary files.
     pub state_dir: PathBuf,
     /// `scheduler.disk` in bytes. The process is killed if the state directory outgrows it.
     pub disk_limit: Option<u64>,
-    /// The name of this machine, if the state directory is in a sandbox that the next process does not get.
+    /// This machine's name, if the state directory is in a Mesos sandbox that the next scheduler
+    /// process does not inherit. `None` otherwise.
     pub sandbox_machine: Option<String>,
 }
 
 /// An entry for the event log.
 #[derive(Clone, Debug)]
 pub struct BackupEvent {
-    /// What has happened.
     pub what: What,
-    /// The cause, in words for operators.
+    /// The cause of the event, as a message for operators.
     pub why: Option<String>,
-    /// The operator who has asked for it.
+    /// The operator whose request caused the event, if any.
     pub asked_by: Option<String>,
 }
 
 /// How a prefix restore has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PrefixRestoreResult {
-    /// All keys are written.
+    /// All keys were written.
     Complete,
-    /// An operator has stopped it.
+    /// An operator stopped the restore.
     Stopped {
         /// The operator's name.
         by: String,
-        /// How far it came.
+        /// A message that describes how far the restore had progressed.
         cause: String,
     },
-    /// It has failed for this cause.
+    /// The restore failed with this message.
     Failed(String),
 }
 
-/// Why an earlier sandbox cannot be listed. Each text continues "Agent HOST".
+/// Why the sandbox of an earlier scheduler cannot be listed. Each message is written to follow the
+/// words "Agent HOST".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SandboxError {
-    /// The machine answers, and lacks the sandbox.
+    /// The agent responds, but no longer has the sandbox.
     #[error("no longer has that sandbox")]
     Gone,
-    /// The sandbox may still exist.
+    /// The sandbox cannot be listed now, but may still exist.
     #[error("{0}")]
     Unavailable(String),
 }

@@ -1,8 +1,9 @@
-//! Jobs: background work that has an end, such as one backup or one listing.
+//! Jobs are finite units of background work, such as one backup or one listing of the store.
 //!
-//! Each job gets a [`Job`] handle, through which it reports progress. A job without progress is overdue at its deadline,
-//! and is abandoned some time later. It ends by being dropped, so that works even if its I/O never returns. Blocking
-//! calls therefore belong on other threads.
+//! Each job gets a [`Job`] handle, through which it reports progress. A job that makes no progress
+//! is reported as overdue at its deadline, and is abandoned some time later. A job is abandoned by
+//! dropping its future, which works even if its I/O never completes. Blocking calls must therefore
+//! run on other threads.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -17,12 +18,14 @@ use crate::cluster::Initiator;
 use crate::error::BackupError;
 use parking_lot::Mutex;
 
-/// A job is abandoned after so many deadlines without progress.
+/// A job is abandoned once it has made no progress for this multiple of its deadline.
 const ABANDONED_AFTER_DEADLINES: u32 = 6;
-/// For a backup to abort its upload, whose parts the store would otherwise keep.
+/// How long an interrupted backup gets to abort its multipart upload, whose parts would otherwise
+/// stay in the store.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a job does. Its text continues "no progress:".
+/// The kind of work that a job does. Its `Display` text is written to follow the words "no
+/// progress:".
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of each kind describes it")]
 pub enum JobKind {
@@ -41,23 +44,23 @@ pub enum JobKind {
     Comparison,
 }
 
-/// A job that has made no progress since its deadline.
+/// A job that has made no progress for longer than its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverdueJob {
-    /// What the job does.
     pub kind: JobKind,
-    /// It has made no progress for at least this long.
+    /// The time without progress after which the job counts as overdue.
     pub deadline: Duration,
-    /// It is abandoned after this time without progress.
+    /// The time without progress after which the job is abandoned.
     pub limit: Duration,
 }
 
 impl JobKind {
     fn deadline(&self) -> Duration {
         match self {
-            // An agent or another thread goes through a whole database, and reports only its result.
+            // These jobs process a whole database on an agent or another thread, and report no
+            // progress until they finish.
             JobKind::Verification(_) | JobKind::Backfill => Duration::from_secs(900),
-            // A slow line takes some minutes for one part of an archive.
+            // On a slow network, one part of an archive can take several minutes.
             _ => Duration::from_secs(300),
         }
     }
@@ -89,22 +92,22 @@ impl fmt::Display for JobKind {
     }
 }
 
-/// The handle of a job. Clones refer to the same job, and may go to other tasks and threads.
+/// The handle of a job. Clones refer to the same job, and may be sent to other tasks and threads.
 ///
-/// Jobs form a tree. Its root records the initiator, and has no deadline. The default is a root for the
-/// scheduler's own work.
+/// Jobs form a tree. The root records the initiator, and has no deadline. The default value is a
+/// root for the scheduler's own work.
 #[derive(Clone, Debug)]
 pub struct Job(Arc<JobState>);
 
 #[derive(Debug)]
 struct JobState {
-    /// `None` for a root.
+    /// `None` for a root job.
     kind: Option<JobKind>,
     parent: Option<Job>,
     initiator: Initiator,
     activity: Mutex<Activity>,
     cancellation: CancellationToken,
-    /// What the work is doing, in words for operators. A whole tree of jobs shares it.
+    /// A description of the current step for operators. All jobs of a tree share it.
     step: Arc<Mutex<String>>,
 }
 
@@ -122,12 +125,13 @@ impl Default for Job {
 }
 
 impl Job {
-    /// The parent of the jobs that `initiator` asks for.
+    /// Creates a root job, to be the parent of the jobs that `initiator` requests.
     pub(crate) fn root(initiator: Initiator) -> Self {
         Job::new(None, None, initiator, Arc::default())
     }
 
-    /// Another root, whose steps are shown as those of this job.
+    /// Creates a root job with a different initiator, which shares this job's description of the
+    /// current step.
     pub(crate) fn on_behalf_of(&self, initiator: Initiator) -> Self {
         Job::new(None, None, initiator, Arc::clone(&self.0.step))
     }
@@ -151,12 +155,12 @@ impl Job {
         }))
     }
 
-    /// Who has asked for the root of this job.
+    /// Returns the initiator of this job's root.
     pub(crate) fn initiator(&self) -> Initiator {
         self.0.initiator
     }
 
-    /// What the work is doing now, in words for operators.
+    /// Returns the description of the current step for operators.
     pub fn step(&self) -> String {
         self.0.step.lock().clone()
     }
@@ -165,7 +169,8 @@ impl Job {
         *self.0.step.lock() = text.into();
     }
 
-    /// Restarts the deadline of this job and of its ancestors, which may be waiting for it.
+    /// Reports progress, which restarts the deadline of this job and of its ancestors, since they
+    /// may be waiting for it.
     pub(crate) fn progress(&self) {
         self.record_activity(|_| {});
     }
@@ -178,7 +183,8 @@ impl Job {
         }
     }
 
-    /// Suspends the deadline while the job waits for something that has a time limit of its own, such as another job.
+    /// Awaits `end` with this job's deadline suspended. Use this to wait for something that has its
+    /// own time limit, such as another job.
     pub(crate) async fn wait_for<F: Future>(&self, end: F) -> F::Output {
         struct Wait<'a>(&'a Job);
 
@@ -193,7 +199,8 @@ impl Job {
         end.await
     }
 
-    /// Ends a part of the job as soon as the job is cancelled or abandoned, so that the rest can clean up.
+    /// Runs `part` of the job, and stops it with an error as soon as the job is cancelled or
+    /// abandoned, so that the caller can clean up.
     pub(crate) async fn interruptible<T>(
         &self,
         part: impl Future<Output = Result<T, BackupError>>,
@@ -205,7 +212,8 @@ impl Job {
         }
     }
 
-    /// For the end of a part that must not be interrupted.
+    /// Fails if the job has been cancelled. Call this after a part of the job that must not be
+    /// interrupted.
     pub(crate) fn check_cancelled(&self) -> Result<(), BackupError> {
         if self.0.cancellation.is_cancelled() {
             return Err(BackupError::Canceled);
@@ -221,7 +229,8 @@ impl Job {
         activity.progress_at.elapsed()
     }
 
-    /// Returns when the job is cancelled or abandoned.
+    /// Waits until the job is cancelled or abandoned, and returns the corresponding error. Never
+    /// returns for a root job.
     async fn interruption(&self) -> BackupError {
         let Some(kind) = &self.0.kind else {
             return std::future::pending().await;
@@ -243,7 +252,8 @@ impl Job {
     }
 }
 
-/// A job's entry in [`Jobs`]. It ends with the job's future, whereas children and threads may keep the handle.
+/// A job's entry in [`Jobs`]. The entry is dropped with the job's future, whereas child jobs and
+/// threads may keep the [`Job`] handle for longer.
 #[derive(Debug)]
 struct RunningJob {
     kind: JobKind,
@@ -256,12 +266,12 @@ impl RunningJob {
     }
 }
 
-/// A job that has yet to get its work.
+/// A job that is registered, and can be cancelled, but whose work has not started yet.
 #[derive(Debug)]
 pub(crate) struct RegisteredJob(Arc<RunningJob>);
 
 impl RegisteredJob {
-    /// Fails if the job is cancelled or abandoned.
+    /// Runs `work` as this job. Fails if the job is cancelled or abandoned.
     pub(crate) fn run<W, F>(
         self,
         work: W,
@@ -289,7 +299,7 @@ impl RegisteredJob {
     }
 }
 
-/// All running jobs, and the tasks of those that outlive their callers.
+/// The registry of running jobs. It also owns the spawned tasks whose work outlives the caller.
 #[derive(Default)]
 pub(crate) struct Jobs {
     running: Mutex<Vec<Weak<RunningJob>>>,
@@ -297,7 +307,8 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Runs `work` as a child of `parent`. Fails if the job is cancelled or abandoned. That does not end its children.
+    /// Runs `work` as a child job of `parent`. Fails if the job is cancelled or abandoned, which
+    /// does not end the job's own children.
     pub(crate) fn run<W, F>(
         &self,
         kind: JobKind,
@@ -311,7 +322,8 @@ impl Jobs {
         self.register(kind, parent).run(work)
     }
 
-    /// Adds a child of `parent` whose work begins later. It can be cancelled from now on.
+    /// Registers a child job of `parent` whose work starts later. The job can be cancelled
+    /// immediately.
     pub(crate) fn register(&self, kind: JobKind, parent: &Job) -> RegisteredJob {
         let handle = Job::new(
             Some(kind.clone()),
@@ -326,7 +338,8 @@ impl Jobs {
         RegisteredJob(job)
     }
 
-    /// Runs work that has to reach its end even if its caller does not wait. The receiver fails if the work panics.
+    /// Spawns work that must run to completion even if the caller stops waiting. The receiver fails
+    /// if the work panics.
     pub(crate) fn spawn<F>(&self, work: F) -> oneshot::Receiver<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -352,7 +365,8 @@ impl Jobs {
         self.cancel_if(|job| job.kind == *kind);
     }
 
-    /// Restores end only by their own commands.
+    /// Cancels all overdue jobs except those of restores, which only the restore's own commands may
+    /// stop.
     pub(crate) fn cancel_overdue(&self) {
         self.cancel_if(|job| {
             job.is_overdue()
@@ -380,14 +394,15 @@ impl Jobs {
 
 #[cfg(test)]
 impl Jobs {
-    /// Whether each running job only waits, so that a test can let hours pass.
+    /// Whether every running job is inside [`Job::wait_for`], so that a test can advance the clock
+    /// by hours.
     pub(crate) fn are_idle(&self) -> bool {
         self.running()
             .iter()
             .all(|job| job.handle.0.activity.lock().waits > 0)
     }
 
-    /// As the end of the process does.
+    /// Aborts all spawned tasks, to simulate the exit of the process.
     pub(crate) fn abort_all(&self) {
         self.tasks.lock().abort_all();
     }

@@ -1,4 +1,5 @@
-//! One lock for each key, so that work which hangs holds up only the work on the same backup or store.
+//! An async mutex for each key, so that a hanging operation blocks only other operations on the
+//! same backup or store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

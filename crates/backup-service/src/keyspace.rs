@@ -1,4 +1,4 @@
-//! Reads the keys of a backup, or of a follower's snapshot, while the data passes by.
+//! Reads the keys of a backup, or of a follower's snapshot, while the data is being streamed.
 
 mod comparison;
 mod usage;
@@ -23,11 +23,14 @@ use crate::environment::Environment;
 use crate::error::{BackupError, KeyspaceError};
 use crate::jobs::Job;
 
-/// The network and the reader work side by side.
+/// How many chunks are buffered for the parser thread, so that downloading and parsing run in
+/// parallel.
 const PIECES_AHEAD: usize = 8;
 
-/// Begins work with files, on a thread of its own. The allocator hands the heap of a thread that has ended
-/// to the next one, whereas each thread of a pool would keep some megabytes.
+/// Runs blocking file work on a new thread, and returns a future for its result.
+///
+/// A thread pool would use more memory: each pooled thread keeps some megabytes of heap, whereas
+/// the allocator reuses the heap of a finished thread for the next one.
 pub fn spawn_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, KeyspaceError> + Send + 'static,
 ) -> impl Future<Output = Result<T, KeyspaceError>> {
@@ -39,7 +42,8 @@ pub fn spawn_thread<T: Send + 'static>(
     }
 }
 
-/// Pieces from the network, for a thread that may wait. The sender knows whether they were all.
+/// A blocking [`Read`] over the chunks that arrive on a channel. It reports the end of the data
+/// when the channel closes, so only the sender knows whether the data was complete.
 struct Received {
     pieces: mpsc::Receiver<Bytes>,
     piece: Bytes,
@@ -56,16 +60,16 @@ impl Read for Received {
     }
 }
 
-/// A database on its way.
+/// An etcd database that is being streamed from a backup store or from a member.
 pub(crate) struct DatabaseStream<'a> {
-    /// As operators call it.
+    /// The name of the database in messages for operators.
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) is_archive: bool,
     pub(crate) pieces: BoxStream<'a, Result<Bytes, KeyspaceError>>,
 }
 
-/// Reads one database at a time, so that memory stays small.
+/// Reads the keys of etcd databases, only one database at a time to limit memory use.
 pub(crate) struct KeyReader {
     pub(crate) env: Arc<Environment>,
     reading_keys: tokio::sync::Mutex<()>,
@@ -79,8 +83,9 @@ impl KeyReader {
         }
     }
 
-    /// The keys of the cluster, with every write that was acknowledged before, and the member that sent
-    /// them. A range over many keys would fill the memory of that member.
+    /// Reads the cluster's current keys, including every write that was acknowledged before the
+    /// call, and returns them with the member that sent them. They are read from a snapshot,
+    /// because a range request over many keys would exhaust that member's memory.
     pub(crate) async fn keys_now(
         &self,
         wanted: &Wanted,
@@ -89,7 +94,8 @@ impl KeyReader {
         self.keys_from(None, wanted, job).await
     }
 
-    /// The same from one member, or from the best one.
+    /// Reads the current keys from a snapshot of the member in `pod`, or of the most suitable
+    /// healthy member if `pod` is `None`.
     pub(crate) async fn keys_from(
         &self,
         pod: Option<SlotName>,
@@ -123,7 +129,8 @@ impl KeyReader {
         wanted: &Wanted,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        // Both kinds of stream compare their checksums at their end.
+        // The parser need not verify a checksum: both archive and snapshot streams do that at their
+        // end.
         let (sender, reading) = spawn_parser(
             stream.name.clone(),
             stream.is_archive,
@@ -137,7 +144,7 @@ impl KeyReader {
             let percent = (received * 100 / stream.bytes.max(1)).min(100);
             job.set_step(format!("reading {}: {percent} %", stream.name));
             if sender.send(piece).await.is_err() && !stream.is_archive {
-                // The reader says why it has ended.
+                // The parser has stopped early. Awaiting it below returns the reason.
                 break;
             }
         }
@@ -148,7 +155,8 @@ impl KeyReader {
     }
 }
 
-/// Parses the pieces that are sent to it, until the sender is dropped. The caller compares the checksum.
+/// Starts a thread that parses a database from the chunks sent to it, until the sender is dropped.
+/// The caller has to verify the checksum.
 pub(crate) fn spawn_parser(
     name: String,
     is_archive: bool,

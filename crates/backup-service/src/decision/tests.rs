@@ -14,7 +14,7 @@ const KEEP_ONE: Keep = Keep {
     monthly: 0,
 };
 
-/// A backup of the hour `revision / 10`.
+/// Returns the manifest of a backup at `revision` that started at hour `revision / 10`.
 pub(crate) fn backup(id: &str, revision: i64) -> Manifest {
     Manifest {
         id: id.to_owned(),
@@ -26,7 +26,8 @@ pub(crate) fn backup(id: &str, revision: i64) -> Manifest {
     }
 }
 
-/// With segments of five revisions, from 11 to 30, that the window no longer needs once there is a backup of revision 30.
+/// Returns a catalog with these backups and four segments of five revisions each, which cover
+/// revisions 11 to 30. The segments expire once there is a backup of revision 30.
 pub(crate) fn catalog(backups: &[Manifest], now_ms: u64) -> Catalog {
     let segments = [11, 16, 21, 26].map(|first| Segment {
         first,
@@ -62,7 +63,8 @@ pub(crate) fn retention() -> Requests {
     }
 }
 
-/// The IDs of the backups, and the first revisions of the segments.
+/// Lists what the decision deletes: the IDs of the backups, and then the first revision of each
+/// segment.
 pub(crate) fn deleted(decision: &Decision) -> String {
     let backups = decision
         .backups_to_delete
@@ -129,7 +131,8 @@ fn the_newest_verified_backup_stays_until_a_later_one_is_verified() {
     }
 }
 
-/// `r` stands for a request, `s` for a schedule that was set, and `d` for the default one.
+/// Creates a backup for each ID in the space-separated `ids`. The first letter sets the trigger:
+/// `r` for a request, `s` for a configured schedule, and `d` for the default schedule.
 fn by_trigger(ids: &str) -> Vec<Manifest> {
     let backups = ids.split(' ').zip(1..).map(|(id, hour)| Manifest {
         trigger: Some(match &id[..1] {
@@ -148,7 +151,8 @@ fn the_schedule_never_displaces_a_requested_backup() {
     for (backups, trigger, expected) in [
         ("r1 s1 s2", Trigger::Schedule, "s1 11 16 21 26"),
         ("r1 d1 r2 d2", Trigger::Request, "r1 d1 11 16 21 26"),
-        // What had expired before also stays, as it did without that default.
+        // A backup of the default schedule deletes no other kind of backup, not even an expired
+        // one.
         ("r1 s1 d1 r2 d2", Trigger::DefaultSchedule, "d1"),
     ] {
         let requests = Requests {
@@ -193,7 +197,7 @@ fn what_gives_way_in_a_full_store() {
         (false, snapshot(Trigger::Request), 1, "r1"),
         (false, SpaceClaim::Import, 1, ""),
         (true, snapshot(Trigger::Request), 400, "r1 d1 d2 r2"),
-        // It would not help.
+        // All candidates together free only 400 bytes, so nothing is deleted.
         (true, snapshot(Trigger::Request), 401, ""),
         (true, snapshot(Trigger::Schedule), 1, "r1 d1 d2"),
         (true, snapshot(Trigger::DefaultSchedule), 1, "d1 d2"),
@@ -267,7 +271,7 @@ fn a_pin_that_is_added_during_retention_revokes_its_permits() {
 
 #[test]
 fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
-    // The delay is `None` if one is taken now.
+    // An expected delay of `None` means that a backup is taken now.
     for (seconds_after_due, failures, since_last, delay) in [
         (-5, 0, 0, Some(5)),
         (0, 0, 0, None),

@@ -16,14 +16,16 @@ use crate::jobs::{Job, JobKind, RegisteredJob};
 use crate::state::{Attempt, Preemption};
 use parking_lot::MappedMutexGuard;
 
-/// How long a copy may go on when nobody wants it any more.
+/// How long to wait for a cancelled backup to stop.
 const CANCELED_WITHIN: Duration = Duration::from_secs(20);
-/// How long the report of a failure waits for the removal of the backup's files, which then continues.
+/// How long the report of a failed backup waits for the deletion of its files. After that, the
+/// deletion continues in the background.
 const DISCARDED_WITHIN: Duration = Duration::from_secs(5);
 
 const INTERRUPTED: &str = "the scheduler restarted, or a standby took over";
 
-/// An ID, and the right to write a backup. Its job is registered, so the backup can be cancelled before it runs.
+/// A new backup's ID, and the exclusive right to write that backup. Its job is already registered,
+/// so the backup can be cancelled before it runs.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pub(crate) backup: Backup,
@@ -39,7 +41,7 @@ impl FullBackups {
         self.env.update(|state| change(&mut state.attempt))
     }
 
-    /// The backup that is under way, or the last one if it failed.
+    /// Returns the backup that is in progress, or the last backup if it failed.
     pub(crate) fn attempt(&self) -> Option<Backup> {
         self.state().backup.clone()
     }
@@ -49,9 +51,11 @@ impl FullBackups {
             .is_some_and(|backup| backup.state == BackupState::Running)
     }
 
+    /// Assigns an ID to a new regular backup, and marks the backup as in progress.
+    ///
     /// # Errors
     ///
-    /// If another backup is in progress.
+    /// Fails if another backup is in progress.
     pub(crate) fn reserve(
         &self,
         by: &str,
@@ -68,7 +72,8 @@ impl FullBackups {
         request: &BackupRequest,
     ) -> Result<Reservation, BackupError> {
         let (catalog, now_ms) = (self.repository.catalog(), self.env.now_ms());
-        // Nobody can read the ID before this closure has returned.
+        // Register the job under the state lock, so that nobody can see the ID before the job
+        // exists.
         self.change_attempt(|attempt| {
             let backup = attempt.enter(request, &catalog, now_ms)?;
             let job = self
@@ -79,7 +84,8 @@ impl FullBackups {
         })
     }
 
-    /// Cancels a running backup of the default schedule, and waits for its end. That is no failure, and it is taken later.
+    /// Cancels a running backup of the default schedule, and waits for it to stop. This does not
+    /// count as a failure, and the scheduled backup is taken later.
     pub(crate) async fn preempt(&self) {
         let preempted = self.change_attempt(|attempt| {
             let backup = attempt.backup.as_ref()?;
@@ -97,7 +103,8 @@ impl FullBackups {
         }
     }
 
-    /// Calls `start` again whenever the backup that it was refused for has ended.
+    /// Calls `start` until it is not refused with `Busy`. Before each retry, this waits for the
+    /// running backup to end, and preempts it if it belongs to the default schedule.
     pub(crate) async fn when_idle<T>(
         &self,
         start: impl Fn() -> Result<T, BackupError>,
@@ -114,8 +121,9 @@ impl FullBackups {
         }
     }
 
-    /// Runs `write` as the job of a reservation, and records how it has ended. A backup that does not succeed leaves no
-    /// manifest, or a later listing would show it as complete.
+    /// Runs `write` as the job of the reserved backup, and records the result. If the backup does
+    /// not succeed, its manifest is deleted, because a later listing would otherwise show the
+    /// backup as complete.
     pub(crate) async fn supervise<F: Future<Output = Result<Manifest, BackupError>>>(
         &self,
         reservation: Reservation,
@@ -163,7 +171,8 @@ impl FullBackups {
         writing: Writing,
         manifest: Manifest,
     ) -> Result<Manifest, BackupError> {
-        // A write that fails or is dropped may have reached the store all the same.
+        // Remember the manifest first, so that it can be deleted after a failure. A write that
+        // fails or is dropped may still have reached the store.
         self.state().committed = Some(Manifest {
             is_encrypted: !store.key_ids().is_empty(),
             ..manifest.clone()
@@ -182,7 +191,8 @@ impl FullBackups {
         let _ = timeout(DISCARDED_WITHIN, discarded).await;
     }
 
-    /// Ends the attempt, and announces the failure unless the backup has only given way to another.
+    /// Marks the running backup as failed, and logs an event. A backup that was preempted by
+    /// another is only forgotten.
     fn record_failure(&self, id: String, why: &BackupError) {
         if self.state().preemption == Preemption::Requested {
             info!(id, "the scheduled backup gives way to a request");
@@ -209,7 +219,7 @@ impl FullBackups {
             .announce(What::BackupFailed { id }, Some(why.to_string()));
     }
 
-    /// Notes how much was copied.
+    /// Records that `copied` of `length` bytes of the running backup have been copied.
     pub(crate) fn note_progress(&self, copied: u64, length: u64, job: &Job) {
         job.progress();
         if let Some(backup) = &mut self.state().backup {
@@ -217,14 +227,15 @@ impl FullBackups {
         }
     }
 
-    /// Forgets a backup that is complete, or has failed.
+    /// Clears the tracked attempt if it is backup `id`, which has completed or failed.
     pub(crate) fn forget(&self, id: &str) {
         self.change_attempt(|attempt| {
             attempt.backup.take_if(|it| it.id == id);
         });
     }
 
-    /// Waits until nobody copies this backup any more. Returns what is left of it if it failed.
+    /// Waits until backup `id` is no longer running. Returns the backup if it has failed and is
+    /// still the tracked attempt.
     pub(crate) async fn copy_ended(&self, id: &str) -> Option<Backup> {
         let ended = self.env.wait_for(|state| match &state.attempt.backup {
             Some(backup) if backup.id != id => Some(None),
@@ -234,7 +245,8 @@ impl FullBackups {
         ended.await
     }
 
-    /// Cancels or forgets the attempt with this ID, and returns it. `None` if the backup is complete.
+    /// Cancels backup `id` if it is running, or forgets it if it has failed, and returns it.
+    /// Returns `None` if the backup is complete, or is not the tracked attempt.
     pub(crate) async fn abort(&self, id: &str) -> Result<Option<Backup>, BackupError> {
         if self.attempt().is_none_or(|attempt| attempt.id != id) {
             return Ok(None);
@@ -251,7 +263,8 @@ impl FullBackups {
         Ok(failed)
     }
 
-    /// Adds the reason if a backup is unknown because it was cancelled or interrupted.
+    /// If `error` reports an unknown backup, and that backup was cancelled, was interrupted or has
+    /// failed, returns an error that gives this reason. Returns any other error unchanged.
     pub(crate) fn explain_cancelled(&self, error: BackupError) -> BackupError {
         let BackupError::Unknown(id) = &error else {
             return error;
@@ -263,7 +276,8 @@ impl FullBackups {
         } else if attempt.interrupted.iter().any(|backup| is_it(&backup)) {
             Some(INTERRUPTED.to_owned())
         } else {
-            // The listing that did not find it may have settled it.
+            // The listing that missed the backup may already have turned it from an interrupted
+            // into a failed attempt.
             attempt
                 .backup
                 .iter()
@@ -278,7 +292,8 @@ impl FullBackups {
         }
     }
 
-    /// Reports the previous scheduler's attempt as failed, once the store is known to lack it.
+    /// Reports the backup that the previous scheduler was taking as failed, once a listing shows
+    /// that the store does not have it.
     pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
         let interrupted = self
             .state()
@@ -291,7 +306,7 @@ impl FullBackups {
         {
             let error = BackupError::Interrupted(INTERRUPTED.to_owned());
             self.announce_failure(backup.id.clone(), &error);
-            // An attempt of this scheduler is more important.
+            // Do not replace an attempt of the current scheduler, which matters more.
             self.change_attempt(|attempt| {
                 attempt.backup.get_or_insert(Backup {
                     state: BackupState::Failed,
@@ -303,9 +318,11 @@ impl FullBackups {
     }
 }
 
-/// Only the advice depends on this, since no standard says how an object store reports it.
+/// Guesses whether `error` means that the store is full. Object stores have no standard way to
+/// report this, so the result only selects the advice in the error message.
 fn is_lack_of_space(error: &BackupError) -> bool {
-    // The codes of MinIO and Ceph, HTTP's status 507, and the errors of a file system.
+    // The error codes of MinIO and Ceph, the reason phrase of HTTP status 507, and file system
+    // errors.
     const SIGNS: [&str; 6] = [
         "storagefull",
         "quotaexceeded",
@@ -336,7 +353,8 @@ impl Attempt {
         {
             return Err(BackupError::Busy(last.id.clone()));
         }
-        // IDs have whole seconds. The clock may have been ahead for the last one.
+        // IDs have a resolution of one second, so start at least a second after the previous
+        // backup, unless the clock was far ahead when that backup started.
         let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
             now_ms
         } else {

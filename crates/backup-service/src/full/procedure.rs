@@ -1,4 +1,5 @@
-//! The one way to take a backup of the cluster: a [`BackupRequest`], and the steps that carry it out.
+//! The procedure that takes every full backup of the cluster: a [`BackupRequest`], and the steps
+//! that carry it out.
 
 use std::sync::Arc;
 
@@ -17,30 +18,31 @@ use crate::jobs::Job;
 
 #[derive(Clone)]
 pub(crate) struct BackupRequest {
-    /// Who asks, as `backup list` shows it.
+    /// Who requested the backup, as `backup list` shows it.
     pub(crate) by: String,
-    /// The job that asks, or a root. It tells the breaker whether an operator has asked.
+    /// The job that requested the backup, or a root job. Its initiator shows the circuit breaker
+    /// whether an operator made the request.
     pub(crate) parent: Job,
     pub(crate) kind: BackupKind,
     pub(crate) trigger: Trigger,
     pub(crate) label: Option<String>,
     pub(crate) retention: RetentionMode,
-    /// Whether `backup.verify` applies to it.
+    /// Whether the backup is verified afterwards if `backup.verify` is enabled.
     pub(crate) verify: bool,
 }
 
-/// When a backup lets retention delete other ones.
+/// When retention may delete older backups on behalf of a new backup.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetentionMode {
     Never,
-    /// Only if the store has no space for the backup.
+    /// Only before the new backup, if the store has no space for it.
     WhenFull,
-    /// After the backup, and as with `WhenFull` before it.
+    /// After the new backup, and also before it if the store has no space for it.
     Always,
 }
 
 impl BackupRequest {
-    /// A regular backup by the scheduler, which retention and a verification follow.
+    /// Returns the request for a regular backup, which is followed by retention and verification.
     pub(crate) fn regular(by: &str) -> Self {
         BackupRequest {
             by: by.to_owned(),
@@ -53,7 +55,8 @@ impl BackupRequest {
         }
     }
 
-    /// Saves the current data before `restored` is restored.
+    /// Returns the request for a safety backup, which saves the current data before the backup
+    /// `restored` is restored.
     pub(crate) fn safety(restored: &str, parent: &Job) -> Self {
         BackupRequest {
             by: format!("{} {restored}", BackupKind::SAFETY_PREFIX),
@@ -67,15 +70,15 @@ impl BackupRequest {
     }
 }
 
-/// A backup that has an ID. It runs to its end also if this is dropped.
+/// A handle to a backup that has started. Dropping the handle does not cancel the backup.
 pub struct RunningBackup {
-    /// The backup as it begins.
+    /// The state of the backup when it started.
     pub backup: Backup,
     result: oneshot::Receiver<Result<StoredBackup, BackupError>>,
 }
 
 impl RunningBackup {
-    /// Waits for the backup, and for the retention after it.
+    /// Waits until the backup, and the retention that follows it, have finished.
     pub async fn result(self) -> Result<StoredBackup, BackupError> {
         self.result.await.unwrap_or(Err(BackupError::Crashed))
     }
@@ -83,9 +86,8 @@ impl RunningBackup {
 
 /// A complete backup.
 pub struct StoredBackup {
-    /// What the store says of it.
     pub manifest: Manifest,
-    /// The path or URL of its archive.
+    /// The path or URL of the backup's archive.
     pub location: String,
 }
 
@@ -94,7 +96,7 @@ impl FullBackups {
     ///
     /// # Errors
     ///
-    /// If another one is in progress.
+    /// Fails if another backup is in progress.
     pub(crate) fn submit(
         self: &Arc<Self>,
         request: BackupRequest,
@@ -126,7 +128,8 @@ impl FullBackups {
         let (repository, env) = (&self.repository, &self.env);
         let mut location = String::new();
         let take = async |backup: Backup, job: Job| {
-            // 1. Open the store. One that cannot be read is found out before a member is asked for all its data.
+            // 1. Open the store first, so that an unreadable store is detected before a member is
+            //    asked for all its data.
             let store = job.interruptible(self.open_listed_store(&job)).await?;
 
             // 2. Ask a member for a snapshot.
@@ -136,7 +139,8 @@ impl FullBackups {
             };
             let snapshot = job.interruptible(async {
                 env.cluster.wait_for_probes().await;
-                // Asked first: a change after it must cause another backup.
+                // Read the auth revision before the snapshot, so that any later change of users or
+                // roles causes another backup.
                 let auth = steps::auth(&self).await;
                 let snapshot = env.cluster.snapshot(donors, job.initiator()).await;
                 Ok((auth, snapshot.map_err(BackupError::NoSource)?))
@@ -163,7 +167,7 @@ impl FullBackups {
                 ..Manifest::default()
             };
 
-            // 3. Check that the store has space for it.
+            // 3. Check that the store has space for the snapshot.
             self.ensure_space(&store, snapshot.length, &request, &job)
                 .await?;
 
@@ -188,7 +192,8 @@ impl FullBackups {
                 manifest.content = content;
                 manifest.ended_at_ms = env.now_ms();
 
-                // 5. Compare it with the earlier backups, which it must not displace if it lacks their data.
+                // 5. Compare the new backup with earlier ones. If it has lost data, retention must
+                //    not let it displace them.
                 steps::assess_doubt(&self, &store, &mut manifest).await;
                 Ok(())
             });
@@ -206,8 +211,9 @@ impl FullBackups {
         // 7. Record and report the result. After a failure or a cancellation, remove what step 6 has written.
         let result = self.supervise(reservation, take).await;
 
-        // 8. Delete the backups that it displaces, or that were in its way.
-        // Only a directory shows its free space, so any refusal of another store may mean that it is full.
+        // 8. Run retention. After a success, it deletes the backups that the new one displaces. It
+        //    also runs after an error of the store: only a directory store reports its free space,
+        //    so any error of another store may mean that it is full.
         let is_refused = matches!(result, Err(BackupError::Store(StoreError::Store(_))));
         if is_refused && request.retention != RetentionMode::Never {
             self.retention
@@ -221,7 +227,7 @@ impl FullBackups {
                 .await;
         }
 
-        // 9. Have it verified.
+        // 9. Queue the backup for verification.
         if request.verify {
             self.verifier.add_new_backup(&manifest);
         }
@@ -230,12 +236,14 @@ impl FullBackups {
 
     async fn open_listed_store(&self, job: &Job) -> Result<Store, BackupError> {
         if self.repository.listing_age().is_none() {
-            // Its error says more than that of a listing, which other callers may share.
+            // Open the store before listing it. That gives a more specific error than the listing,
+            // which other callers may share.
             self.repository.store().await?;
             job.wait_for(self.repository.list()).await?;
         }
         let store = self.repository.store_for_data().await?;
-        // They only refine the doubt, and must not prevent a backup.
+        // The segments only refine the check for lost data, so a failure to list them must not
+        // prevent the backup.
         let _ = self.repository.know_segments().await;
         Ok(store)
     }

@@ -1,4 +1,5 @@
-//! The steps of a backup that read from a member or from earlier backups. `procedure` calls them.
+//! The steps of a full backup that read from a member or from earlier backups. The `procedure`
+//! module calls them.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::recorder::{FLUSHED_WITHIN, auth_of};
 use etcd_admin::EtcdError;
 use futures_util::stream::BoxStream;
 
-/// Sets the doubt of a new backup, and the revision before the loss that causes it.
+/// Checks whether a new backup seems to have lost data compared with earlier backups. Records the
+/// result in `manifest.doubt`, and the last revision before the loss in `manifest.intact_revision`.
 pub(super) async fn assess_doubt(
     backups: &FullBackups,
     store: &Store,
@@ -53,8 +55,9 @@ pub(super) async fn auth(backups: &FullBackups) -> Option<Auth> {
     None
 }
 
-/// All keys of a member, to compare them with those of the backup. Those of a large database are only
-/// counted, since a member serves no client while it hashes.
+/// Returns the number and the hash of a member's keys at `revision`, for a later comparison with
+/// the backup. The keys of a large database are only counted, because a member serves no clients
+/// while it hashes.
 pub(super) async fn content(
     backups: &FullBackups,
     source: &MemberEndpoint,
@@ -79,7 +82,8 @@ pub(super) async fn content(
         .ok()
 }
 
-/// Copies all of a snapshot. The end comes only when the checksum is right.
+/// Copies a whole snapshot into the archive. The stream ends without an error only if the checksum
+/// matches.
 pub(super) async fn copy(
     backups: &FullBackups,
     mut pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
@@ -97,10 +101,13 @@ pub(super) async fn copy(
     Ok(())
 }
 
-/// The backup is not complete until the search has ended.
+/// The time limit for each analysis of a backup that seems to have lost data. The backup is not
+/// complete until the analysis has ended.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether a doubted backup has enough keys if those of the earlier one that had leases do not count.
+/// Whether leases explain why a backup seems to have lost keys: it has enough keys if the earlier
+/// backup's leased keys are not counted. Returns `None` if that does not apply or cannot be
+/// determined.
 async fn is_explained_by_leases(
     backups: &FullBackups,
     doubted: &Manifest,
@@ -120,7 +127,8 @@ async fn is_explained_by_leases(
     ))
 }
 
-/// The last revision before a doubted backup lost its keys, if the segments show it.
+/// For a backup that seems to have lost keys, returns the last revision before the loss, if the
+/// segments of the continuous backup show it.
 async fn intact_revision(
     backups: &FullBackups,
     store: &Store,

@@ -1,4 +1,5 @@
-//! What an upload is, if it is neither a snapshot nor an archive: `db.zst` from the API, or something that was saved by mistake.
+//! Recognizes uploads that are neither a plain snapshot nor an archive: a `db.zst` file from the
+//! API, or a file that was saved by mistake, such as an error page.
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -7,12 +8,14 @@ use zstd::stream::raw::{Decoder, Operation};
 
 type Pieces = BoxStream<'static, Result<Bytes, String>>;
 
-/// RFC 8878, 3.1.1.
+/// The first bytes of a zstd frame (RFC 8878, section 3.1.1).
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
-/// A few bytes of input can yield megabytes, so the output comes in pieces of this size.
+/// The maximum size of a decompressed chunk. It bounds memory use, because a few bytes of input can
+/// expand to megabytes.
 const OUTPUT_BYTES: usize = 128 << 10;
 
-/// Decompresses data that begins with a zstd frame, and passes on any other. The snapshot's checksum reveals a cut frame.
+/// Decompresses a stream that starts with a zstd frame, and passes any other stream through
+/// unchanged. A truncated frame is not detected here, but by the snapshot's checksum.
 pub(super) async fn decompress_zstd(mut data: Pieces) -> Result<Pieces, String> {
     let mut head = Vec::new();
     while head.len() < ZSTD_MAGIC.len() {
@@ -64,7 +67,8 @@ impl ZstdReader {
     }
 }
 
-/// What a file with this beginning is, if that shows how it has come to be mistaken for a snapshot.
+/// Explains, from its first bytes, what an upload is if it was obviously saved by mistake instead
+/// of a snapshot, such as a server's error page. Returns `None` for any other data.
 pub(super) fn describe_mistake(head: &[u8]) -> Option<&'static str> {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     Some(match head.trim_ascii_start() {

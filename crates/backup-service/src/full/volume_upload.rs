@@ -1,4 +1,5 @@
-//! Stores what an executor uploads as a safety backup: the data that a restore has replaced, or that of a retained volume.
+//! Stores a database that an executor uploads as a safety backup. The database is either the data
+//! that a restore has replaced, or the data of a retained volume.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::jobs::Job;
 use crate::pins::{self, RETAINED_VOLUME_PREFIX};
 use crate::state::UploadOrigin;
 
-/// How long the result of an upload waits for the deletion of one earlier copy.
+/// How long an upload waits for the deletion of each earlier backup of the same data before it
+/// returns its result.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Describes the database that an executor uploads from a volume.
@@ -23,31 +25,32 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct VolumeUpload {
     /// Identifies the volume, so that repeated uploads of its data can be recognized.
     pub volume: String,
-    /// The cluster whose data it is.
+    /// The cluster that the data belongs to.
     pub cluster_id: ClusterId,
     /// The pod that has, or had, the volume.
     pub pod: SlotName,
-    /// The version of the etcd that has applied the WAL.
+    /// The version of the etcd that applied the WAL to the database.
     pub etcd_version: Option<EtcdVersion>,
-    /// The revision of the data, or 0 if only the database can tell.
+    /// The revision of the data, or 0 if it has to be read from the database.
     pub revision: i64,
-    /// Why the data is saved.
     pub data: VolumeData,
 }
 
 /// Why the data of a volume is saved.
 #[derive(Clone, Debug)]
 pub enum VolumeData {
-    /// A restore or a reseed has replaced it. Its backup is pinned for two weeks.
+    /// A restore or a reseed has replaced the data. The backup of that data is pinned for two
+    /// weeks.
     Replaced {
-        /// What has replaced it: a backup's ID, or a description.
+        /// What has replaced the data: a backup ID, or a description.
         by: String,
     },
-    /// Its pod has left the volume. Its backup is pinned while the cluster's view names it.
+    /// The volume is retained after its pod has left it. Its backup is pinned for as long as
+    /// `ClusterView::volume_backups` lists it.
     Retained {
         /// The name of the machine that has the volume.
         host: String,
-        /// Whether the writes that only the WAL has are missing.
+        /// Whether the upload lacks the writes that are only in the WAL.
         is_database_only: bool,
     },
 }
@@ -84,7 +87,8 @@ impl FullBackups {
         }
     }
 
-    /// Deletes the earlier copies of data that has just been stored. They would displace other safety backups.
+    /// Deletes earlier uploads of the same data that could not be read back, after the data has
+    /// been stored again. Those duplicates would otherwise displace other safety backups.
     async fn discard_unread(&self, origin: &UploadOrigin) {
         let mut earlier = self.env.state().unread_uploads.clone();
         earlier.retain(|(other, _)| other == origin);
@@ -95,7 +99,8 @@ impl FullBackups {
                 Err(error) => warn!(id, %error, "cannot delete an earlier copy"),
             }
         }
-        // What is left is tried again after the next upload.
+        // Keep tracking the duplicates that still exist, so that their deletion is retried after
+        // the next upload.
         let catalog = self.repository.catalog();
         self.env
             .state()
@@ -103,7 +108,8 @@ impl FullBackups {
             .retain(|(_, id)| catalog.get(id).is_some());
     }
 
-    /// Stores a database, reads the backup back, and returns its ID.
+    /// Stores an uploaded database as a safety backup, checks it by reading it back, and returns
+    /// the backup's ID.
     pub(crate) async fn store_volume(
         &self,
         volume: VolumeUpload,
@@ -128,7 +134,9 @@ impl FullBackups {
                     .await
                 {
                     Err(damage @ BackupError::Damaged { .. }) => return Err(damage),
-                    // The backup is complete, and may soon be the only copy. The source still has to stay.
+                    // Keep the backup after any other read error: it is complete, and may soon be
+                    // the only copy. The error is still returned below, so that the data on the
+                    // volume is kept too.
                     result => read_error = result.err(),
                 }
                 if read_error.is_none() && is_replaced {
