@@ -11,32 +11,32 @@ pub const MAY_PASS: &str = "not_yet";
 /// An agent with pods, volumes or reservations of the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Agent {
-    /// Its host name.
+    /// The agent's host name.
     pub host: String,
-    /// Its id in Mesos.
+    /// The agent's ID in Mesos.
     pub agent_id: String,
-    /// Whether Mesos reaches it.
+    /// Whether the Mesos master can reach the agent.
     pub state: AgentState,
-    /// The pods there.
+    /// The pods on the agent.
     pub pods: Vec<String>,
-    /// The volumes there, each with a reservation.
+    /// The service's volumes on the agent, each with a reservation.
     pub volumes: Vec<AgentVolume>,
-    /// When its planned maintenance begins, if Mesos has some in its schedule.
+    /// When the agent's maintenance begins, if any is scheduled in Mesos.
     pub maintenance_from_ms: Option<u64>,
-    /// Whether an operator drains it in Mesos.
+    /// Whether an operator is draining the agent in Mesos.
     #[serde(default)]
     pub is_drained: bool,
 }
 
-/// Whether Mesos reaches an agent.
+/// Whether the Mesos master can reach an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentState {
-    /// It does.
+    /// The master can reach the agent.
     Reached,
-    /// It does not.
+    /// The master cannot reach the agent.
     Unreachable,
-    /// An operator has said that the host never comes back.
+    /// An operator has marked the host as permanently gone.
     Gone,
     /// The master does not list its agents, or this one has not registered since the master's election.
     Unknown,
@@ -45,23 +45,23 @@ pub enum AgentState {
 /// A volume on an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentVolume {
-    /// The pod that it belongs to, or did.
+    /// The pod that uses the volume, or used it.
     pub pod: String,
-    /// Its id.
+    /// The volume's ID.
     pub volume_id: String,
-    /// The id of the reservation that it is part of.
+    /// The ID of the volume's reservation.
     pub reservation_id: String,
-    /// Its size in MB (2^20 bytes).
+    /// The volume's size in MB (2^20 bytes).
     pub size_mb: u64,
-    /// Why the pod has left it. Null as long as the pod uses it.
+    /// Why the pod no longer uses the volume. Null while the pod uses it.
     pub kept_because: Option<String>,
 }
 
 /// The answer to a command for an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AgentCommandResult {
-    /// The agent, as it was named.
+    /// The agent, as the request named it.
     pub host: String,
-    /// What happens to the pods there.
+    /// What happens to the pods on the agent.
     pub message: String,
 }

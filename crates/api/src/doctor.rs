@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// `GET /v1/doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DoctorReport {
-    /// Serious ones first. Their commands work in this order.
+    /// The findings, serious ones first. Their commands can be run in this order.
     pub findings: Vec<Finding>,
     /// The findings as structured conditions.
     pub conditions: Vec<Condition>,
@@ -51,11 +51,11 @@ impl DoctorReport {
 pub struct Finding {
     /// A stable code for scripts, such as `no_tls`.
     pub code: String,
-    /// How much it matters.
+    /// How serious the finding is.
     pub severity: Severity,
-    /// The risk, and what to do before the command.
+    /// The risk, and what to do before running `command`.
     pub text: String,
-    /// The command that fixes it. Words in capitals are placeholders.
+    /// The command that fixes the finding. Words in capitals are placeholders.
     pub command: String,
 }
 
@@ -117,7 +117,7 @@ impl Severity {
 pub enum Severity {
     /// Data can be lost or exposed, or an outage is only a matter of time.
     Serious,
-    /// A failure would cost more than it has to.
+    /// A failure would do more damage than necessary.
     Warning,
 }
 

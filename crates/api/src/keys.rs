@@ -14,21 +14,21 @@ pub const NOW: &str = "now";
 /// `GET /v1/partial-restore`: the restore of a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PartialRestore {
-    /// What was asked for.
+    /// The request that started the restore.
     pub order: PrefixOrder,
-    /// Who asked for it.
+    /// Who requested the restore.
     pub by: String,
-    /// When, in milliseconds since 1970.
+    /// When the restore began, in milliseconds since 1970.
     pub begun_at_ms: u64,
-    /// Whether it is in progress.
+    /// Whether the restore is in progress, or how it ended.
     pub state: PartialState,
-    /// What it waits for, or why it has failed.
+    /// What the restore waits for, or why it has failed.
     pub why: Option<String>,
-    /// The id of the backup that has the values from before.
+    /// The id of the backup that has the values from before the restore.
     pub saved_as: Option<String>,
     /// How many keys are to be written or deleted in all, once that is known.
     pub writes: Option<u64>,
-    /// What has become of the keys so far.
+    /// The outcomes for the keys processed so far.
     pub keys: Tally,
 }
 
@@ -41,11 +41,12 @@ pub enum PartialState {
     /// In progress. It continues after a restart of the scheduler.
     #[default]
     Running,
-    /// All keys are back, apart from those that a client or the operator has decided on.
+    /// All keys are restored, except those skipped because of a client's change or the operator's
+    /// choice.
     Complete,
-    /// Keys are missing.
+    /// Some keys could not be restored.
     Failed,
-    /// An operator has stopped it.
+    /// An operator has stopped the restore.
     Stopped,
 }
 

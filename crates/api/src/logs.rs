@@ -12,9 +12,10 @@ pub struct Log {
     pub host: String,
     /// The lines, oldest first. Tokens and the keys of clients are left out.
     pub lines: Vec<String>,
-    /// Where the next lines begin: `?after=` continues there, also after a restart of the pod.
+    /// The position of the next lines. Pass it as `?after=` to continue, even after a restart of
+    /// the pod.
     pub next: String,
-    /// Whether there are more lines already.
+    /// Whether more lines are already available.
     pub more: bool,
     /// Whether the pod was launched again, so that another log follows.
     pub restarted: bool,

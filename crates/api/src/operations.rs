@@ -8,35 +8,35 @@ use crate::configurations::OptionChange;
 /// The response header with the ID of the operation that a request has started.
 pub const OPERATION_ID: &str = "operation-id";
 
-/// One accepted change.
+/// A change that the scheduler has accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Operation {
-    /// The response to its request has this in the header `Operation-Id`.
+    /// The operation's ID, as returned in the response header `Operation-Id`.
     pub id: String,
     /// What was asked for, for example `replace etcd-2`.
     pub request: String,
-    /// Who has asked for it.
+    /// Who requested the operation.
     pub author: String,
-    /// When it was accepted, in milliseconds since 1970.
+    /// When the operation was accepted, in milliseconds since 1970.
     pub started_at_ms: u64,
-    /// Whether it still runs, or how it has ended. A result never changes.
+    /// Whether the operation still runs, or how it ended. A result never changes.
     pub state: OperationState,
-    /// How far it is, while it runs.
+    /// The operation's progress, while it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<OperationProgress>,
-    /// When it has ended, in milliseconds since 1970.
+    /// When the operation ended, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
-    /// Why it has not succeeded.
+    /// Why the operation did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// Whether the cause is the errors of a plan.
+    /// Whether the operation did not succeed because a plan has errors.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plan_has_errors: bool,
-    /// Who has cancelled it.
+    /// Who cancelled the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancelled_by: Option<String>,
-    /// The ID of the operation that has taken its place.
+    /// The ID of the later operation that has replaced this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded_by: Option<String>,
 }
@@ -47,16 +47,16 @@ pub struct Operation {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum OperationState {
-    /// It has no result yet.
+    /// The operation has no result yet.
     #[default]
     Running,
-    /// What was asked for is so.
+    /// The requested change is complete.
     Succeeded,
     /// The scheduler has given up.
     Failed,
-    /// An operator has taken it back.
+    /// An operator has cancelled the operation.
     Cancelled,
-    /// A later operation has taken its place.
+    /// A later operation has replaced this one.
     Superseded,
 }
 
@@ -74,31 +74,32 @@ impl OperationState {
     }
 }
 
-/// How far an operation is.
+/// The progress of a running operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationProgress {
-    /// What kind of wait it is in.
+    /// The stage that the operation is in.
     pub stage: OperationStage,
-    /// The plan that shows its steps.
+    /// The plan that shows the operation's steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
-    /// What it waits for.
+    /// What the operation waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
 }
 
-/// The kinds of wait.
+/// The stages of a running operation.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum OperationStage {
-    /// The scheduler is at work, or waits as the plan says.
+    /// The scheduler is working, or waits for a reason that the plan shows.
     #[default]
     Working,
-    /// A restore has stopped no member yet.
+    /// A restore is being prepared, and no member has been stopped yet.
     Preparing,
-    /// A switch of TLS or a rotation of the CA has paused until an operator says that the clients are ready.
+    /// A TLS switch or a CA rotation is paused until an operator confirms that the clients are
+    /// ready.
     AwaitingClients,
     /// The options are accepted, and the cluster has not formed yet.
     Deploying,
@@ -109,12 +110,12 @@ pub enum OperationStage {
 /// One change of options.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OptionsUpdate {
-    /// Its time, author and result.
+    /// The time, author and result of the change.
     pub operation: Operation,
-    /// The target before it.
+    /// The ID of the target configuration before the change.
     pub previous_id: String,
-    /// The target after it.
+    /// The ID of the target configuration after the change.
     pub target_id: String,
-    /// What differs. Values that lead to a secret are hidden.
+    /// The options that differ. Values that give access to a secret are hidden.
     pub changes: Vec<OptionChange>,
 }

@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 /// What a scheduler without state restores, or would restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StateRestore {
-    /// The copy.
+    /// The ID of the state copy.
     pub id: String,
-    /// When it was written, in milliseconds since 1970.
+    /// When the copy was written, in milliseconds since 1970.
     pub saved_at_ms: u64,
-    /// `scheduler.masters` of its installation.
+    /// `scheduler.masters` of the installation that wrote the copy.
     pub masters: Vec<String>,
-    /// Whether it has CAs.
+    /// Whether the copy has CAs.
     pub has_cas: bool,
     /// Each option that changes, with both values.
     pub changes: Vec<String>,
-    /// What to know before it is used.
+    /// Warnings to read before the copy is restored.
     pub warnings: Vec<String>,
 }

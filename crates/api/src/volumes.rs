@@ -8,41 +8,41 @@ use serde::{Deserialize, Serialize};
 /// One persistent volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceVolume {
-    /// The host name of its agent.
+    /// The host name of the volume's agent.
     pub host: String,
-    /// The pod that has it, or has left it.
+    /// The pod that uses the volume, or used it.
     pub pod: String,
-    /// The ID of its reservation.
+    /// The ID of the volume's reservation.
     pub reservation_id: String,
-    /// Who has a claim to it.
+    /// Who owns the volume.
     pub owner: VolumeOwner,
-    /// Whether it may have data that is not among `copies`.
+    /// Whether the volume may have data that is not listed in `copies`.
     pub is_unread: bool,
-    /// Why etcd could not start on it.
+    /// Why etcd could not start on the volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
-    /// The data that is known to be on it.
+    /// The data that is known to be on the volume.
     pub copies: Vec<VolumeCopy>,
-    /// Whether it is deleted as soon as its agent offers it.
+    /// Whether the volume will be deleted as soon as its agent offers it.
     pub is_deletable: bool,
-    /// Why it stays, or when it goes.
+    /// Why the volume is kept, or when it will be deleted.
     pub reason: String,
-    /// How an operator releases it, if that is possible now.
+    /// How an operator can release the volume, if that is possible now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Remedy>,
 }
 
-/// Who has a claim to a volume.
+/// Who owns a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeOwner {
-    /// The pod runs its member on it.
+    /// The pod's current member runs on the volume.
     Member,
-    /// The pod has left it, and retains it.
+    /// The pod no longer uses the volume, but retains it.
     Pod,
-    /// It is deleted once its data is not needed.
+    /// The volume is deleted once its data is no longer needed.
     Nobody,
-    /// An owner of a later release.
+    /// An owner that only a later release knows.
     #[serde(other)]
     Unknown,
 }
@@ -52,34 +52,34 @@ pub enum VolumeOwner {
 pub struct VolumeCopy {
     /// The member's cluster, if that is known.
     pub cluster_id: Option<String>,
-    /// The term of its last Raft entry, once an executor has reported that.
+    /// The term of the copy's last Raft entry, once an executor has reported it.
     pub term: Option<u64>,
-    /// The index of that entry.
+    /// The index of the copy's last Raft entry.
     pub index: Option<u64>,
-    /// What else has its writes.
+    /// Where else the writes in this copy are stored.
     pub custody: CopyCustody,
-    /// The backup that has them.
+    /// The ID of the backup that has the copy's writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
 }
 
-/// What else has the writes of a copy.
+/// Where else the writes in a copy of the data are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CopyCustody {
-    /// It is the data of the pod's current member.
+    /// The copy is the data of the pod's current member.
     InUse,
-    /// Nothing is known to have them.
+    /// The copy's writes are not known to be stored anywhere else.
     Unsaved,
-    /// It is being uploaded.
+    /// The copy is being uploaded as a backup.
     Saving,
-    /// A backup was made from it.
+    /// A backup was made from the copy.
     Saved,
-    /// The voters or the backup of another copy have them.
+    /// The voters, or the backup of another copy, have the copy's writes.
     Superseded,
-    /// An operator has given it up.
+    /// An operator has discarded the copy.
     Discarded,
-    /// A custody of a later release.
+    /// A value that only a later release knows.
     #[serde(other)]
     Unknown,
 }

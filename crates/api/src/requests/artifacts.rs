@@ -10,7 +10,7 @@ use super::route::{BINARY, Route, Scope, problem, response};
 /// Binaries that agents fetch for a launch.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FetchArtifact {
-    /// The secret that a launch was given.
+    /// The secret that the scheduler gave to the launch.
     pub path: String,
     /// The file's name.
     pub file: String,

@@ -105,7 +105,7 @@ impl ApiRequest for DownloadBackup {
 /// Store a snapshot or an archive from elsewhere as a backup.
 #[derive(Clone, Debug, Default, Args, Serialize, Deserialize, JsonSchema)]
 pub struct ImportBackup {
-    /// The size of the snapshot. Archives tell it themselves.
+    /// The size of the snapshot. Not needed for an archive.
     #[arg(skip)]
     pub bytes: Option<u64>,
     /// The file is a copy of member/snap/db, made while etcd did not run.
@@ -293,7 +293,7 @@ pub enum ArchiveFormat {
     /// The archive as the store has it.
     #[serde(rename = "tar.gz")]
     TarGz,
-    /// The snapshot in it.
+    /// The snapshot from the archive, uncompressed.
     #[serde(rename = "db")]
     Db,
     /// The snapshot, compressed with zstd.

@@ -106,7 +106,7 @@ pub struct ChangeOptions {
     /// version and the backup options of the scheduler's file stay.
     #[serde(default)]
     pub replace: bool,
-    /// The options before the last change. A body is ignored.
+    /// Return to the options from before the last change. A body is ignored.
     #[serde(default)]
     pub previous: bool,
     /// Show what would be done, and change nothing.

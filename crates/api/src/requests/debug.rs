@@ -92,7 +92,7 @@ impl ApiRequest for ListReservations {
 /// Reservations that a removed service of this name has left on agents.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ListUnusedReservations {
-    /// Also reservations that a service may need, which includes all those of other services.
+    /// Also list reservations that a service may need, including all those of other services.
     #[serde(default)]
     pub in_doubt: bool,
 }
@@ -109,12 +109,12 @@ impl ApiRequest for ListUnusedReservations {
     type Response = Vec<UnusedReservation>;
 }
 
-/// Free such a reservation. Its volume is deleted.
+/// Free an unused reservation. Its volume is deleted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct FreeReservation {
     /// The id of the reservation.
     pub id: String,
-    /// Also reservations that a service may need, which includes all those of other services.
+    /// Also allow a reservation that a service may need, including any of another service.
     #[serde(default)]
     pub in_doubt: bool,
 }

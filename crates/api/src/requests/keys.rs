@@ -80,7 +80,7 @@ pub struct GetKeyHistory {
     /// The key. `\xNN` stands for one byte.
     #[serde(default)]
     pub key: String,
-    /// All keys that start with it.
+    /// Treat the key as a prefix.
     #[arg(long)]
     #[serde(default)]
     pub prefix: bool,

@@ -87,7 +87,8 @@ impl ApiRequest for AwaitTarget {
 pub struct AnnounceTarget {
     /// The `target_id` of the update's dry run.
     pub id: String,
-    /// The names of the options that change, separated by commas. Without them, the next update counts as this one.
+    /// The names of the options that change, separated by commas. If omitted, the operation follows
+    /// whichever update comes next.
     pub options: Option<String>,
 }
 

@@ -215,7 +215,7 @@ pub struct GetPodLog {
         default_value = "100"
     )]
     pub lines: Option<u64>,
-    /// Continue after an earlier answer: its `next`.
+    /// Continue from the position `next` of an earlier response.
     #[arg(skip)]
     pub after: Option<String>,
 }
@@ -225,7 +225,7 @@ impl ApiRequest for GetPodLog {
     type Response = Log;
 }
 
-/// The metrics of a pod's etcd, for those who have no certificate for it.
+/// The metrics of a pod's etcd, for callers without an etcd client certificate.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GetPodMetrics {
     /// A pod, for example etcd-0.

@@ -121,10 +121,11 @@ pub struct RestoreKeys {
     #[arg(long)]
     #[serde(default)]
     pub drop_ended_leases: bool,
-    /// The revision of a dry run. Keys that have changed after it are left alone. The API needs it for the start.
+    /// The revision that a dry run returned. Keys that changed after it are left alone. The API
+    /// requires it to start the restore.
     #[arg(skip)]
     pub revision: Option<u64>,
-    /// The cluster of that dry run.
+    /// The cluster ID that the dry run returned.
     #[arg(skip)]
     pub cluster_id: Option<String>,
     /// Show what would be done, and change nothing.
@@ -243,7 +244,8 @@ impl ApiRequest for EndMigrationHeartbeat {
 /// Create keys that were read from a v2 API. Existing keys are not overwritten.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreateV2Keys {
-    /// Create v3 keys below it, and no directories. Without it, the v2 API is used.
+    /// Create v3 keys under this prefix, and no directories. If omitted, the keys are created
+    /// through the v2 API.
     pub prefix: Option<String>,
 }
 

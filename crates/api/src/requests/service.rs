@@ -39,10 +39,10 @@ impl ApiRequest for GetDoctorReport {
     type Response = DoctorReport;
 }
 
-/// The state of the service as one number.
+/// The health of the service as an HTTP status code.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GetHealth {
-    /// With reasons.
+    /// Include the reasons.
     #[serde(default)]
     #[schemars(extend("lenient" = true))]
     pub verbose: bool,
@@ -307,7 +307,7 @@ impl ApiRequest for GetPrometheusMetrics {
     type Response = ();
 }
 
-/// The members, for Prometheus.
+/// The members as Prometheus scrape targets.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ListScrapeTargets {}
 
@@ -323,7 +323,7 @@ impl ApiRequest for ListScrapeTargets {
     type Response = Vec<ScrapeTarget>;
 }
 
-/// This document.
+/// This OpenAPI document.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GetOpenApi {}
 

@@ -16,7 +16,7 @@ use crate::state_copy::StateRestore;
 /// --wait it ends when `health` passes, or says why it cannot.
 #[derive(Clone, Debug, Default, Args, Serialize, Deserialize, JsonSchema)]
 pub struct RestoreState {
-    /// A copy. By default, the newest of the lost installation.
+    /// The ID of a state copy. By default, the newest copy of the lost installation.
     #[arg(value_name = "COPY", value_parser = parse_name)]
     pub id: Option<String>,
     /// Show what would be done, and change nothing.

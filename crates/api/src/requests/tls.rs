@@ -63,7 +63,7 @@ impl ApiRequest for IssueCertificate {
 /// Save the CAs with their private keys.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ExportCas {
-    /// One line for each encryption key, not only for the oldest.
+    /// Export one line for each encryption key, and not only for the oldest key.
     #[serde(default)]
     #[schemars(extend("lenient" = true))]
     pub each_key: bool,

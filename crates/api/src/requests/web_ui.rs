@@ -17,7 +17,7 @@ impl ApiRequest for OpenWebUi {
     type Response = ();
 }
 
-/// The service in a browser.
+/// The overview page of the web UI.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OverviewPage {}
 
@@ -49,7 +49,7 @@ impl ApiRequest for PageNews {
     type Response = ();
 }
 
-/// A pod in a browser.
+/// The web UI's page for one pod.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PodPage {
     /// The name of the pod.
@@ -61,12 +61,12 @@ impl ApiRequest for PodPage {
     type Response = ();
 }
 
-/// Older events in a browser.
+/// The web UI's page of older events.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EventsPage {
-    /// Events before this sequence.
+    /// Show only events before this sequence number.
     pub before: Option<u64>,
-    /// Only those of this pod.
+    /// Show only events of this pod.
     pub pod: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl ApiRequest for EventsPage {
     type Response = ();
 }
 
-/// The backups in a browser.
+/// The web UI's page of backups.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct BackupsPage {}
 
@@ -104,7 +104,7 @@ impl ApiRequest for DownloadInBrowser {
     type Response = ();
 }
 
-/// Which prefixes fill the database, in a browser.
+/// The web UI's page that shows which prefixes fill the database.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct UsagePage {
     /// Only keys with this prefix. `\xNN` stands for one byte.
@@ -116,7 +116,7 @@ impl ApiRequest for UsagePage {
     type Response = ();
 }
 
-/// A form with the options.
+/// The web UI's form for changing options.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OptionsPage {}
 
@@ -125,7 +125,7 @@ impl ApiRequest for OptionsPage {
     type Response = ();
 }
 
-/// Shows what a change of options means. The form in the answer starts it.
+/// Previews a change of options. Submitting the form in the response starts the change.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SubmitOptions {}
 
@@ -141,7 +141,7 @@ pub struct PreviewAction {
     /// The action.
     #[serde(rename = "do")]
     pub action: String,
-    /// A pod, an agent, a plan or a backup.
+    /// The action's target: a pod, an agent, a plan or a backup.
     #[serde(default)]
     pub on: String,
 }
@@ -187,7 +187,7 @@ impl ApiRequest for SignIn {
     type Response = ();
 }
 
-/// Deletes the cookie.
+/// Deletes the cookie with the token.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SignOut {}
 
