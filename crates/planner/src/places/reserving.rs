@@ -46,14 +46,12 @@ pub(crate) fn reserve_again(draft: &mut Draft<'_>, index: SlotName) {
     let has_lasted = draft.volume_seen(index).is_some_and(|seen| {
         seen.present && seen.offers > 1 && now.since(seen.since) >= NOT_RESERVED_AFTER
     });
-    let Some(placement) = draft
-        .slot(index)
-        .placement()
-        .cloned()
-        .filter(|_| has_lasted)
-    else {
+    let Some(placement) = draft.slot(index).placement().cloned() else {
         return;
     };
+    if !has_lasted {
+        return;
+    }
     if draft.waits_to_retry(index, OperationKind::Grow) {
         return;
     }

@@ -92,7 +92,10 @@ fn runs_as_recorded_since(draft: &Draft<'_>, index: SlotName) -> Option<Timestam
     let resize = slot.placement()?.resize.as_ref();
     let is_resized =
         resize.is_some_and(|resize| !matches!(resize.stage, ResizeStage::Refused { .. }));
-    (is_up && !is_busy && !is_resized).then(|| seen.at.max(launch.issued))
+    if !is_up || is_busy || is_resized {
+        return None;
+    }
+    Some(seen.at.max(launch.issued))
 }
 
 /// Whether the scheduler needs offers in order to release a surplus of the slot's reservation.

@@ -62,7 +62,8 @@ pub(crate) fn resize_volume(
         size: to.volume,
     };
     draft.wait(index, reason);
-    if is_late || to.volume > size && !is_addition_reserved {
+    let lacks_disk_to_grow = to.volume > size && !is_addition_reserved;
+    if is_late || lacks_disk_to_grow {
         note_missing(draft, index, offer.received);
         if is_late {
             // Record the resize as failed, because another attempt would only stop the member again

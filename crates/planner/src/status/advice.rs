@@ -89,7 +89,10 @@ fn append_last_remedy(model: &Assessment<'_>, condition: &mut Condition) {
 
 /// Returns the member whose replacement would end the fault that `condition` describes.
 fn faulty_member(model: &Assessment<'_>, condition: &Condition) -> Option<SlotName> {
-    let pod = condition.pod().filter(|_| condition.needs_operator())?;
+    let pod = condition.pod()?;
+    if !condition.needs_operator() {
+        return None;
+    }
     match condition.code {
         // Replacing the member would not help if only the scheduler's or Mesos' connection to it is
         // at fault.
@@ -252,8 +255,9 @@ fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
             | Command::ForceRestartPod { .. }
             | Command::CancelReplace { .. }
     );
-    let refusal = is_repair
-        .then(|| command.judge(model, String::new()).err())
-        .flatten()?;
+    if !is_repair {
+        return None;
+    }
+    let refusal = command.judge(model, String::new()).err()?;
     Some(refusal.to_string())
 }

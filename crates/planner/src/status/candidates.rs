@@ -59,8 +59,9 @@ fn copies_to_show(ranking: &Ranking) -> Vec<&KnownCopy> {
             continue;
         };
         let is_earlier = newest.is_some_and(|newest| ranking.is_later(newest, cluster));
-        if !is_earlier || earlier.len() < MAX_EARLIER_CLUSTERS && earlier.insert(cluster)
-        {
+        let is_best_of_earlier_cluster =
+            is_earlier && earlier.len() < MAX_EARLIER_CLUSTERS && earlier.insert(cluster);
+        if !is_earlier || is_best_of_earlier_cluster {
             known.push(copy);
         }
     }

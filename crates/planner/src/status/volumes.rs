@@ -160,11 +160,11 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
         .former_members()
         .filter_map(|member| known_cluster_id(member.cluster_id))
         .collect();
-    let only = clusters.first().copied().filter(|_| clusters.len() == 1);
-    let cluster_id = state
-        .known_cluster()
-        .filter(|cluster| clusters.contains(cluster))
-        .or(only);
+    let cluster_id = match state.known_cluster() {
+        Some(current) if clusters.contains(&current) => Some(current),
+        _ if clusters.len() == 1 => clusters.first().copied(),
+        _ => None,
+    };
     Some(ShownCopy {
         cluster_id,
         last_entry: None,

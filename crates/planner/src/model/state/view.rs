@@ -232,7 +232,11 @@ impl PersistedState {
     /// The ID of the formed cluster. `None` if no cluster has formed, or if it is still being
     /// adopted.
     pub fn known_cluster(&self) -> Option<ClusterId> {
-        self.cluster.id().filter(|_| self.cluster.is_formed())
+        if self.cluster.is_formed() {
+            self.cluster.id()
+        } else {
+            None
+        }
     }
 
     /// Returns the cluster ID and member ID of a pod's current member, without the cluster token.

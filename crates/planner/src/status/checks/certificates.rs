@@ -98,10 +98,10 @@ pub(super) fn unrenewed(model: &Model) -> Vec<Condition> {
         };
         // An expired certificate of the client port is skipped here, because it is reported as a
         // fault of its own.
-        let clients = seen
-            .clients
-            .as_ref()
-            .filter(|_| !certificates::has_expired(model, pod));
+        let clients = match &seen.clients {
+            Some(_) if certificates::has_expired(model, pod) => None,
+            clients => clients.as_ref(),
+        };
         for (port, certificate, remedy) in [
             ("clients", clients, replace),
             ("peers", seen.peers.as_ref(), restart),

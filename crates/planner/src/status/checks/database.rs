@@ -31,7 +31,9 @@ pub(super) fn full(model: &Assessment<'_>) -> Option<Condition> {
         usages.join(", ")
     );
     let is_being_freed = alarms::is_freeing_space(state);
-    if let Some(pod) = alarms::blocking_member(model).filter(|_| is_being_freed) {
+    if let Some(pod) = alarms::blocking_member(model)
+        && is_being_freed
+    {
         let cause = format!("{cause}. Space cannot be freed while {pod} does not serve");
         let slot = &model.state.slots()[pod];
         if !slot.votes() || slot.is_to_be_replaced() || slot.paused().is_some() {

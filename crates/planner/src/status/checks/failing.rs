@@ -100,12 +100,17 @@ fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<Str
         // An error that the running etcd logs takes precedence over the exit reason of the previous
         // process.
         let is_running = model.phase(pod) == Some(&Phase::EtcdStarted);
-        let error =
-            logged_error(model, pod, model.restarts(pod).last_at).filter(|_| is_running);
-        return Some(error.unwrap_or_else(|| last_crash(model, pod)));
+        return match logged_error(model, pod, model.restarts(pod).last_at) {
+            Some(error) if is_running => Some(error),
+            _ => Some(last_crash(model, pod)),
+        };
     }
     let is_silent = model.status(pod).gap() == Some(Gap::NoAnswer);
-    let probe_error = serving::probe_error(model, pod).filter(|_| is_silent);
+    let probe_error = if is_silent {
+        serving::probe_error(model, pod)
+    } else {
+        None
+    };
     if model.finding(pod).reason == Reason::ServesExecutor {
         let quoted = probe_error.map(|error| format!("{error}; "));
         return Some(quoted.unwrap_or_default() + "its executor sees it serve");

@@ -72,10 +72,9 @@ pub(super) fn of_agent(model: &Assessment<'_>, pod: SlotName) -> Option<Conditio
         // Report a single recent loss only if the member served throughout, which shows that only
         // the agent's connection to the master failed.
         let lost_at = losses.recent_agent_loss(model.clock)?;
-        model
-            .seen(pod)
-            .healthy_since()
-            .filter(|since| *since <= lost_at)?;
+        if model.seen(pod).healthy_since()? > lost_at {
+            return None;
+        }
         format!("Mesos had lost agent {host} until a moment ago. Its etcd {etcd}")
     };
     let check = format!(

@@ -171,9 +171,12 @@ fn is_unlisted(model: &Model, slot: &Slot) -> bool {
         .and_then(|placement| model.observed.volumes_seen.get(&placement.reservation_id));
     let is_new = slot.launch().is_none()
         && offered.is_none_or(|volume| model.clock.since(volume.newest) < ADVICE_DELAY);
-    let agents = model.observed.agents.as_ref().filter(|_| {
-        !is_new || offered.is_none() && slot.membership().enrolled().is_some()
-    });
+    let is_member_without_offer =
+        offered.is_none() && slot.membership().enrolled().is_some();
+    if is_new && !is_member_without_offer {
+        return false;
+    }
+    let agents = model.observed.agents.as_ref();
     agents
         .zip(slot.placement())
         .is_some_and(|(agents, placement)| !agents.contains_key(&placement.agent_id))
@@ -186,9 +189,12 @@ pub(super) fn bring_back_host(
     pod: SlotName,
     slot: &Slot,
 ) -> Vec<Remedy> {
-    let Some(host) = slot.hostname().filter(|_| !slot.notes().host_gone) else {
+    let Some(host) = slot.hostname() else {
         return Vec::new();
     };
+    if slot.notes().host_gone {
+        return Vec::new();
+    }
     let finding = model.finding(pod);
     if finding.is_up() || finding.is_only_cut_off() {
         let member = if finding.is_up() {

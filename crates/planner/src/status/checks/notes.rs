@@ -34,7 +34,9 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
             );
             notes.push(Condition::new(Code::MemberNote, name, cause).with([restart]));
         }
-        if let Some(member) = slot.membership().enrolled().filter(|_| slot.has_moved()) {
+        if let Some(member) = slot.membership().enrolled()
+            && slot.has_moved()
+        {
             let (address, url) = (&placement.address, &member.peer_url);
             let cause = format!(
                 "The host of {name} has moved to {address}. Other members still call it at {url}"

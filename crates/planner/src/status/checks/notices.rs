@@ -27,7 +27,9 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     conditions.extend(volumes(model));
     conditions.extend(failed_maintenance(model));
     // Do not warn about missing agents for a stopped cluster, whose hosts may be off on purpose.
-    if let Some(why) = placing::impossible(model).filter(|_| !model.state.is_stopped()) {
+    if let Some(why) = placing::impossible(model)
+        && !model.state.is_stopped()
+    {
         let cause =
             format!("{why}. Running members stay. A lost member could not be replaced.");
         conditions.push(Condition::of_service(Code::NoSpareAgent, cause));
@@ -116,9 +118,11 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
     let components = input.facts.components.as_ref();
     let is_file_unchanged =
         components.is_none_or(|facts| facts.process.changed_files.is_empty());
-    for option in observed.set_since.iter().filter(|_| is_file_unchanged) {
-        let condition = Condition::of_service(Code::OptionsOverridden, option);
-        conditions.push(condition.with([Remedy::manual("Correct the options file")]));
+    if is_file_unchanged {
+        for option in &observed.set_since {
+            let condition = Condition::of_service(Code::OptionsOverridden, option);
+            conditions.push(condition.with([Remedy::manual("Correct the options file")]));
+        }
     }
     // Report a refusal only if authentication is wanted or enabled. After a restore, the scheduler
     // disables authentication as a precaution, and that call fails until the members have a leader.

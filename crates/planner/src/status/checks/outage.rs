@@ -315,8 +315,10 @@ fn resume_first(model: &Assessment<'_>, mut remedies: Vec<Remedy>) -> Vec<Remedy
     let held = model.pods().find_map(|pod| {
         if is_away(pod) {
             plan_order::obstacle_to_repair(&model.state, pod)
+        } else if model.runs(pod) {
+            None
         } else {
-            plan_order::obstacle_to_launch(&model.state, pod).filter(|_| !model.runs(pod))
+            plan_order::obstacle_to_launch(&model.state, pod)
         }
     });
     let Some(WaitingReason::Interrupted { part, .. }) = held else {

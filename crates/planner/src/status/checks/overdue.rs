@@ -29,8 +29,10 @@ pub(crate) fn conditions(input: &Input<'_>, known: &[Condition]) -> Vec<Conditio
     };
     // If a restore has no data source for the next cluster, all pods wait for the operator, so none
     // is overdue.
-    let awaits_backup = model.state.lifecycle().lacks_source();
-    let waits = model.waits.iter().filter(|_| !awaits_backup);
+    if model.state.lifecycle().lacks_source() {
+        return Vec::new();
+    }
+    let waits = model.waits.iter();
     waits
         .filter_map(|(subject, wait)| {
             let overdue = wait.overdue.as_ref()?;

@@ -51,9 +51,9 @@ fn missing_copy(model: &Model, facts: &ComponentFacts) -> Option<Condition> {
         && facts.options.signer() == Signer::Scheduler;
     // Without CAs, only the options need a copy, and DC/OS keeps those itself. If there is no
     // backup store, the condition `local_backups` has to be fixed first.
-    if has_store && facts.rebuild.has_key
-        || !has_cas && (facts.process.is_on_dcos || !has_store)
-    {
+    let needs_no_copy = !has_cas && (facts.process.is_on_dcos || !has_store);
+    let has_copy = has_store && facts.rebuild.has_key;
+    if has_copy || needs_no_copy {
         return None;
     }
     let cause = if has_cas {

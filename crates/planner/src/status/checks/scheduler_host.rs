@@ -54,9 +54,9 @@ impl HostTrouble {
                     let has_failed_check = model
                         .pods()
                         .any(|pod| evidence::failed_client_check(model, pod).is_some());
-                    if !(affected.iter().any(is_repeated)
-                        || has_failed_check && affected.len() >= majority)
-                    {
+                    let has_repeated_gaps = affected.iter().any(is_repeated);
+                    let is_widespread = has_failed_check && affected.len() >= majority;
+                    if !has_repeated_gaps && !is_widespread {
                         return None;
                     }
                     packet_loss_condition(&affected)

@@ -50,10 +50,12 @@ fn peer_urls(model: &Assessment<'_>) -> Vec<Condition> {
     let listed = member_list::members_now(model).unwrap_or_default();
     let mut conditions = Vec::new();
     for (pod, slot) in model.state.slots().iter() {
-        let Some(recorded) = slot.membership().enrolled().filter(|_| !slot.has_moved())
-        else {
+        let Some(recorded) = slot.membership().enrolled() else {
             continue;
         };
+        if slot.has_moved() {
+            continue;
+        }
         let (id, url) = (recorded.member_id, &recorded.peer_url);
         let member = listed.iter().find(|member| member.member_id == id);
         if let Some(member) = member.filter(|member| !member.peer_urls.contains(url)) {

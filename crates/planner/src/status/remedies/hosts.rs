@@ -57,7 +57,10 @@ pub(crate) fn repairs(
     }
     // Advise salvaging only without a quorum. A cluster with a quorum has every write, and a
     // restore would lose the newest ones.
-    let salvage = salvage(&forgotten).filter(|_| !model.has_quorum());
+    let salvage = match salvage(&forgotten) {
+        Some(_) if model.has_quorum() => None,
+        advice => advice,
+    };
     salvage.into_iter().chain(remedies).collect()
 }
 
@@ -145,11 +148,11 @@ pub(crate) fn as_last_resort(mut remedies: Vec<Remedy>) -> Vec<Remedy> {
 pub(crate) fn if_host_is_lost(model: &Model, pod: SlotName) -> Option<Remedy> {
     let placement = model.placement(pod)?;
     let answers = model.responds(pod);
-    (is_host_away(model, pod)
-        && !answers
-        && !placement.notes.host_gone
-        && !is_recovery_paused(model))
-    .then(|| declare_gone(&placement.hostname))
+    let may_be_lost = is_host_away(model, pod) && !answers;
+    if !may_be_lost || placement.notes.host_gone || is_recovery_paused(model) {
+        return None;
+    }
+    Some(declare_gone(&placement.hostname))
 }
 
 /// Whether the whole `recovery` plan is paused. Operators pause it before they switch hosts off, so
@@ -187,14 +190,12 @@ pub(crate) fn restart_remedy(
     // During an adoption, skip pods that were already restarted in this outage. The scheduler does
     // not know yet which pods are members, so a second restart would help no more than the first.
     let is_restarted = |pod: &SlotName| {
-        let launch = model.running(*pod).filter(|launch| launch.follows_stop);
-        let outage = model
-            .observed
-            .without_quorum_since
-            .filter(|_| model.state.is_adopting());
-        launch
-            .zip(outage)
-            .is_some_and(|(launch, since)| launch.issued >= since)
+        let (Some(launch), Some(outage_since)) =
+            (model.running(*pod), model.observed.without_quorum_since)
+        else {
+            return false;
+        };
+        model.state.is_adopting() && launch.follows_stop && launch.issued >= outage_since
     };
     let pod = silent
         .filter(|pod| !is_restarted(pod) && !model.finding(*pod).is_only_cut_off())

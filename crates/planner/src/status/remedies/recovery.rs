@@ -150,8 +150,11 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
     // Never advise restoring a backup of a cluster that an operator has replaced, or repeating a
     // restore that has failed.
     let is_repetition = model.state.lifecycle().lacks_source() && !has_volume;
-    let best =
-        best.filter(|copy| copy.volume().is_some() || is_current(copy) && !is_repetition);
+    let best = match best {
+        Some(copy) if copy.volume().is_some() => Some(copy),
+        Some(backup) if is_current(backup) && !is_repetition => Some(backup),
+        _ => None,
+    };
 
     let remedy = match best {
         None => without_copy(model),
