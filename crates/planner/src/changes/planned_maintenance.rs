@@ -21,7 +21,7 @@ use crate::model::state::{Initiator, ReplaceCause, Slot};
 use crate::turn::draft::Draft;
 
 /// How long before a maintenance window the scheduler stops a member that cannot move.
-const STOPS_BEFORE: Duration = Duration::from_secs(60);
+const STOP_LEAD_TIME: Duration = Duration::from_secs(60);
 
 /// Moves or stops at most one member whose agent is drained or due for maintenance, and resumes the
 /// members whose maintenance is over.
@@ -36,10 +36,10 @@ pub(crate) fn leave_agents(draft: &mut Draft<'_>) {
             continue;
         };
         if !agent.is_drained && agent.unavailable_from.is_none() {
-            come_back(draft, index);
+            resume_after_window(draft, index);
         } else if agent.is_to_be_empty(draft.calendar())
             && may_leave(draft, index)
-            && leave(draft, index, agent)
+            && move_or_pause(draft, index, agent)
         {
             // Only one member leaves per pass, so that the check for the next member takes this
             // member's absence into account.
@@ -60,30 +60,36 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
     else {
         return false;
     };
-    let is_there = |slot: &&Slot| {
+    let is_on_agent = |slot: &&Slot| {
         slot.placement()
             .is_some_and(|placement| placement.agent_id == agent.id)
     };
-    model.state.slots().values().filter(is_there).all(|slot| {
-        let is_held = plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
-        let is_moving =
-            agents::leaves_agent(slot.name(), slot) && !slot.replacement().is_cancelled();
-        let was_resumed = slot.notes().left_for == agent.unavailable_from
-            && slot.replacement().given_up().is_none();
-        let calendar = model.to_calendar(model.clock);
-        let is_ahead =
-            agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
-        let will_leave = is_ahead
-            && !was_resumed
-            && agents::judge_drain(model, &agent.hostname).is_ok();
-        slot.paused().is_some() || !is_held && (is_moving || will_leave)
-    })
+    model
+        .state
+        .slots()
+        .values()
+        .filter(is_on_agent)
+        .all(|slot| {
+            let is_held =
+                plan_order::obstacle_to_repair(&model.state, slot.name()).is_some();
+            let is_moving = agents::leaves_agent(slot.name(), slot)
+                && !slot.replacement().is_cancelled();
+            let was_resumed = slot.notes().left_for == agent.unavailable_from
+                && slot.replacement().given_up().is_none();
+            let calendar = model.to_calendar(model.clock);
+            let is_ahead =
+                agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
+            let will_leave = is_ahead
+                && !was_resumed
+                && agents::judge_drain(model, &agent.hostname).is_ok();
+            slot.paused().is_some() || !is_held && (is_moving || will_leave)
+        })
 }
 
 /// Resumes a member that was paused for a maintenance window, and forgets that window.
-fn come_back(draft: &mut Draft<'_>, index: SlotName) {
+fn resume_after_window(draft: &mut Draft<'_>, index: SlotName) {
     let slot = draft.slot_mut(index);
-    slot.note(|place| place.left_for = None);
+    slot.note(|notes| notes.left_for = None);
     if slot.is_paused_by(&Initiator::MaintenanceWindow) {
         slot.resume();
     }
@@ -100,11 +106,11 @@ fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
 
 /// Requests the replacement of a member whose agent is due for maintenance. If the member cannot
 /// move, pauses it shortly before the window. Returns whether either happened.
-fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
+fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     let now = draft.now();
-    let begins = agent.unavailable_from.filter(|_| !agent.is_drained);
-    let begins = begins.unwrap_or_default();
-    let has_tried = draft.slot(index).notes().left_for == Some(begins);
+    let window_start = agent.unavailable_from.filter(|_| !agent.is_drained);
+    let window_start = window_start.unwrap_or_default();
+    let has_tried = draft.slot(index).notes().left_for == Some(window_start);
     if !has_tried
         && replacement::validate(
             draft.model,
@@ -116,7 +122,7 @@ fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     {
         draft
             .slot_mut(index)
-            .note(|place| place.left_for = Some(begins));
+            .note(|notes| notes.left_for = Some(window_start));
         replacement::request_now(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
         return true;
     }
@@ -124,12 +130,13 @@ fn leave(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     // brought it back, so it is not paused again.
     let is_wanted_back =
         has_tried && draft.slot(index).replacement().given_up().is_none();
-    let is_due = !agent.is_drained && draft.calendar().plus(STOPS_BEFORE) >= begins;
+    let is_due =
+        !agent.is_drained && draft.calendar().plus(STOP_LEAD_TIME) >= window_start;
     if is_wanted_back || !is_due || pause::judge(draft.model, index).is_err() {
         return false;
     }
     let slot = draft.slot_mut(index);
-    slot.note(|place| place.left_for = Some(begins));
+    slot.note(|notes| notes.left_for = Some(window_start));
     replacement::pause_instead(slot, Initiator::MaintenanceWindow, now);
     true
 }

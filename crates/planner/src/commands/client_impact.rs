@@ -14,11 +14,11 @@ use crate::waiting::RENEWS_LEASES;
 /// Returns the `host:port` at which clients reach a voter. Returns `None` on a virtual network,
 /// where the name moves with the pod.
 fn address(slot: &Slot) -> Option<String> {
-    let place = slot.placement().filter(|_| slot.votes())?;
-    let is_of_host = !matches!(place.network, Some(Network::Virtual(_)));
+    let placement = slot.placement().filter(|_| slot.votes())?;
+    let is_of_host = !matches!(placement.network, Some(Network::Virtual(_)));
     // The address is empty if the member was found on an unreachable agent.
-    (is_of_host && !place.address.is_empty())
-        .then(|| format!("{}:{}", place.address, place.needs.client_port))
+    (is_of_host && !placement.address.is_empty())
+        .then(|| format!("{}:{}", placement.address, placement.needs.client_port))
 }
 
 /// Returns the members' addresses that clients presumably use: those from before any moves that

@@ -76,7 +76,7 @@ impl Command {
             }
             Command::MayDeleteHost { host } => {
                 agents::judge_deletion(model, host)?;
-                return Ok((Event::Tick, Some(may_be_deleted(host))));
+                return Ok((Event::Tick, Some(describe_deletable_host(host))));
             }
             Command::ChangeTarget {
                 from: Some(from), ..
@@ -85,9 +85,9 @@ impl Command {
             }
             _ => {}
         }
-        let said = judge(model, &self, &by)
-            .map_err(|refusal| name_operation(model, &self, refusal))?;
-        Ok((self.by(by), said))
+        let message = validate_with_procedure(model, &self, &by)
+            .map_err(|refusal| add_blocking_operation(model, &self, refusal))?;
+        Ok((self.by(by), message))
     }
 }
 
@@ -129,7 +129,7 @@ impl ClusterStopped {
 }
 
 /// If a running operation is the reason for a refusal, adds that operation to the refusal.
-fn name_operation(
+fn add_blocking_operation(
     model: &Assessment<'_>,
     command: &Command,
     refusal: CommandRefusal,
@@ -206,7 +206,7 @@ pub fn refused_advice(model: &Model, pod: SlotName) -> BTreeMap<String, String> 
 
 /// Validates a command with the procedure that would carry it out, and returns an optional message
 /// for the operator.
-fn judge(
+fn validate_with_procedure(
     model: &Assessment<'_>,
     asked: &Command,
     by: &str,
@@ -241,7 +241,7 @@ fn judge(
         Command::AgentGone { host } => {
             let pods = agents::judge_gone(model, host)?;
             return Ok(Some(
-                meaning_of_gone(&pods) + &client_impact::of_move(&model.state, pods),
+                describe_gone_host(&pods) + &client_impact::of_move(&model.state, pods),
             ));
         }
         Command::DrainAgent { host } => {
@@ -251,7 +251,7 @@ fn judge(
                 .filter(|it| it.1 == Drained::Moves)
                 .map(|it| it.0);
             return Ok(Some(
-                meaning_of_drain(model, &pods)
+                describe_drain(model, &pods)
                     + &client_impact::of_move(&model.state, moving)
                     + &client_impact::of_stop(model, pods.iter().map(|(pod, _)| *pod)),
             ));
@@ -304,24 +304,24 @@ fn judge(
             restore::judge_member(model, *pod, fenced)?;
         }
         Command::StopCluster { force } => {
-            let said = shutdown::validate_stop(model, *force)?;
+            let message = shutdown::validate_stop(model, *force)?;
             if !model.state.is_stopped()
                 && in_the_way::of_shutdown(&model.state).is_some()
             {
                 return Err(StopError::OtherOperation.into());
             }
-            return Ok(Some(said));
+            return Ok(Some(message));
         }
         Command::StartCluster if other_clusters::is_state_outdated(model) => {
             return Err(R::OutdatedState);
         }
         Command::StartCluster => return Ok(Some(shutdown::describe_start(model))),
         Command::DiscardKeptData => {
-            let said = match model.state.unsaved().next() {
+            let message = match model.state.unsaved().next() {
                 Some(_) => "The members delete the data from before the restore.",
                 None => "No unsaved data is kept.",
             };
-            return Ok(Some(said.to_owned()));
+            return Ok(Some(message.to_owned()));
         }
         _ => {}
     }
@@ -369,15 +369,15 @@ fn preview_replacement(
 /// Whether this service uses a reservation, or may still take it over from an earlier scheduler.
 fn may_be_ours(model: &Model, id: &ReservationId) -> bool {
     let state = &model.state;
-    let looks_around = !state.has_begun()
+    let may_still_adopt = !state.has_begun()
         && model.session().is_none()
         && model.observed.not_adopted.is_none();
-    looks_around || state.has_reservation(id)
+    may_still_adopt || state.has_reservation(id)
 }
 
 /// Returns the text that tells the operator what declaring a host permanently gone means for its
 /// pods.
-fn meaning_of_gone(pods: &[SlotName]) -> String {
+fn describe_gone_host(pods: &[SlotName]) -> String {
     let pods: Vec<String> = pods.iter().map(SlotName::to_string).collect();
     format!(
         "On this agent: {}. The data there counts as permanently lost, and the pods get new members on \
@@ -388,7 +388,7 @@ fn meaning_of_gone(pods: &[SlotName]) -> String {
 }
 
 /// Returns the text that tells the operator what draining an agent does to each of its pods.
-fn meaning_of_drain(model: &Assessment<'_>, pods: &[(SlotName, Drained)]) -> String {
+fn describe_drain(model: &Assessment<'_>, pods: &[(SlotName, Drained)]) -> String {
     let pods = pods.iter().map(|(pod, drained)| match drained {
         Drained::Moves if replacement::is_restarting(model, *pod) => {
  format!("{pod} finishes its restart, and then moves to another agent, if one has capacity.")
@@ -402,7 +402,7 @@ fn meaning_of_drain(model: &Assessment<'_>, pods: &[(SlotName, Drained)]) -> Str
     pods.collect::<Vec<String>>().join(" ")
 }
 
-fn may_be_deleted(host: &Hostname) -> String {
+fn describe_deletable_host(host: &Hostname) -> String {
     format!(
         "{host} may be deleted: nothing of this service is there, and all members are healthy."
     )

@@ -30,7 +30,7 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
         } else if state.cluster().is_formed() {
             copies.extend(of_member(model, slot));
         }
-        copies.extend(set_aside_beside(model, slot));
+        copies.extend(set_aside_in_slot(model, slot));
     }
     for (pod, row) in idle::volumes(state) {
         if state.compared_slot_with(row.id()).is_none() {
@@ -50,7 +50,7 @@ pub(crate) fn last_entry(model: &Model, pod: SlotName) -> Option<LogPosition> {
     end_of_wal.or(committed)
 }
 
-fn unknown(location: Location, access: Access) -> KnownCopy {
+fn unidentified_copy(location: Location, access: Access) -> KnownCopy {
     KnownCopy {
         location,
         access,
@@ -62,7 +62,7 @@ fn unknown(location: Location, access: Access) -> KnownCopy {
     }
 }
 
-fn with_holds(copy: KnownCopy, holds: Option<Holds>) -> KnownCopy {
+fn with_cluster_info(copy: KnownCopy, holds: Option<Holds>) -> KnownCopy {
     let Some(holds) = holds else {
         return copy;
     };
@@ -79,7 +79,7 @@ fn set_aside(volume: Volume, access: Access, kept: &KeptData) -> KnownCopy {
         cluster: Some(kept.owner.cluster_id),
         member: Some(kept.owner.member_id),
         position: Some(kept.log_end),
-        ..unknown(Location::SetAside(volume), with_damage(access, kept))
+        ..unidentified_copy(Location::SetAside(volume), with_damage(access, kept))
     }
 }
 
@@ -133,7 +133,7 @@ fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
         cluster: Some(ids.cluster_id),
         member: Some(ids.member_id),
         position: position.filter(|_| access == Access::Readable),
-        ..unknown(location, access)
+        ..unidentified_copy(location, access)
     })
 }
 
@@ -167,9 +167,9 @@ fn of_adopted_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let copy = KnownCopy {
         member,
         position: position.filter(|_| access == Access::Readable),
-        ..unknown(location, access)
+        ..unidentified_copy(location, access)
     };
-    Some(with_holds(copy, slot.notes().holds))
+    Some(with_cluster_info(copy, slot.notes().holds))
 }
 
 fn runs_etcd(model: &Model, slot: &Slot) -> bool {
@@ -190,7 +190,7 @@ fn unread(model: &Model, wanted_since: Timestamp) -> Access {
 
 /// Returns the former members' data that is set aside on a slot's volume. Returns nothing if a
 /// reader has listed the idle volume, since `on_idle_volume` covers that case.
-fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
+fn set_aside_in_slot(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let is_read = |row: &&state::Volume| {
         idle::is_idle(slot)
             && !slot.is_being_compared()
@@ -202,11 +202,11 @@ fn set_aside_beside(model: &Model, slot: &Slot) -> Vec<KnownCopy> {
     let volume = volume(slot.name(), row.placement(), false);
     let reported = row.contents().reported();
     reported
-        .map(|kept| set_aside(volume.clone(), in_slot(model, slot), &kept))
+        .map(|kept| set_aside(volume.clone(), access_in_slot(model, slot), &kept))
         .collect()
 }
 
-fn in_slot(model: &Model, slot: &Slot) -> Access {
+fn access_in_slot(model: &Model, slot: &Slot) -> Access {
     if slot.notes().host_gone {
         Access::Gone
     } else if quorum_loss::is_host_away(model, slot.name()) {
@@ -228,8 +228,8 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
     let access = idle_access(model, row.placement(), reader);
     let Some(reader) = reader.filter(|reader| reader.has_listed) else {
         let label = label_on(model, &volume.reservation);
-        let copy = unknown(Location::InPlace(volume), access);
-        return vec![with_holds(copy, label)];
+        let copy = unidentified_copy(Location::InPlace(volume), access);
+        return vec![with_cluster_info(copy, label)];
     };
 
     let reported = row.contents().reported();
@@ -255,13 +255,13 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
         let copy = KnownCopy {
             member: Some(member),
             position: Some(LogPosition::default()),
-            ..unknown(Location::InPlace(volume.clone()), access)
+            ..unidentified_copy(Location::InPlace(volume.clone()), access)
         };
         let copy = KnownCopy {
             location: Location::InPlace(volume),
             ..listed.unwrap_or(copy)
         };
-        copies.push(with_holds(copy, Some(holds)));
+        copies.push(with_cluster_info(copy, Some(holds)));
     }
     copies
 }
@@ -333,7 +333,7 @@ fn backups(model: &Model, on_volumes: &[KnownCopy]) -> Vec<KnownCopy> {
                 cluster: Some(stored.cluster_id),
                 position: stored.position,
                 used_at_ms: stored.served_at_ms,
-                ..unknown(Location::Backup(stored.id.clone()), access)
+                ..unidentified_copy(Location::Backup(stored.id.clone()), access)
             }
         })
         .collect()

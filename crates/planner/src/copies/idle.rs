@@ -13,7 +13,7 @@ use crate::model::state::{
 
 /// How long the cluster must lack a quorum before readers are launched. An election or a scheduler
 /// restart takes less time, and should not cause any reader task.
-const READ_AFTER_OUTAGE_OF: Duration = Duration::from_secs(10);
+const MIN_OUTAGE_FOR_READERS: Duration = Duration::from_secs(10);
 
 /// Returns the volumes whose contents only a reader task can report, each with its pod: volumes in
 /// a slot that has no running member, and volumes that pods have left.
@@ -64,7 +64,7 @@ fn outage(model: &Model) -> Option<Duration> {
 
 /// Whether a known cluster has been without a quorum for longer than an election takes.
 pub(crate) fn is_outage_lasting(model: &Model) -> bool {
-    outage(model).is_some_and(|outage| outage >= READ_AFTER_OUTAGE_OF)
+    outage(model).is_some_and(|outage| outage >= MIN_OUTAGE_FOR_READERS)
 }
 
 /// Whether the ranking of copies is incomplete until the idle volumes have been read.

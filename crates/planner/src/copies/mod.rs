@@ -154,11 +154,11 @@ impl Ranking {
     fn new(copies: Vec<KnownCopy>, history: &[ClusterId]) -> Self {
         let mut recency: BTreeMap<Option<ClusterId>, Recency> = BTreeMap::new();
         for copy in &copies {
-            let place = history
+            let rank_index = history
                 .iter()
                 .rposition(|known| Some(*known) == copy.cluster);
             let of_cluster = recency.entry(copy.cluster).or_insert(Recency {
-                in_history: place.map_or(0, |place| place + 1),
+                in_history: rank_index.map_or(0, |rank_index| rank_index + 1),
                 is_unreplaced: !is_replaced(&copies, copy.cluster),
                 used_at_ms: None,
             });
@@ -178,8 +178,8 @@ impl Ranking {
                 cluster_order(copy) > cluster_order(&backup)
                     || copy.cluster == backup.cluster && has_less_than(copy, &backup)
             };
-            let place = sorted.iter().position(is_behind).unwrap_or(sorted.len());
-            sorted.insert(place, backup);
+            let rank_index = sorted.iter().position(is_behind).unwrap_or(sorted.len());
+            sorted.insert(rank_index, backup);
         }
         Ranking {
             copies: sorted,

@@ -54,17 +54,21 @@ pub(super) struct StopPermit {
     pod: Option<SlotName>,
     task_id: TaskId,
     agent_id: AgentId,
-    ground: StopGround,
+    justification: StopGround,
 }
 
 impl StopPermit {
-    fn for_pod(draft: &Draft<'_>, pod: SlotName, ground: StopGround) -> Option<Self> {
+    fn for_pod(
+        draft: &Draft<'_>,
+        pod: SlotName,
+        justification: StopGround,
+    ) -> Option<Self> {
         let launch = draft.slot(pod).launch()?;
         Some(StopPermit {
             pod: Some(pod),
             task_id: launch.task_id.clone(),
             agent_id: launch.agent_id.clone(),
-            ground,
+            justification,
         })
     }
 
@@ -78,7 +82,7 @@ impl StopPermit {
             pod: self.pod,
             task_id: self.task_id,
             agent_id: self.agent_id,
-            is_short: self.ground == StopGround::ClusterEnding,
+            is_short: self.justification == StopGround::ClusterEnding,
         }
     }
 }
@@ -184,7 +188,7 @@ pub(super) fn permits_for_stray_tasks(
         pod: None,
         task_id: task_id.clone(),
         agent_id: agent_id.clone(),
-        ground: StopGround::StrayTask,
+        justification: StopGround::StrayTask,
     })
 }
 
@@ -195,7 +199,7 @@ pub(super) fn unconditional_permit(
     pod: SlotName,
 ) -> Option<StopPermit> {
     let (state, slot) = (&draft.state, draft.slot(pod));
-    let ground = if state.cluster().phase() == MembersPhase::Stopping {
+    let justification = if state.cluster().phase() == MembersPhase::Stopping {
         StopGround::ClusterEnding
     } else if state.uninstall().is_some() {
         StopGround::Uninstall
@@ -212,7 +216,7 @@ pub(super) fn unconditional_permit(
     } else {
         return None;
     };
-    StopPermit::for_pod(draft, pod, ground)
+    StopPermit::for_pod(draft, pod, justification)
 }
 
 /// Returns the permit for a voluntary stop, or why the member has to keep running for now.
@@ -236,24 +240,25 @@ pub(super) fn request_permit(
     {
         return Err(WaitingReason::OneAtATime { busy: pod });
     }
-    let unresponsive = unresponsive_ground(draft, pod);
+    let unresponsive = unresponsive_justification(draft, pod);
     if let Some(reason) = relaunch::obstacle(model, pod, cause, unresponsive.is_some()) {
         return Err(reason);
     }
-    let ground = if cause == StopCause::Roll && replaces_expired_certificate(draft, pod) {
-        quorum_ground(draft, pod, Witnesses::AlsoExecutors)?
-    } else if cause != StopCause::Restart {
-        quorum_ground(draft, pod, Witnesses::Scheduler)?
-    } else if let Some(ground) = unresponsive {
-        ground
-    } else if has_failed && is_idle_without_quorum(draft, pod) {
-        StopGround::NobodyIsServed
-    } else if draft.slot(pod).restart() == Some(RestartRequest::Forced) {
-        quorum_ground(draft, pod, Witnesses::AlsoExecutors)?
-    } else {
-        quorum_ground(draft, pod, Witnesses::Scheduler)?
-    };
-    StopPermit::for_pod(draft, pod, ground).ok_or(WaitingReason::Reconciling)
+    let justification =
+        if cause == StopCause::Roll && replaces_expired_certificate(draft, pod) {
+            quorum_justification(draft, pod, Witnesses::AlsoExecutors)?
+        } else if cause != StopCause::Restart {
+            quorum_justification(draft, pod, Witnesses::Scheduler)?
+        } else if let Some(justification) = unresponsive {
+            justification
+        } else if has_failed && is_idle_without_quorum(draft, pod) {
+            StopGround::NobodyIsServed
+        } else if draft.slot(pod).restart() == Some(RestartRequest::Forced) {
+            quorum_justification(draft, pod, Witnesses::AlsoExecutors)?
+        } else {
+            quorum_justification(draft, pod, Witnesses::Scheduler)?
+        };
+    StopPermit::for_pod(draft, pod, justification).ok_or(WaitingReason::Reconciling)
 }
 
 /// Whether the target replaces the member's expired certificate with other certificate files. The
@@ -271,12 +276,12 @@ fn replaces_expired_certificate(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Returns why the member must not be taken out of service now, for example for a defragmentation,
 /// or `None` if that is safe.
 pub(crate) fn obstacle(draft: &Draft<'_>, pod: SlotName) -> Option<WaitingReason> {
-    quorum_ground(draft, pod, Witnesses::Scheduler).err()
+    quorum_justification(draft, pod, Witnesses::Scheduler).err()
 }
 
 /// Checks that the cluster can do without this member, and returns the reason why it can, or what
 /// to wait for. Any other member that has been asked to stop counts as down, even if it still runs.
-fn quorum_ground(
+fn quorum_justification(
     draft: &Draft<'_>,
     pod: SlotName,
     witnesses: Witnesses,
@@ -309,8 +314,8 @@ fn quorum_ground(
     }
     count.allows_stop()?;
     let mut others = state.slots().iter().filter(|(other, _)| *other != pod);
-    if let Some((busy, _)) =
-        others.find(|(other, slot)| is_being_worked_on(model, *other, slot, witnesses))
+    if let Some((busy, _)) = others
+        .find(|(other, slot)| is_restarting_or_joining(model, *other, slot, witnesses))
     {
         return Err(WaitingReason::OneAtATime { busy });
     }
@@ -335,10 +340,10 @@ pub(super) fn returns_by_itself(
     pod: SlotName,
     slot: &Slot,
 ) -> bool {
-    is_being_worked_on(model, pod, slot, Witnesses::Scheduler)
+    is_restarting_or_joining(model, pod, slot, Witnesses::Scheduler)
 }
 
-fn is_being_worked_on(
+fn is_restarting_or_joining(
     model: &Assessment<'_>,
     pod: SlotName,
     slot: &Slot,
@@ -379,10 +384,10 @@ fn operation(status: MemberStatus) -> Option<Operation> {
 /// Whether a member responds neither to the scheduler nor to its executor, and stopping it cannot
 /// cost a quorum. Restarting such a member may be what all other work is waiting for.
 pub(crate) fn is_unresponsive(draft: &Draft<'_>, pod: SlotName) -> bool {
-    unresponsive_ground(draft, pod).is_some()
+    unresponsive_justification(draft, pod).is_some()
 }
 
-fn unresponsive_ground(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
+fn unresponsive_justification(draft: &Draft<'_>, pod: SlotName) -> Option<StopGround> {
     let model = draft.model;
     let is_silent = draft
         .status(pod)

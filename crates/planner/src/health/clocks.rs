@@ -27,20 +27,21 @@ pub(crate) fn is_in_future_there(
     pod: SlotName,
     moment: Timestamp,
 ) -> bool {
-    readings(model, pod).is_some_and(|(there, _)| moment.since(there) > MAX_CLOCK_SKEW)
+    readings(model, pod)
+        .is_some_and(|(host_time, _)| moment.since(host_time) > MAX_CLOCK_SKEW)
 }
 
 /// Returns the skew between the scheduler's clock and that of the pod's host, or `None` if it is
 /// within the tolerance or unknown.
 pub(crate) fn skew(model: &Model, pod: SlotName) -> Option<ClockSkew> {
-    let (there, here) = readings(model, pod)?;
-    let difference = Duration::from_millis(here.0.abs_diff(there.0));
+    let (host_time, scheduler_time) = readings(model, pod)?;
+    let difference = Duration::from_millis(scheduler_time.0.abs_diff(host_time.0));
     if difference <= MAX_CLOCK_SKEW {
         return None;
     }
     Some(ClockSkew {
         difference,
-        is_ahead: here > there,
+        is_ahead: scheduler_time > host_time,
     })
 }
 

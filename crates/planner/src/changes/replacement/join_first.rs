@@ -159,7 +159,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     };
     let successor = draft.state.slots().get(new);
     // etcd refuses to add the successor while the old voter is down.
-    let is_in_the_way = has_failed(slot)
+    let blocks_successor = has_failed(slot)
         && successor.is_some_and(|new| {
             new.placement().is_some() && !new.membership().is_learner()
         });
@@ -172,7 +172,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     };
     if slot.replacement().is_cancelled() {
         dismiss_successor(draft, new);
-    } else if is_in_the_way || leave_first::has_begun(slot) {
+    } else if blocks_successor || leave_first::has_begun(slot) {
         leave_first::retire(draft, old, ReplaceMethod::LeaveFirst);
     }
     if let Some(new) = draft.state.slots_mut().get_mut(new)

@@ -38,7 +38,7 @@ pub(crate) fn preview(
     facts.request.has_destination = destination.is_some();
     let allowed =
         placing::free_agents(model, &model.state, pod, facts.request.leaves_first());
-    let ahead = WorkAhead::of(model, pod, facts);
+    let ahead = PrecedingChanges::of(model, pod, facts);
     // An agent that another member is leaving may be free by the time this replacement starts.
     if !ahead.replaced.is_empty() && facts.other_agent == OtherAgent::BeingVacated {
         facts.other_agent = OtherAgent::Allowed;
@@ -87,7 +87,7 @@ pub(crate) fn preview(
 /// The replacements and additions of other pods that a new replacement has to wait for. Empty if
 /// the member to be replaced is down, because its replacement goes first.
 #[derive(Default)]
-struct WorkAhead {
+struct PrecedingChanges {
     replaced: BTreeSet<SlotName>,
     added: BTreeSet<SlotName>,
     /// The pods in `replaced` or `added` whose change has begun. Only these are certain to go
@@ -95,9 +95,9 @@ struct WorkAhead {
     begun: BTreeSet<SlotName>,
 }
 
-impl WorkAhead {
+impl PrecedingChanges {
     fn of(model: &Model, pod: SlotName, facts: Facts) -> Self {
-        let mut ahead = WorkAhead::default();
+        let mut ahead = PrecedingChanges::default();
         if facts.request.health == Health::Down {
             return ahead;
         }
@@ -174,13 +174,13 @@ fn exclusion(model: &Model, state: &PersistedState, pod: SlotName) -> Option<Str
 /// Lists the agents that the placement rules allow. Their free resources are not shown, because
 /// only offers reveal them.
 fn describe_agents(agents: &[&AgentFacts]) -> String {
-    const NAMED: usize = 10;
+    const MAX_LISTED_HOSTS: usize = 10;
     let mut hosts: Vec<&str> = agents
         .iter()
         .map(|agent| agent.hostname.0.as_str())
         .collect();
     hosts.sort_unstable();
-    let more = match hosts.split_off(hosts.len().min(NAMED)).len() {
+    let more = match hosts.split_off(hosts.len().min(MAX_LISTED_HOSTS)).len() {
         0 => String::new(),
         count => format!(" and {count} more"),
     };

@@ -19,7 +19,7 @@ use crate::turn::draft::Draft;
 
 /// How long a restore waits for an executor's report. The request for a report can be lost, so this
 /// covers two of the executor's periodic reports.
-const REPORTED_WITHIN: Duration = Duration::from_secs(70);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// Returns the size in bytes of the largest backup that members with this target configuration can
 /// restore without making a second copy of it.
@@ -59,7 +59,7 @@ fn reclaimable_volume(model: &Model, pod: SlotName) -> Option<&Volume> {
         matches!(check, Some(BackupCheck::Restorable(_)))
     };
     let is_overdue = known.requests.iter().any(|((id, _), request)| {
-        id == volume.id() && model.clock.since(request.since) >= REPORTED_WITHIN
+        id == volume.id() && model.clock.since(request.since) >= REPORT_TIMEOUT
     });
     (can_delete && !is_overdue && volume.contents().copies.iter().all(has_backup))
         .then_some(volume)
@@ -72,7 +72,7 @@ pub(super) fn awaits_deletion(draft: &Draft<'_>) -> bool {
     let connected = model.session().map(|session| session.since);
     let may_get_report = requested
         .max(connected)
-        .is_some_and(|since| draft.now().since(since) < REPORTED_WITHIN);
+        .is_some_and(|since| draft.now().since(since) < REPORT_TIMEOUT);
     model.state.slots().names().any(|pod| {
         let Some(volume) = reclaimable_volume(model, pod) else {
             return false;
@@ -198,7 +198,7 @@ pub(crate) fn check(draft: &Draft<'_>, restore: &Restore) -> Verdict {
             if draft
                 .now()
                 .since(restore.since.max(connected.unwrap_or_default()))
-                >= REPORTED_WITHIN
+                >= REPORT_TIMEOUT
             {
                 return Verdict::Fail(format!(
                     "the executor of {pod} does not report its free disk space. Repair or replace the pod"

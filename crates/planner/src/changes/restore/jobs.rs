@@ -88,7 +88,7 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
             .model
             .seen(pod)
             .volume_asked
-            .filter(|asked| !is_outdated(draft, pod, *asked))
+            .filter(|asked| !is_request_outdated(draft, pod, *asked))
             .map(|at| at.plus(ASK_AGAIN))
         {
             Some(next) if next > draft.now() => draft.wake_at(next),
@@ -121,7 +121,7 @@ fn releases(draft: &Draft<'_>, pod: SlotName) -> Vec<Release> {
 
 /// Whether the last request to the executor, sent at `asked`, is out of date: since then, staging
 /// or an upload has begun, or the member has started and set the former data aside.
-fn is_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
+fn is_request_outdated(draft: &Draft<'_>, pod: SlotName, asked: Timestamp) -> bool {
     let upload = draft.state.export().map(|export| export.upload.since);
     upload
         .into_iter()

@@ -18,10 +18,10 @@ use crate::turn::draft::Draft;
 
 /// How long members usually need at most to start. After restoring a backup, they normally form a
 /// cluster within seconds.
-const USUAL_START: Duration = Duration::from_secs(60);
+const MAX_START_TIME: Duration = Duration::from_secs(60);
 
 /// After a launch, members have usually elected a leader within this time, if they can.
-const ELECTS_WITHIN: Duration = Duration::from_secs(10);
+const MAX_ELECTION_TIME: Duration = Duration::from_secs(10);
 
 /// Why a restore or reseed is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -158,7 +158,7 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     {
         return Err(RestoreRefusal::NotFormed);
     }
-    if let Some(members) = why_shut_out(model).filter(|_| is_formed) {
+    if let Some(members) = members_serving_only_clients(model).filter(|_| is_formed) {
         return Err(RestoreRefusal::Serves(members));
     }
     Ok(())
@@ -176,7 +176,7 @@ pub fn judge_unsaved(model: &Model, fenced: &[SlotName]) -> Result<(), RestoreRe
     validate_stop(model, fenced, CurrentData::Expendable)
 }
 
-fn may_serve(model: &Assessment<'_>, members: String) -> RestoreRefusal {
+fn serving_refusal(model: &Assessment<'_>, members: String) -> RestoreRefusal {
     who_serves(model).map_or(RestoreRefusal::MayServe(members), RestoreRefusal::Serves)
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn may_bring_quorum_back(
 ) -> Option<SlotName> {
     let (state, now) = (&draft.state, draft.now());
     // Launches that keep failing must not hold up a restore for ever.
-    let is_late = now.since(restore.since) >= 3 * ELECTS_WITHIN;
+    let is_late = now.since(restore.since) >= 3 * MAX_ELECTION_TIME;
     if !state.cluster().is_formed() || is_late {
         return None;
     }
@@ -229,7 +229,7 @@ pub(crate) fn may_bring_quorum_back(
     });
     let is_new = |voter: &&SlotName| {
         let launch = state.slots()[**voter].running();
-        launch.is_some_and(|it| now.since(it.issued) < ELECTS_WITHIN)
+        launch.is_some_and(|it| now.since(it.issued) < MAX_ELECTION_TIME)
     };
     let new = voters.iter().find(is_new).copied();
     new.filter(|_| voters.len() >= majority)
@@ -242,7 +242,8 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
     voters.retain(|voter| {
         let launch = model.running(*voter);
         model.state.volume_fault(*voter).is_some()
-            && launch.is_some_and(|launch| model.clock.since(launch.issued) < USUAL_START)
+            && launch
+                .is_some_and(|launch| model.clock.since(launch.issued) < MAX_START_TIME)
             && model.finding(*voter).is_unknown()
     });
     voters
@@ -250,7 +251,7 @@ pub(crate) fn awaiting_volume_check(model: &Assessment<'_>) -> Vec<SlotName> {
 
 /// Returns the names of the members that serve clients, if the scheduler itself is served by none
 /// of them and so cannot save their data.
-fn why_shut_out(model: &Assessment<'_>) -> Option<String> {
+fn members_serving_only_clients(model: &Assessment<'_>) -> Option<String> {
     let reached = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.state).into_iter();
     let is_reached = voters.any(|voter| model.finding(voter).reason == reached);
@@ -266,7 +267,7 @@ fn is_stuck(model: &Model) -> bool {
         && let Some(new) = model.state.cluster().incarnation()
     {
         let has_crashed = |pod| matches!(model.phase(pod), Some(Phase::Crashed { .. }));
-        let is_late = model.clock.since(new.since) >= USUAL_START;
+        let is_late = model.clock.since(new.since) >= MAX_START_TIME;
         return is_late || has_failed || model.pods().any(has_crashed);
     }
     // Failures from before the old members stopped are unrelated to the restored data, so they do
@@ -301,7 +302,7 @@ pub fn judge_member(
     if model.has_quorum() {
         return Err(RestoreRefusal::HasQuorum);
     }
-    if let Some(members) = why_shut_out(model) {
+    if let Some(members) = members_serving_only_clients(model) {
         return Err(RestoreRefusal::Serves(members));
     }
     let may_vote = |voter: &&SlotName| !fenced.contains(voter) && may_run(model, **voter);
@@ -316,7 +317,8 @@ pub fn judge_member(
         }
         // A majority can run without forming a quorum, for example if all hosts have changed their
         // addresses. Allow the reseed then, but only if no client can be served.
-        nobody_is_served(model, fenced).map_err(|members| may_serve(model, members))?;
+        nobody_is_served(model, fenced)
+            .map_err(|members| serving_refusal(model, members))?;
     }
     validate_request(model)?;
     validate_stop(model, fenced, CurrentData::Reseeded)?;
@@ -376,8 +378,8 @@ fn is_known_to_run(model: &Model, index: SlotName) -> bool {
         answer.is_some_and(|answer| Some(answer.member_id()) == member_id)
     };
     let has_log = || {
-        let room = model.seen(index).disk_room;
-        room.is_some_and(|room| room.log_end.is_some())
+        let disk = model.seen(index).disk_room;
+        disk.is_some_and(|disk| disk.log_end.is_some())
     };
     has_started(model, index).unwrap_or_else(|| answers() || has_log())
 }

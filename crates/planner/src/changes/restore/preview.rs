@@ -50,7 +50,7 @@ fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
 
 /// Describes the configuration change that restored members would get from the target, if no voter
 /// has served with the target's configuration yet. Otherwise returns `None`.
-fn unproven(model: &Model) -> Option<String> {
+fn untested_change(model: &Model) -> Option<String> {
     let wanted = model.target.launch_config(model.target.tls);
     let mut changes = proven(model)
         .map(|launch_config| launch_config::describe_change(launch_config, &wanted));
@@ -68,7 +68,7 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
         return None;
     }
     if launch_config::failed(model, &model.state).is_none() {
-        return unproven(model).map(|change| {
+        return untested_change(model).map(|change| {
             format!(
                 "all members would start with {change}, and none has served with that yet. Wait until the update has \
                  finished one member, or run `update cancel`"
@@ -100,8 +100,8 @@ pub(crate) fn remarks(
     if !model.state.cluster().is_formed() {
         return None;
     }
-    let options =
-        unproven(model).filter(|_| launch_config::failed(model, &model.state).is_none());
+    let options = untested_change(model)
+        .filter(|_| launch_config::failed(model, &model.state).is_none());
     let options = options.map(|change| {
         format!("All members start with {change}, and none has served with that yet.")
     });

@@ -28,11 +28,11 @@ use crate::waiting::{SaveProgress, WaitingReason};
 
 /// A restore whose new members need the old data's disk space gives up after this many failed
 /// attempts to save the old data.
-const ATTEMPTS_WHILE_DOWN: u32 = 3;
+const MAX_SAVE_ATTEMPTS: u32 = 3;
 
 /// A restore whose new members need the old data's disk space gives up if the safety backup cannot
 /// be confirmed in the backup store for this long.
-const UNPROVED_WHILE_DOWN: Duration = Duration::from_secs(120);
+const BACKUP_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster that a restore is about to stop, and the volumes on which its data is expected.
 pub(crate) struct CurrentCluster {
@@ -224,14 +224,14 @@ pub(crate) fn has_newer_data(state: &PersistedState, copy: KeptData) -> bool {
     };
     // A fenced member's copy is only reported after the scheduler has forgotten the Raft position
     // of the data that the cluster started from.
-    let has_turned_up =
+    let was_reported_late =
         replaced.replaced_by.is_none() && restore.can_roll_back_to(cluster);
     let is_newer = replaced.secured.is_none_or(|end| {
         (copy.log_end.term, copy.log_end.index) > (end.term, end.index)
     });
     is_newer
         && (replaced.is_reseeded()
-            || has_turned_up
+            || was_reported_late
             || restore.rollback_sources.len() < replaced.read_quorum)
 }
 
@@ -256,7 +256,7 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
     if state.cluster().is_formed() {
         for replaced in state.forget_replaced() {
             if replaced.secured.is_none()
-                && !is_on_left_volume(state, replaced.cluster_id)
+                && !is_on_former_volume(state, replaced.cluster_id)
             {
                 record_loss(state, &replaced);
             }
@@ -266,11 +266,13 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
     // persisted before any executor is asked to delete, so no rollback can start from deleted data.
     let may_be_deleted = deletes_old_data(state)
         && state.unsaved().next().is_none()
-        && unproved_backup(model, state, now).is_none();
+        && unconfirmed_backup(model, state, now).is_none();
     if may_be_deleted {
         state.cluster_mut().set_rollback_sources(Vec::new());
     }
-    if let Some(deadline) = proof_deadline(model).filter(|deadline| *deadline > now) {
+    if let Some(deadline) =
+        confirmation_deadline(model).filter(|deadline| *deadline > now)
+    {
         draft.wake_at(deadline);
     }
 }
@@ -278,7 +280,7 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
 /// Returns the ID of the safety backup that must be confirmed in the backup store before
 /// `--delete-old-data` can delete the old data. Returns `None` once the executors may delete any
 /// copy to which the restore could roll back.
-fn unproved_backup<'a>(
+fn unconfirmed_backup<'a>(
     model: &Model,
     state: &'a PersistedState,
     now: Timestamp,
@@ -310,19 +312,19 @@ pub(crate) fn record_pass(model: &mut Model) {
     let now = model.clock;
     let is_waiting = model.state.lifecycle()
         == Lifecycle::Switching(SwitchStep::Starting)
-        && unproved_backup(model, &model.state, now).is_some();
+        && unconfirmed_backup(model, &model.state, now).is_some();
     let since = &mut model.inventory.awaits_proof_since;
     *since = is_waiting.then_some(since.unwrap_or(now));
 }
 
-fn proof_deadline(model: &Model) -> Option<Timestamp> {
+fn confirmation_deadline(model: &Model) -> Option<Timestamp> {
     let since = model.inventory.awaits_proof_since?;
-    Some(since.plus(UNPROVED_WHILE_DOWN))
+    Some(since.plus(BACKUP_CONFIRMATION_TIMEOUT))
 }
 
 /// Whether a member that the restore stopped has left a copy of this cluster's data on a volume
 /// that its pod no longer uses.
-fn is_on_left_volume(state: &PersistedState, cluster: ClusterId) -> bool {
+fn is_on_former_volume(state: &PersistedState, cluster: ClusterId) -> bool {
     let left = state
         .left_volumes()
         .iter()
@@ -374,16 +376,16 @@ pub(crate) fn why_no_space(draft: &Draft<'_>) -> Option<String> {
     if !waits_for_space(&draft.state) {
         return None;
     }
-    why_unsaved(&draft.state).or_else(|| why_unproved(draft))
+    why_unsaved(&draft.state).or_else(|| why_unconfirmed(draft))
 }
 
 /// Returns why the safety backup could not be confirmed in the backup store, once the new members
 /// have waited too long for that.
-fn why_unproved(draft: &Draft<'_>) -> Option<String> {
-    if draft.now() < proof_deadline(draft.model)? {
+fn why_unconfirmed(draft: &Draft<'_>) -> Option<String> {
+    if draft.now() < confirmation_deadline(draft.model)? {
         return None;
     }
-    let id = unproved_backup(draft.model, &draft.state, draft.now())?;
+    let id = unconfirmed_backup(draft.model, &draft.state, draft.now())?;
     let known = &draft.model.inventory.known_backups;
     let why = match known.check(id).and_then(BackupCheck::defect) {
         Some(why) => why.to_owned(),
@@ -394,7 +396,7 @@ fn why_unproved(draft: &Draft<'_>) -> Option<String> {
     };
     Some(format!(
         "the current data cannot be deleted, because its safety backup {id} could not be confirmed for {} s: {why}",
-        UNPROVED_WHILE_DOWN.as_secs()
+        BACKUP_CONFIRMATION_TIMEOUT.as_secs()
     ))
 }
 
@@ -412,7 +414,7 @@ fn why_unsaved(state: &PersistedState) -> Option<String> {
         .failures
         .last
         .as_ref()
-        .filter(|_| failures >= ATTEMPTS_WHILE_DOWN && !awaits_discard)?;
+        .filter(|_| failures >= MAX_SAVE_ATTEMPTS && !awaits_discard)?;
     Some(format!(
         "the current data cannot be saved before it is deleted: {why}"
     ))

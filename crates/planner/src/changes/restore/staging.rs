@@ -26,7 +26,7 @@ use crate::waiting::StagingProgress;
 
 /// Staging fails if an executor is silent for this long. An executor normally responds within
 /// seconds, however long its job takes.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether the members may stop for a restore.
 pub(crate) enum Verdict {
@@ -59,7 +59,8 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
             .slots()
             .get(pod)
             .filter(|it| runs && it.votes() && !it.is_told_to_stop());
-        let Some((slot, place)) = slot.and_then(|it| Some((it, it.placement()?))) else {
+        let Some((slot, placement)) = slot.and_then(|it| Some((it, it.placement()?)))
+        else {
             return Err(format!("{pod} is not running"));
         };
         if slot.notes().host_gone || quorum_loss::is_host_away(model, pod) {
@@ -75,14 +76,14 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         if !is_current || slot.has_moved() || state.runs_as_found(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }
-        let room = disk_space::available(model, pod);
+        let disk = disk_space::available(model, pod);
         let database = model.readings(pod).map(|readings| readings.db_size_bytes());
         let used = database
-            .max(room.map(|it| it.data_bytes))
+            .max(disk.map(|it| it.data_bytes))
             .unwrap_or_default();
-        let free = (place.volume_size().0 << 20).saturating_sub(used);
+        let free = (placement.volume_size().0 << 20).saturating_sub(used);
         largest = largest.min(largest_staged(
-            room.map_or(free, |it| it.free_bytes.min(free)),
+            disk.map_or(free, |it| it.free_bytes.min(free)),
             disk_space::largest_in_place(target),
         ));
     }
@@ -169,8 +170,8 @@ pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
             Some(JobState::Done) => {}
             Some(JobState::Failed(why)) => return Verdict::Fail(format!("{pod}: {why}")),
             Some(JobState::NoCapacity(_)) => {}
-            _ if jobs::silence(draft, pod, staging.since) >= ANSWERS_WITHIN => {
-                let seconds = ANSWERS_WITHIN.as_secs();
+            _ if jobs::silence(draft, pod, staging.since) >= RESPONSE_TIMEOUT => {
+                let seconds = RESPONSE_TIMEOUT.as_secs();
                 return Verdict::Fail(format!(
                     "the executor of {pod} has not answered for {seconds} s"
                 ));
@@ -192,13 +193,13 @@ fn pods(staging: &Staging) -> impl Iterator<Item = SlotName> + use<> {
 
 /// Returns the job ID of the current staging attempt. The ID changes when the scheduler restarts,
 /// because a restarted scheduler serves the snapshot with a different key.
-fn attempt(model: &Model, staging: &Staging) -> Option<String> {
+fn attempt_id(model: &Model, staging: &Staging) -> Option<String> {
     Some(format!("{}-{}", staging.token, model.session()?.since.0))
 }
 
 fn state<'m>(model: &'m Model, staging: &Staging, pod: SlotName) -> Option<&'m JobState> {
     let job = jobs::report(model, pod)?.stage.as_ref()?;
-    (Some(&job.id) == attempt(model, staging).as_ref()).then_some(&job.state)
+    (Some(&job.id) == attempt_id(model, staging).as_ref()).then_some(&job.state)
 }
 
 /// Returns the staging job for the pod's executor, or `None` if the pod has nothing to stage.
@@ -213,7 +214,7 @@ pub(super) fn job(draft: &Draft<'_>, pod: SlotName) -> Option<Stage> {
         (draft.turn.identify_initial_members)(&staging.token, &staging.initial_members)
             .ok()?;
     Some(Stage {
-        id: attempt(draft.model, staging)?,
+        id: attempt_id(draft.model, staging)?,
         url: path.clone(),
         bytes: *bytes,
         identity: Identity {

@@ -91,7 +91,8 @@ fn observe_old_member(draft: &mut Draft<'_>, pod: SlotName) {
     // scheduler misses the member. The earlier trial may have been for another target or by another
     // scheduler, or the member may have been down at the time.
     let has_to_begin_again = !replacement::has_begun(slot)
-        && (trial::is_outstanding(draft, pod) || is_only_unseen(draft, pod));
+        && (trial::is_outstanding(draft, pod)
+            || is_unreachable_only_for_scheduler(draft, pod));
     if is_cancelled || (has_to_begin_again && keep_old_member(draft, pod)) {
         apply(draft, pod, UpdateInput::Withdraw);
     } else {
@@ -187,7 +188,10 @@ pub(super) fn resume_if_agent_fits(draft: &mut Draft<'_>, pod: SlotName) {
 
 /// Whether the scheduler cannot reach a member, but no other source confirms that it is down. Such
 /// a member must not be moved, because its move would begin with removing it from the cluster.
-pub(super) fn is_only_unseen(draft: &Draft<'_>, pod: SlotName) -> bool {
+pub(super) fn is_unreachable_only_for_scheduler(
+    draft: &Draft<'_>,
+    pod: SlotName,
+) -> bool {
     let is_unseen = draft
         .status(pod)
         .gap()

@@ -179,9 +179,11 @@ fn prepare_move(
     launch_config: Box<LaunchConfig>,
 ) -> Next {
     let reason = match moving::validate(draft, pod) {
-        Ok(_) if moving::is_only_unseen(draft, pod) => WaitingReason::WaitingForOthers {
-            why: Cause::NotHealthy(pod),
-        },
+        Ok(_) if moving::is_unreachable_only_for_scheduler(draft, pod) => {
+            WaitingReason::WaitingForOthers {
+                why: Cause::NotHealthy(pod),
+            }
+        }
         Ok(_) => return Next::Move,
         Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced) => {
             WaitingReason::WaitingForOthers {

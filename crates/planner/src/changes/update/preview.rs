@@ -98,9 +98,9 @@ impl<'a> DryRun<'a> {
         let mut joining = Vec::new();
         for pod in (0..target.members).map(SlotName::of) {
             match staying_slot(original, pod).filter(|slot| slot.launch().is_some()) {
-                Some(slot) if slot.votes() => run.keep(slot),
+                Some(slot) if slot.votes() => run.keep_voter(slot),
                 Some(slot) if !has_suitable_placement(original, slot) => {
-                    run.count(pod, Method::Move);
+                    run.record_change(pod, Method::Move);
                     joining.push((pod, None));
                 }
                 Some(slot) => {
@@ -134,7 +134,7 @@ impl<'a> DryRun<'a> {
 
     /// Copies a voter's slot into the dry run, with only the fields that the plans read. A
     /// replacement in progress is left out.
-    fn keep(&mut self, slot: &Slot) {
+    fn keep_voter(&mut self, slot: &Slot) {
         self.model
             .state
             .slots_mut()
@@ -216,7 +216,7 @@ impl<'a> DryRun<'a> {
                 // After this step it would match the target.
                 slot.vacate();
             }
-            self.count(slot.pod().slot(), method);
+            self.record_change(slot.pod().slot(), method);
             self.model.state.slots_mut().insert(slot.pod(), slot);
         }
     }
@@ -252,7 +252,7 @@ impl<'a> DryRun<'a> {
         method
     }
 
-    fn count(&mut self, pod: SlotName, method: Method) {
+    fn record_change(&mut self, pod: SlotName, method: Method) {
         let unchanged = MemberChange {
             pod,
             is_replaced: false,

@@ -284,11 +284,11 @@ fn lacks_only_a_leader(draft: &Draft<'_>, index: SlotName) -> bool {
 /// size among the voters is used, as all have about the same.
 fn outgrown_quota(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let target = draft.model.target.tuning.quota_backend_bytes;
-    let present = alarms::quota(draft.slot(next))?;
+    let current_quota = alarms::quota(draft.slot(next))?;
     let size = |pod| Some(draft.model.readings(pod)?.db_size_bytes());
     let others = || quorum::voters(&draft.state).into_iter().filter_map(size);
     let size = size(next).or_else(|| others().max())?;
-    (target < present && size >= target).then(|| Cause::DatabaseExceedsNewQuota {
+    (target < current_quota && size >= target).then(|| Cause::DatabaseExceedsNewQuota {
         pod: next,
         megabytes: alarms::megabytes(size),
         quota_megabytes: alarms::megabytes(target),

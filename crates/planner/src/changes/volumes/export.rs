@@ -21,12 +21,12 @@ use crate::turn::draft::Draft;
 
 /// How long the exporter waits for executors' reports, which normally arrive within seconds of a
 /// launch. After that, it works with the copies that are known.
-const REPORTS_WITHIN: Duration = Duration::from_secs(60);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Monitors the current upload, or starts the next one if there is none.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
     if draft.state.export().is_some() {
-        return follow(draft);
+        return monitor_upload(draft);
     }
     if let Some((volume, copy)) = next_of_restore(draft).or_else(|| next_requested(draft))
     {
@@ -94,7 +94,7 @@ pub(crate) fn record_result(
     model.state.end_upload(secret, result, model.clock);
 }
 
-fn follow(draft: &mut Draft<'_>) {
+fn monitor_upload(draft: &mut Draft<'_>) {
     let Some(export) = draft.state.export() else {
         return;
     };
@@ -119,7 +119,7 @@ fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
         _ => None,
     };
     if let Some(pod) = running_pod(draft, export.volume) {
-        let is_silent = jobs::silence(draft, pod, export.upload.since) >= REPORTS_WITHIN;
+        let is_silent = jobs::silence(draft, pod, export.upload.since) >= REPORT_TIMEOUT;
         return match error {
             Some(why) => Some(format!("{pod}: {why}")),
             None => is_silent.then(|| format!("the executor of {pod} does not answer")),
@@ -190,7 +190,7 @@ fn may_save_replaced(draft: &Draft<'_>) -> bool {
                 .since()
                 .map(|since| draft.now().since(since));
             state.staging().is_none()
-                && (!state.is_restoring() || age >= Some(REPORTS_WITHIN))
+                && (!state.is_restoring() || age >= Some(REPORT_TIMEOUT))
         }
         MembersPhase::Forming => saving::waits_for_space(state),
         MembersPhase::Absent | MembersPhase::Stopping => false,
@@ -248,8 +248,10 @@ fn next_of_cluster(
         sources.retain(is_intact);
     }
     // Rotate through the copies after each failure, since the copy itself may have been the cause.
-    if let Some(turn) = (replaced.failures.in_a_row as usize).checked_rem(sources.len()) {
-        let (volume, copy) = sources[turn];
+    if let Some(position) =
+        (replaced.failures.in_a_row as usize).checked_rem(sources.len())
+    {
+        let (volume, copy) = sources[position];
         return Some((volume.id().clone(), copy.found?));
     }
 
@@ -286,5 +288,5 @@ fn may_get_more_reports(draft: &Draft<'_>) -> bool {
         joined.map(|launch| launch.issued).max(),
     ];
     let since = since.into_iter().flatten().max();
-    since.is_none_or(|since| draft.now().since(since) < REPORTS_WITHIN)
+    since.is_none_or(|since| draft.now().since(since) < REPORT_TIMEOUT)
 }

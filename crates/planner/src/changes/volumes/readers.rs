@@ -77,7 +77,10 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             continue;
         }
         let offers = draft.untaken_offers();
-        if let Some(offer) = offers.iter().find(|offer| has_all(offer, placement)) {
+        if let Some(offer) = offers
+            .iter()
+            .find(|offer| offers_reservation(offer, placement))
+        {
             let order = launch_order(draft, pod, placement);
             draft.accept(pod, offer, vec![Operation::Launch(Box::new(order))]);
         }
@@ -105,7 +108,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     }
 }
 
-fn has_all(offer: &Offer, placement: &Placement) -> bool {
+fn offers_reservation(offer: &Offer, placement: &Placement) -> bool {
     let reserved = offer.reserved.get(&placement.reservation_id);
     offer.agent_id == placement.agent_id
         && placement.is_in(offer)

@@ -16,7 +16,7 @@ use crate::waiting::{
 pub(crate) fn awaiting_operator(model: &Model) -> impl Iterator<Item = RetainedVolume> {
     let kept = model.state.kept_for_operator();
     kept.map(|volume| {
-        unfinished_save(model, volume).unwrap_or_else(|| at_rest(model, volume))
+        unfinished_save(model, volume).unwrap_or_else(|| describe_idle(model, volume))
     })
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn save_result(model: &Model, volume: &Volume) -> Option<SaveResult> 
     }
 }
 
-fn at_rest(model: &Model, volume: &Volume) -> RetainedVolume {
+fn describe_idle(model: &Model, volume: &Volume) -> RetainedVolume {
     let pod = volume.pod().slot();
     let (state, save) = if volume.is_unwritable() {
         (RetainedState::Unwritable, None)

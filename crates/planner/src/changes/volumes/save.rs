@@ -115,7 +115,7 @@ pub(crate) fn state(model: &Model, volume: &Volume) -> VolumeState {
         Listing::Failed(cause) => VolumeState::Failed(cause.clone()),
         Listing::Known | Listing::Unread => {
             let is_due = volume.is_given_up()
-                || volume.is_unowned() && have_voters_its_writes(model, volume);
+                || volume.is_unowned() && voters_have_its_writes(model, volume);
             if is_due && !has_unsaved_data(model, volume) {
                 VolumeState::Released
             } else {
@@ -184,7 +184,7 @@ fn custody_hold(model: &Model, copy: &DataCopy) -> Option<Hold> {
     release_guard::check_custody(copy, &model.inventory.known_backups, &voters).err()
 }
 
-fn have_voters_its_writes(model: &Model, volume: &Volume) -> bool {
+fn voters_have_its_writes(model: &Model, volume: &Volume) -> bool {
     let clusters = volume.former_members().map(|member| member.cluster_id);
     Voters::of(&model.state, quorum::is_confirmed(model))
         .cover(clusters)
@@ -193,7 +193,7 @@ fn have_voters_its_writes(model: &Model, volume: &Volume) -> bool {
 
 /// Whether a former voter's volume may have an acknowledged write that the voters lack.
 pub(crate) fn may_have_only_copy(model: &Model, volume: &Volume) -> bool {
-    has_unsaved_data(model, volume) || !have_voters_its_writes(model, volume)
+    has_unsaved_data(model, volume) || !voters_have_its_writes(model, volume)
 }
 
 /// Requests that the pod's retained volumes be saved as backups, and returns their hosts.

@@ -82,7 +82,7 @@ fn waits(stage: Stage, plan: PlanName, reason: Option<String>) -> Evaluation {
     })
 }
 
-fn follows(plan: PlanName) -> Evaluation {
+fn waits_for_plan(plan: PlanName) -> Evaluation {
     waits(Stage::Working, plan, None)
 }
 
@@ -98,7 +98,7 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
         Goal::StartCluster if model.state.cluster().shutdown().is_none() => {
             Break(Succeeded)
         }
-        Goal::StartCluster => follows(PlanName::Recovery),
+        Goal::StartCluster => waits_for_plan(PlanName::Recovery),
         Goal::Update(_) if model.state.is_stopped() => waits(
             Stage::AwaitingQuorum,
             PlanName::Update,
@@ -126,14 +126,14 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
             })
         }
         Goal::Stop(PlanName::Restore) => of_rollback(model),
-        Goal::Stop(_) => once_members_serve(model),
+        Goal::Stop(_) => succeed_once_members_serve(model),
         Goal::GoneHost(host, pods, reservations) => {
             of_gone_host(model, host, pods, reservations)
         }
         Goal::SaveVolumes(pod) => of_retained_volumes(model, *pod),
         Goal::Uninstall => match model.state.uninstall() {
             Some(uninstall) if uninstall.complete => Break(Succeeded),
-            _ => follows(PlanName::Deploy),
+            _ => waits_for_plan(PlanName::Deploy),
         },
         Goal::Job | Goal::PrefixRestore { .. } => Continue(WORKING),
     }
@@ -188,7 +188,7 @@ fn of_gone_host(
     if wanted.all(|pod| progress::is_at_rest(model, *pod) && !still_there.contains(pod)) {
         Break(Succeeded)
     } else {
-        follows(PlanName::Recovery)
+        waits_for_plan(PlanName::Recovery)
     }
 }
 
@@ -201,7 +201,7 @@ fn of_pod(
     let Some(slot) = model.state.slots().get(pod) else {
         // A pod of the target can lack a slot temporarily, because a restore recreates the slots.
         return if model.target.wants(pod.current()) && !pod.is_leaving() {
-            follows(PlanName::Recovery)
+            waits_for_plan(PlanName::Recovery)
         } else {
             Break(Failed(format!("{pod} has left the service")))
         };
@@ -248,7 +248,7 @@ fn of_pod(
             }
             let is_replaced =
                 is_at_rest && serves && slot.membership().member_id() != *old_member;
-            if is_replaced && let Some(cause) = other_host(slot, host.as_ref()) {
+            if is_replaced && let Some(cause) = wrong_host_error(slot, host.as_ref()) {
                 return Break(Failed(cause));
             }
             is_replaced
@@ -269,8 +269,8 @@ fn of_pod(
     };
     match (is_reached, slot.is_deployed()) {
         (true, _) => Break(Succeeded),
-        (false, true) => follows(PlanName::Recovery),
-        (false, false) => follows(PlanName::Deploy),
+        (false, true) => waits_for_plan(PlanName::Recovery),
+        (false, false) => waits_for_plan(PlanName::Deploy),
     }
 }
 
@@ -342,7 +342,7 @@ fn failed_replacement(
 /// Returns a failure message if the new member is not on the host that the operator chose. The
 /// scheduler uses another agent if the chosen agent loses its capacity after the old member has
 /// left.
-fn other_host(slot: &Slot, chosen: Option<&Hostname>) -> Option<String> {
+fn wrong_host_error(slot: &Slot, chosen: Option<&Hostname>) -> Option<String> {
     let (pod, chosen, actual) = (slot.name(), chosen?, slot.hostname()?);
     (actual != *chosen).then(|| {
         format!("{pod} has a new member on {actual}, and not on {chosen}. `events --pod {pod}` says why")
@@ -406,25 +406,25 @@ fn fail_if_left_undone(
 
 /// Returns the progress of a plan that has work left. The stage is `AwaitingClients` if the plan is
 /// paused until the clients are ready.
-fn at_work(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
+fn progress_of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     match changes::of(plan).awaits(model, &model.state) {
         Some(
             pause @ (WaitingReason::ClientsSwitch { .. } | WaitingReason::ClientsRenew),
         ) => waits(Stage::AwaitingClients, plan, Some(pause.to_string())),
-        _ => follows(plan),
+        _ => waits_for_plan(plan),
     }
 }
 
 fn of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
     if has_work(model, plan)? {
-        return at_work(model, plan);
+        return progress_of_plan(model, plan);
     }
     // A rolling restart skips a member that is about to leave. Wait until it has left, because it
     // would stay without a restart if its removal were cancelled.
     if plan == PlanName::RollingRestart
         && let Some(departure) = plan_of_departure(model)
     {
-        return follows(departure);
+        return waits_for_plan(departure);
     }
     fail_if_left_undone(model, plan)?;
     Break(Succeeded)
@@ -472,7 +472,7 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
             waits(Stage::Preparing, PlanName::Restore, None)
         }
         _ if has_work || restore.awaits_check() || !model.state.cluster().is_formed() => {
-            follows(PlanName::Restore)
+            waits_for_plan(PlanName::Restore)
         }
         _ => Break(Succeeded),
     }
@@ -486,9 +486,11 @@ fn of_rollback(model: &Assessment<'_>) -> Evaluation {
         .restore()
         .is_some_and(|restore| restore.has_failed());
     match progress::work(model, PlanName::Restore) {
-        Work::Done | Work::Failed(_) if cluster.is_formed() => once_members_serve(model),
+        Work::Done | Work::Failed(_) if cluster.is_formed() => {
+            succeed_once_members_serve(model)
+        }
         Work::Failed(errors) if has_failed => Break(PlanFailed(errors.join("; "))),
-        _ => follows(PlanName::Restore),
+        _ => waits_for_plan(PlanName::Restore),
     }
 }
 
@@ -497,14 +499,14 @@ fn of_rollback(model: &Assessment<'_>) -> Evaluation {
 fn of_update(model: &Assessment<'_>) -> Evaluation {
     for plan in [PlanName::Update, PlanName::SwitchTls] {
         if has_work(model, plan)? {
-            return at_work(model, plan);
+            return progress_of_plan(model, plan);
         }
     }
     if let Some(departure) = plan_of_departure(model) {
-        return follows(departure);
+        return waits_for_plan(departure);
     }
     fail_if_left_undone(model, PlanName::Update)?;
-    once_members_serve(model)
+    succeed_once_members_serve(model)
 }
 
 /// Returns the plan that still has to remove a member, or `None` if no member is leaving.
@@ -520,7 +522,7 @@ fn plan_of_departure(model: &Assessment<'_>) -> Option<PlanName> {
 
 /// Succeeds once the cluster has formed and its voters serve. Members that are paused or have a
 /// fault, such as a host that is off, are not waited for, because they may never serve.
-fn once_members_serve(model: &Assessment<'_>) -> Evaluation {
+fn succeed_once_members_serve(model: &Assessment<'_>) -> Evaluation {
     let slots = model.state.slots();
     let cluster = model.state.cluster();
     let all_are_paused = slots.values().all(|slot| slot.paused().is_some());

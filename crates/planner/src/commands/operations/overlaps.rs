@@ -123,7 +123,7 @@ pub fn overlaps<'s>(
         return Vec::new();
     }
     let goal = goal_of(command, state, state);
-    let after = Afterwards::of(state, target, command);
+    let after = StateAfterCommand::of(state, target, command);
     let overlap = |running: &'s Operation| {
         let relation = match interruption(state, running, command, &goal, "", running.id)
         {
@@ -163,13 +163,13 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
 }
 
 /// The state of the service as it would be once the new command is accepted.
-struct Afterwards {
+struct StateAfterCommand {
     model: Model,
     /// Whether the running or newly requested defragmentation covers only one member.
     defragments_one: bool,
 }
 
-impl Afterwards {
+impl StateAfterCommand {
     fn of(state: &PersistedState, target: &Target, command: &Command) -> Self {
         let (id, target) = match command {
             Command::ChangeTarget { id, target, .. } => (id, &**target),
@@ -182,7 +182,7 @@ impl Afterwards {
                 .open()
                 .is_some_and(|round| round.steps.len() == 1),
         };
-        Afterwards {
+        StateAfterCommand {
             model: Model::new(id.clone(), target.clone(), state.clone()),
             defragments_one,
         }

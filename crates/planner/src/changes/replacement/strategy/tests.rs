@@ -27,7 +27,7 @@ fn vary<T: Copy, V: Copy>(items: &mut Vec<T>, values: &[V], set: fn(&mut T, V)) 
 
 /// Returns the facts for a `pod replace` without flags, of a serving voter, when there is no spare
 /// agent.
-fn plain(voters: usize) -> Facts {
+fn default_facts(voters: usize) -> Facts {
     Facts {
         request: Request {
             how: ReplaceOptions::default(),
@@ -59,7 +59,7 @@ fn all_facts() -> Vec<Facts> {
         OwnAgent::Refused,
     ];
 
-    let mut all = vec![plain(1), plain(3), plain(5)];
+    let mut all = vec![default_facts(1), default_facts(3), default_facts(5)];
     vary(&mut all, &[Any, InPlace, Elsewhere], |facts, value| {
         facts.request.how.place = value
     });
@@ -296,7 +296,7 @@ fn each_choice_has_an_example() {
         ),
     ];
     for (change, expected) in examples {
-        let mut facts = plain(3);
+        let mut facts = default_facts(3);
         change(&mut facts);
         assert_eq!(choose(facts), expected, "{facts:#?}");
     }
