@@ -22,8 +22,8 @@ use crate::{Database, KeysError, Scratch};
 
 /// How many bytes are read at a time. This is a multiple of every page size, so a snapshot's
 /// trailing checksum is never split across two reads.
-const PIECE: usize = 256 << 10;
-const SMALLEST_PAGE: usize = 512;
+const READ_CHUNK_BYTES: usize = 256 << 10;
+const MIN_PAGE_SIZE: usize = 512;
 
 /// The hasher with which values are compared. Its key is random, so no client can craft two values
 /// that collide.
@@ -94,8 +94,8 @@ pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
     let (main, rest) = name.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
     // A user name can have the same length and layout, but begins with a letter.
-    let is_one = main[0] < b' ' && matches!(mark, b"" | b"t");
-    is_one.then(|| {
+    let is_revision = main[0] < b' ' && matches!(mark, b"" | b"t");
+    is_revision.then(|| {
         (
             i64::from_be_bytes(*main),
             i64::from_be_bytes(*sub),
@@ -105,7 +105,7 @@ pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
 }
 
 /// The records collected from all pages, including free pages.
-struct Notes<'a> {
+struct PageRecords<'a> {
     wanted: &'a Wanted,
     revisions: Sorter,
     values: Tape,
@@ -113,7 +113,7 @@ struct Notes<'a> {
     others: Tape,
 }
 
-impl Notes<'_> {
+impl PageRecords<'_> {
     fn note(&mut self, pair: &Pair<'_>) -> io::Result<()> {
         let (page, inside) = (pair.page as i64, pair.inside as i64);
         // `etcdutl snapshot restore --bump-revision` stores the new revision with an empty record.
@@ -122,11 +122,12 @@ impl Notes<'_> {
         }
         let read = revision(pair.key).and_then(|(main, sub, deletes)| {
             let stored = StoredKey::decode(pair.value).ok()?;
-            let fits = match deletes {
+            let is_consistent = match deletes {
                 true => stored.version == 0,
                 false => stored.version > 0 && stored.mod_revision == main,
             };
-            (fits && main > 0 && !stored.key.is_empty()).then_some((main, sub, stored))
+            (is_consistent && main > 0 && !stored.key.is_empty())
+                .then_some((main, sub, stored))
         });
         let Some((main, sub, stored)) = read else {
             let numbers = [page, inside, 0, pair.key.len() as i64];
@@ -173,25 +174,25 @@ impl Database {
         wanted: &Wanted,
         scratch: &Scratch,
     ) -> Result<Self, KeysError> {
-        let mut notes = Notes {
+        let mut notes = PageRecords {
             wanted,
             revisions: Sorter::new(scratch),
             values: Tape::new(scratch),
             others: Tape::new(scratch),
         };
         let (mut pages, mut sum, mut length) = (Pages::default(), Sha256::new(), 0);
-        let mut piece = Vec::with_capacity(PIECE);
+        let mut piece = Vec::with_capacity(READ_CHUNK_BYTES);
         let checksum = loop {
             piece.clear();
-            let read = data.take(PIECE as u64).read_to_end(&mut piece);
+            let read = data.take(READ_CHUNK_BYTES as u64).read_to_end(&mut piece);
             read.map_err(|why| KeysError::BrokenOff(length + piece.len() as u64, why))?;
-            let (whole, rest) = piece.split_at(piece.len() - piece.len() % SMALLEST_PAGE);
+            let (whole, rest) = piece.split_at(piece.len() - piece.len() % MIN_PAGE_SIZE);
             length += whole.len() as u64;
             if !wanted.is_checked {
                 sum.update(whole);
             }
             pages.visit(whole, Some(&mut |pair| notes.note(pair)))?;
-            if piece.len() < PIECE || pages.is_other {
+            if piece.len() < READ_CHUNK_BYTES || pages.is_other {
                 break rest;
             }
         };
@@ -208,7 +209,7 @@ impl Database {
             revisions: notes.revisions,
             values: wanted.values.then_some(notes.values),
         };
-        database.take_in(&notes.others)?;
+        database.load_live_records(&notes.others)?;
         match wanted.is_checked || checksum.is_empty() || *checksum == sum.finalize()[..]
         {
             true => Ok(database),
@@ -218,7 +219,7 @@ impl Database {
 
     /// Loads the revision, leases and auth data from the collected records, ignoring records from
     /// free pages.
-    fn take_in(&mut self, others: &Tape) -> Result<(), KeysError> {
+    fn load_live_records(&mut self, others: &Tape) -> Result<(), KeysError> {
         let mut records = others.records(0..others.length());
         while let Some(([page, inside, newest, split], pair)) = records.next()? {
             let (key, value) = pair.split_at(split as usize);

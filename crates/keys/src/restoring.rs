@@ -19,7 +19,7 @@ use crate::{Database, Key, Version, Wanted, text};
 
 /// The maximum number of writes in one transaction. etcd accepts at least 128, and small
 /// transactions do not hold up other clients.
-const WRITES_AT_ONCE: usize = 100;
+const MAX_WRITES_PER_TXN: usize = 100;
 /// The maximum size of one transaction, unless a single key is larger.
 pub const BYTES_AT_ONCE: u64 = 256 << 10;
 /// The size limit for one list of key names in a tally. The lists of all reasons together must fit
@@ -103,7 +103,7 @@ impl Tally {
             .sum()
     }
 
-    fn name(&mut self, key: &[u8], why: KeyRemark) {
+    fn add_remark(&mut self, key: &[u8], why: KeyRemark) {
         use KeyRemark::{Changed, Compacted, LeaseDropped, LeaseEnded, TooLarge};
         let (lists, limit) = match why {
             Changed | LeaseEnded | LeaseDropped | Compacted | TooLarge => {
@@ -140,14 +140,14 @@ impl Tally {
             _ => (&mut self.overwritten, KeyRemark::Overwritten),
         };
         *count += 1;
-        self.name(key, remark);
+        self.add_remark(key, remark);
         if change.takes_from_lease() {
-            self.name(key, KeyRemark::TakenFromLease);
+            self.add_remark(key, KeyRemark::TakenFromLease);
         }
         if change.drops_lease {
-            self.name(key, KeyRemark::LeaseDropped);
+            self.add_remark(key, KeyRemark::LeaseDropped);
         } else if change.to.is_some_and(|it| it.lease != 0) {
-            self.name(key, KeyRemark::Leased);
+            self.add_remark(key, KeyRemark::Leased);
         }
     }
 }
@@ -183,7 +183,7 @@ impl Deletions {
 
 /// One key, with its state in both the backup and the cluster.
 #[derive(Clone, Copy)]
-struct Compared<'a> {
+struct ComparedKey<'a> {
     name: &'a [u8],
     /// How many keys of the backup sort before this key.
     position: u64,
@@ -221,7 +221,7 @@ impl Restore<'_> {
     /// Visits the keys of both databases in order. A recorded deletion counts as a change after the preview.
     fn each_key(
         &self,
-        visit: &mut dyn FnMut(Compared<'_>) -> io::Result<()>,
+        visit: &mut dyn FnMut(ComparedKey<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut next_position = 0;
         let preview = self.order.revision;
@@ -240,7 +240,7 @@ impl Restore<'_> {
                         key.changed = recorded.revision;
                     }
                 }
-                visit(Compared {
+                visit(ComparedKey {
                     name,
                     position,
                     saved,
@@ -282,8 +282,12 @@ impl Restore<'_> {
 
     /// Returns the change that has to be written for a key. If the key needs no write or is
     /// skipped, counts it in `tally` and returns `None`.
-    fn judge(&self, compared: Compared<'_>, tally: &mut Tally) -> Option<Change> {
-        let Compared {
+    fn required_change(
+        &self,
+        compared: ComparedKey<'_>,
+        tally: &mut Tally,
+    ) -> Option<Change> {
+        let ComparedKey {
             name, saved, key, ..
         } = compared;
         let order = self.order;
@@ -291,24 +295,24 @@ impl Restore<'_> {
             tally.kept += u64::from(key.now.is_some());
             return None;
         }
-        let has_ended = saved
+        let has_lease_expired = saved
             .is_some_and(|it| it.lease != 0 && self.cluster.lease(it.lease).is_none());
-        let is_right = |it: Option<Version>| match (saved, it) {
+        let matches_backup = |it: Option<Version>| match (saved, it) {
             // If the backup's lease has expired, only the value is compared: the key's owner may
             // have attached a new lease, which must stay.
             (Some(saved), Some(it)) => {
-                saved.has_value_of(&it) && (has_ended || saved.lease == it.lease)
+                saved.has_value_of(&it) && (has_lease_expired || saved.lease == it.lease)
             }
             (saved, it) => saved == it,
         };
         let mut change = Change {
             from: key.then,
             to: saved,
-            drops_lease: has_ended,
+            drops_lease: has_lease_expired,
         };
-        if is_right(key.now) && is_right(key.then) {
+        if matches_backup(key.now) && matches_backup(key.then) {
             tally.same += u64::from(saved.is_some());
-        } else if is_right(key.now) {
+        } else if matches_backup(key.now) {
             // An earlier pass has already written this key.
             change.drops_lease &= key.now.is_some_and(|it| it.lease == 0);
             // A compaction removes the overwritten version, but `create_revision` still shows that
@@ -317,19 +321,19 @@ impl Restore<'_> {
             change.from = key.then.or(existing.map(|it| Version { lease: 0, ..it }));
             tally.count(name, &change);
         } else if key.changed > order.revision {
-            tally.name(name, KeyRemark::Changed);
+            tally.add_remark(name, KeyRemark::Changed);
         } else if change.takes_from_lease() && !order.overwrite_leased {
-            tally.name(name, KeyRemark::HeldByOtherLease);
+            tally.add_remark(name, KeyRemark::HeldByOtherLease);
         } else if order.only_missing && key.now.is_some() {
-            tally.name(name, KeyRemark::Exists);
-        } else if has_ended && !order.drop_ended_leases {
-            tally.name(name, KeyRemark::LeaseEnded);
+            tally.add_remark(name, KeyRemark::Exists);
+        } else if has_lease_expired && !order.drop_ended_leases {
+            tally.add_remark(name, KeyRemark::LeaseEnded);
         } else if !order.with_leased && saved.is_some_and(|it| it.lease != 0) {
             // The key may be a lock that its owner has released. If it were restored, the owner
             // would keep the lease alive and never release the lock again.
-            tally.name(name, KeyRemark::LeaseSkipped);
+            tally.add_remark(name, KeyRemark::LeaseSkipped);
         } else if key.now.is_none() && self.has_hidden_deletions() {
-            tally.name(name, KeyRemark::Compacted);
+            tally.add_remark(name, KeyRemark::Compacted);
         } else {
             return Some(change);
         }
@@ -366,7 +370,7 @@ impl Restore<'_> {
     pub fn preview(&self) -> io::Result<(Tally, u64)> {
         let (mut tally, mut growth) = (self.initial_tally(), Growth::default());
         self.each_key(&mut |compared| {
-            if let Some(change) = self.judge(compared, &mut tally) {
+            if let Some(change) = self.required_change(compared, &mut tally) {
                 tally.count(compared.name, &change);
                 growth.append(change.bytes());
             }
@@ -388,11 +392,11 @@ impl Restore<'_> {
     ) -> io::Result<Tally> {
         let (mut tally, mut batch, mut bytes) = (self.initial_tally(), Vec::new(), 0);
         self.each_key(&mut |compared| {
-            let Some(change) = self.judge(compared, &mut tally) else {
+            let Some(change) = self.required_change(compared, &mut tally) else {
                 return Ok(());
             };
             bytes += change.bytes();
-            if batch.len() == WRITES_AT_ONCE || bytes > BYTES_AT_ONCE {
+            if batch.len() == MAX_WRITES_PER_TXN || bytes > BYTES_AT_ONCE {
                 self.write(&mut std::mem::take(&mut batch), transact, &mut tally)?;
                 progress(&tally);
                 bytes = change.bytes();
@@ -440,7 +444,7 @@ impl Restore<'_> {
                 change.drops_lease = true;
                 self.write(batch, transact, tally)?;
             }
-            (Err(why), [(key, _)]) => tally.name(key, why),
+            (Err(why), [(key, _)]) => tally.add_remark(key, why),
             (Err(_), all) => {
                 let (first, second) = all.split_at_mut(all.len() / 2);
                 self.write(first, transact, tally)?;

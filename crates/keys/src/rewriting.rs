@@ -16,7 +16,7 @@ use crate::sorting::Sorter;
 /// The TTL given to a lease whose real TTL is unknown, because the lease expired or its cluster was
 /// lost before the TTL was queried.
 pub const UNKNOWN_TTL_SECONDS: i64 = 60;
-const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
+const COMPACTION_META_KEYS: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"];
 
 /// Whether a rewritten database keeps leases and the keys attached to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Leases {
 
 /// Returns the compaction revision stored in the `meta` bucket, or 0 if there is none.
 pub(crate) fn compacted_revision(meta: &BTreeMap<Vec<u8>, Vec<u8>>) -> i64 {
-    let marks = COMPACTED.map(|key| Some(revision(meta.get(key)?)?.0));
+    let marks = COMPACTION_META_KEYS.map(|key| Some(revision(meta.get(key)?)?.0));
     marks.into_iter().max().flatten().unwrap_or_default()
 }
 
@@ -95,7 +95,7 @@ pub fn rewrite(
     let meta = buckets.get(&b"meta"[..]).ok_or_else(damaged)?;
     let mut meta = BTreeMap::from_iter(reader.collect(meta)?);
     let compacted = compacted_revision(&meta);
-    let mut current = Current::default();
+    let mut current = CopiedKeys::default();
     let mut keys_with_unknown_ttl = 0;
     // Buckets are visited in name order, so `key` is done before `lease` and `meta`, which depend
     // on its result.
@@ -127,7 +127,7 @@ pub fn rewrite(
             }
             (b"meta", _) if current.revision > 0 => {
                 let mark = record_key(current.revision.max(compacted), 0, false);
-                meta.extend(COMPACTED.map(|key| (key.to_vec(), mark.clone())));
+                meta.extend(COMPACTION_META_KEYS.map(|key| (key.to_vec(), mark.clone())));
                 meta.iter()
                     .try_for_each(|(key, value)| writer.put(key, value))?;
             }
@@ -216,7 +216,7 @@ fn with_leases(
 
 /// A summary of the key records that were copied.
 #[derive(Default)]
-struct Current {
+struct CopiedKeys {
     revision: i64,
     /// The number of attached keys, by lease ID.
     leases: BTreeMap<i64, u64>,
@@ -228,7 +228,7 @@ fn copy_current(
     leases: Leases,
     scratch: &Scratch,
     writer: &mut Writer,
-) -> io::Result<Current> {
+) -> io::Result<CopiedKeys> {
     let (mut sorter, mut count) = (Sorter::new(scratch), 0);
     records(&mut |_, value| {
         let stored = StoredKey::decode(value)?;
@@ -240,7 +240,7 @@ fn copy_current(
     })?;
     sorter.end_run()?;
     let (mut rows, mut is_current) = (sorter.sorted()?, vec![false; count as usize]);
-    let mut current = Current::default();
+    let mut current = CopiedKeys::default();
     while let Some(key) = rows.key().map(<[u8]>::to_vec) {
         while let Some((_, [position, stays, lease, ..])) = rows.next_of(&key)? {
             if stays == 1 && rows.key() != Some(&key) {

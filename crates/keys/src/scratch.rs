@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use crate::positioned::FileExt;
 
-const WRITTEN_AT_ONCE: usize = 256 << 10;
+const SPILL_THRESHOLD_BYTES: usize = 256 << 10;
 
 /// Where temporary files are created, and how much disk space they must leave free.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ impl Tape {
 
     pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.rest.extend_from_slice(bytes);
-        if self.rest.len() < WRITTEN_AT_ONCE {
+        if self.rest.len() < SPILL_THRESHOLD_BYTES {
             return Ok(());
         }
         self.write_out().map_err(|why| {
@@ -94,8 +94,8 @@ impl Tape {
         self.append(bytes)
     }
 
-    pub(crate) fn part(&self, range: Range<u64>) -> Part<'_> {
-        Part { tape: self, range }
+    pub(crate) fn part(&self, range: Range<u64>) -> RangeReader<'_> {
+        RangeReader { tape: self, range }
     }
 
     pub(crate) fn records(&self, range: Range<u64>) -> Records<'_> {
@@ -104,12 +104,12 @@ impl Tape {
 }
 
 /// A reader for a byte range of a [`Tape`].
-pub(crate) struct Part<'a> {
+pub(crate) struct RangeReader<'a> {
     tape: &'a Tape,
     range: Range<u64>,
 }
 
-impl Read for Part<'_> {
+impl Read for RangeReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let (tape, at) = (self.tape, self.range.start);
         let length = (self.range.end - at).min(into.len() as u64) as usize;
@@ -124,7 +124,7 @@ impl Read for Part<'_> {
 }
 
 /// Reads what [`Tape::record`] wrote.
-pub(crate) struct Records<'a>(BufReader<Part<'a>>);
+pub(crate) struct Records<'a>(BufReader<RangeReader<'a>>);
 
 impl Records<'_> {
     pub(crate) fn next<const N: usize>(

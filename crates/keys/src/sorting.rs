@@ -60,7 +60,7 @@ impl Sorter {
         let runs = self.runs.iter().map(|run| self.tape.records(run.clone()));
         let mut sorted = Sorted {
             runs: runs.collect(),
-            firsts: BinaryHeap::new(),
+            heads: BinaryHeap::new(),
         };
         (0..self.runs.len()).try_for_each(|run| sorted.refill(run))?;
         Ok(sorted)
@@ -69,26 +69,26 @@ impl Sorter {
 
 pub(crate) struct Sorted<'a> {
     runs: Vec<Records<'a>>,
-    firsts: BinaryHeap<Reverse<(Row, usize)>>,
+    heads: BinaryHeap<Reverse<(Row, usize)>>,
 }
 
 impl Sorted<'_> {
     fn refill(&mut self, run: usize) -> io::Result<()> {
         if let Some((numbers, key)) = self.runs[run].next()? {
-            self.firsts.push(Reverse(((key, numbers), run)));
+            self.heads.push(Reverse(((key, numbers), run)));
         }
         Ok(())
     }
 
     /// The key of the next row.
     pub(crate) fn key(&self) -> Option<&[u8]> {
-        self.firsts.peek().map(|Reverse(((key, _), _))| &key[..])
+        self.heads.peek().map(|Reverse(((key, _), _))| &key[..])
     }
 
     /// Takes the next row if it has this key, and otherwise returns `None`.
     pub(crate) fn next_of(&mut self, key: &[u8]) -> io::Result<Option<Row>> {
         if self.key() == Some(key)
-            && let Some(Reverse((row, run))) = self.firsts.pop()
+            && let Some(Reverse((row, run))) = self.heads.pop()
         {
             self.refill(run)?;
             return Ok(Some(row));

@@ -52,13 +52,13 @@ fn read_with(
 fn names(file: &[u8]) -> Result<String, String> {
     let database = read_with(file, "", 0).map_err(|why| why.to_string())?;
     let mut names = Vec::new();
-    let mut tell = |line| {
+    let mut on_line = |line| {
         if let KeyLine::Key(it) = line {
             names.push(it.key);
         }
         Ok(())
     };
-    looks::keys(&database, u64::MAX, &mut tell).unwrap();
+    looks::keys(&database, u64::MAX, &mut on_line).unwrap();
     Ok(names.join(" "))
 }
 
@@ -158,7 +158,7 @@ fn many_runs_are_merged_and_small_prefixes_summed_up() {
     let others = usage.others.unwrap();
     assert_eq!(
         (usage.prefixes.len(), others.keys, usage.total.keys),
-        (usage::NAMED, 50, 100)
+        (usage::MAX_LISTED_PREFIXES, 50, 100)
     );
     assert!((0.49..=0.5).contains(&others.share), "{others:?}");
 }

@@ -9,7 +9,7 @@ use crate::{Database, text};
 /// The default number of key segments that make up a prefix.
 pub const DEPTH: u8 = 2;
 /// How many of the largest prefixes are listed individually.
-pub(crate) const NAMED: usize = 50;
+pub(crate) const MAX_LISTED_PREFIXES: usize = 50;
 
 /// The characters that can separate the segments of a key. The first one in this list that the key
 /// contains is used.
@@ -58,14 +58,14 @@ impl Usage {
             sum.prefix = text::written(&prefix);
         }
         let order = (Reverse(sum.all_bytes()), &sum.prefix);
-        let place = self
+        let index = self
             .prefixes
             .partition_point(|it| (Reverse(it.all_bytes()), &it.prefix) < order);
-        self.prefixes.insert(place, sum);
-        if self.prefixes.len() > NAMED {
+        self.prefixes.insert(index, sum);
+        if self.prefixes.len() > MAX_LISTED_PREFIXES {
             self.others
                 .get_or_insert_default()
-                .add(&self.prefixes.remove(NAMED));
+                .add(&self.prefixes.remove(MAX_LISTED_PREFIXES));
         }
     }
 }
@@ -89,7 +89,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         open.extract_if(.., |(it, _)| !name.starts_with(it))
             .for_each(|it| usage.rank(it));
         let own = prefix_of(name, prefix.len(), depth);
-        let takes = PrefixUsage {
+        let key_usage = PrefixUsage {
             keys: key.now.is_some().into(),
             bytes: key.now.map_or(0, |it| it.stored_bytes),
             old_bytes: key.old_bytes,
@@ -97,7 +97,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         };
         match open.iter_mut().find(|(it, _)| it == own) {
             Some((_, sum)) => {
-                sum.add(&takes);
+                sum.add(&key_usage);
                 sum.prefix.clear();
             }
             // A group is named after its only key until a second key is added.
@@ -105,7 +105,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
                 own.to_vec(),
                 PrefixUsage {
                     prefix: text::written(name),
-                    ..takes
+                    ..key_usage
                 },
             )),
         }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::text;
 
-const NAMED: usize = 5;
+const MAX_LISTED_DIFFERENCES: usize = 5;
 
 /// A member's state once it has applied every acknowledged write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl MemberReading {
         });
         found.extend(
             differing
-                .take(NAMED)
+                .take(MAX_LISTED_DIFFERENCES)
                 .map(|name| text::written(name.as_bytes())),
         );
         found

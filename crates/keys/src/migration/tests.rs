@@ -140,8 +140,8 @@ fn the_result_is_equal_exactly_if_nothing_differs() {
         let mut all = vec![Data::random(&mut rng); COPY + 1];
         let revision = all[0].reading().revision;
         // Member 0 is the reference member, from which the snapshot was taken.
-        for place in (1..=COPY).filter(|_| rng.u8(..4) == 0).collect::<Vec<_>>() {
-            kinds.insert(all[place].change(&mut rng, place == COPY));
+        for index in (1..=COPY).filter(|_| rng.u8(..4) == 0).collect::<Vec<_>>() {
+            kinds.insert(all[index].change(&mut rng, index == COPY));
         }
         let (source, reference) = (all[0].database(), all[0].reading());
         let mut members = MemberReport::default();

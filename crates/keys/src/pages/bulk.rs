@@ -11,7 +11,7 @@ use super::{
 use crate::positioned::FileExt;
 
 /// The page size of new files.
-const PAGE: usize = 4096;
+const DEFAULT_PAGE_SIZE: usize = 4096;
 const META_KIND: u16 = 4;
 const BBOLT_VERSION: u32 = 2;
 /// The meta page's value for "no freelist is stored". bbolt then finds the free pages by scanning,
@@ -197,7 +197,7 @@ enum Kind {
     Root,
 }
 
-fn encoded(number: u64, kind: Kind, entries: &[Entry], page_size: usize) -> Vec<u8> {
+fn encode_page(number: u64, kind: Kind, entries: &[Entry], page_size: usize) -> Vec<u8> {
     let mut page = vec![0; HEADER + ELEMENT * entries.len()];
     for (at, (key, value)) in (HEADER..).step_by(ELEMENT).zip(entries) {
         let [offset, key_length, value_length] =
@@ -245,7 +245,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn new(file: File) -> io::Result<Self> {
-        Self::with_page_size(file, PAGE)
+        Self::with_page_size(file, DEFAULT_PAGE_SIZE)
     }
 
     pub(crate) fn with_page_size(file: File, page_size: usize) -> io::Result<Self> {
@@ -315,7 +315,7 @@ impl Writer {
 
     fn write(&mut self, kind: Kind, entries: &[Entry]) -> io::Result<u64> {
         let number = self.pages;
-        let mut page = encoded(number, kind, entries, self.page_size);
+        let mut page = encode_page(number, kind, entries, self.page_size);
         page.resize(page.len().next_multiple_of(self.page_size), 0);
         self.pages += (page.len() / self.page_size) as u64;
         self.file.write_all(&page).map(|()| number)
@@ -326,7 +326,7 @@ impl Writer {
         let mut header = vec![0; BUCKET];
         if self.levels.len() == 1 && encoded_length(&self.levels[0]) <= self.page_size / 4
         {
-            header.extend(encoded(0, Kind::Leaf, &self.levels[0], self.page_size));
+            header.extend(encode_page(0, Kind::Leaf, &self.levels[0], self.page_size));
         } else {
             let mut level = 0;
             while level == 0
