@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::Refusal;
 
 /// `EPERM`, `EIO` and `EROFS`.
-const UNWRITABLE: [i32; 3] = [1, 5, 30];
+const UNWRITABLE_ERRNOS: [i32; 3] = [1, 5, 30];
 /// `EAGAIN`, `ENOMEM`, `EACCES`, `ENFILE`, `EMFILE`, `EFBIG`, `ENOSPC` and `EDQUOT` of Linux.
-const OF_HOST: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
+const HOST_ERRNOS: [i32; 8] = [11, 12, 13, 23, 24, 27, 28, 122];
 
 /// Returns the first OS error number in an error's chain of sources.
 pub fn errno(error: &(dyn Error + 'static)) -> Option<i32> {
@@ -42,8 +42,10 @@ impl Fault {
             .downcast_ref::<io::Error>()
             .and_then(io::Error::raw_os_error)
         {
-            Some(number) if UNWRITABLE.contains(&number) => Fault::UnwritableVolume,
-            Some(number) if OF_HOST.contains(&number) => Fault::Host,
+            Some(number) if UNWRITABLE_ERRNOS.contains(&number) => {
+                Fault::UnwritableVolume
+            }
+            Some(number) if HOST_ERRNOS.contains(&number) => Fault::Host,
             _ => error.source().map_or(Fault::Unknown, Fault::of_error),
         }
     }
@@ -54,7 +56,7 @@ impl Fault {
         match refusal {
             Refusal::VolumeUnusable {
                 errno: Some(errno), ..
-            } if UNWRITABLE.contains(errno) => Fault::UnwritableVolume,
+            } if UNWRITABLE_ERRNOS.contains(errno) => Fault::UnwritableVolume,
             Refusal::DataBehind { .. } | Refusal::DataDamaged { .. } => Fault::Data,
             Refusal::PortTaken { .. } | Refusal::AddressUnusable { .. } => Fault::Host,
             _ => Fault::Unknown,

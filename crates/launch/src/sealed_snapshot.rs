@@ -40,7 +40,7 @@ const PROOF: &[u8] = b"the snapshot has passed its checksum";
 /// The length of an HPKE public key, and of an encapsulated secret.
 const KEY_BYTES: usize = 32;
 /// The maximum plaintext length of one chunk.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// The size of the length prefix before each chunk.
 const LENGTH_BYTES: usize = 4;
 /// The size of the authentication tag that encryption adds to each chunk.
@@ -108,16 +108,17 @@ impl SchedulerKey {
     /// Decrypts a request from the last two segments of its URL. Returns `None` if the request was
     /// not encrypted for this key.
     #[must_use]
-    pub fn read(&self, begin: &str, hidden: &str) -> Option<SnapshotRequest> {
-        let begin = EncapsulatedSecret(hex::decode(begin).ok()?);
+    pub fn read(&self, encapsulated: &str, hidden: &str) -> Option<SnapshotRequest> {
+        let encapsulated = EncapsulatedSecret(hex::decode(encapsulated).ok()?);
         let hidden = hex::decode(hidden).ok()?;
-        let mut shown = HPKE
-            .open(&begin, REQUEST, &[], &hidden, &self.secret)
+        let mut plaintext = HPKE
+            .open(&encapsulated, REQUEST, &[], &hidden, &self.secret)
             .ok()?;
-        let path = (shown.len() > KEY_BYTES).then(|| shown.split_off(KEY_BYTES))?;
+        let path =
+            (plaintext.len() > KEY_BYTES).then(|| plaintext.split_off(KEY_BYTES))?;
         Some(SnapshotRequest {
             path: String::from_utf8(path).ok()?,
-            reader: HpkePublicKey(shown),
+            recipient_key: HpkePublicKey(plaintext),
         })
     }
 }
@@ -127,14 +128,14 @@ impl SchedulerKey {
 pub struct SnapshotRequest {
     /// The secret path: the last two segments of the snapshot's URL.
     pub path: String,
-    reader: HpkePublicKey,
+    recipient_key: HpkePublicKey,
 }
 
 impl SnapshotRequest {
     /// Returns the hex-encoded public key for which the response is encrypted.
     #[must_use]
     pub fn recipient(&self) -> String {
-        hex::encode(&self.reader.0)
+        hex::encode(&self.recipient_key.0)
     }
 
     /// Starts an encrypted response to this request. Returns the first bytes of the response, and
@@ -146,9 +147,9 @@ impl SnapshotRequest {
     pub fn answer(&self) -> Result<(Vec<u8>, Sealing), SealError> {
         // The path is the HPKE info, so only a party that knows the secret path can read or forge
         // the response.
-        let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.reader);
-        let (EncapsulatedSecret(begin), sealer) = sealer?;
-        Ok((begin, Sealing(sealer)))
+        let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.recipient_key);
+        let (EncapsulatedSecret(encapsulated), sealer) = sealer?;
+        Ok((encapsulated, Sealing(sealer)))
     }
 
     /// Returns the value of [`PROOF_HEADER`], with which the scheduler asserts that it has already
@@ -189,10 +190,14 @@ impl StreamKey {
     ///
     /// If the system's random number generator fails.
     pub fn generate(path: &str) -> Result<(Self, Vec<u8>, Sealing), SealError> {
-        let (reader, secret) = HPKE.generate_key_pair()?;
+        let (recipient_key, secret) = HPKE.generate_key_pair()?;
         let path = path.to_owned();
-        let (begin, sealing) = SnapshotRequest { path, reader }.answer()?;
-        Ok((StreamKey(secret), begin, sealing))
+        let (encapsulated, sealing) = SnapshotRequest {
+            path,
+            recipient_key,
+        }
+        .answer()?;
+        Ok((StreamKey(secret), encapsulated, sealing))
     }
 
     /// Encrypts this key for the requesting executor, and returns the value of
@@ -218,14 +223,18 @@ impl Sealing {
     ///
     /// If the scheduler's key is invalid.
     pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
-        let (Some((reader, _, path)), Some((hidden, _))) =
-            (parts(url), Opening::ask(url)?)
+        let (Some((recipient_key, _, path)), Some((hidden, _))) =
+            (split_url(url), Opening::ask(url)?)
         else {
             return Ok(None);
         };
         let path = path.to_owned();
-        let (begin, sealing) = SnapshotRequest { path, reader }.answer()?;
-        Ok(Some((hidden, begin, sealing)))
+        let (encapsulated, sealing) = SnapshotRequest {
+            path,
+            recipient_key,
+        }
+        .answer()?;
+        Ok(Some((hidden, encapsulated, sealing)))
     }
 
     /// Encrypts the next part of the snapshot.
@@ -234,9 +243,9 @@ impl Sealing {
     ///
     /// If the encryption fails.
     pub fn seal(&mut self, data: &[u8]) -> Result<Vec<u8>, SealError> {
-        let overhead = data.len().div_ceil(PIECE_BYTES) * (LENGTH_BYTES + TAG_BYTES);
+        let overhead = data.len().div_ceil(CHUNK_BYTES) * (LENGTH_BYTES + TAG_BYTES);
         let mut sealed = Vec::with_capacity(data.len() + overhead);
-        for piece in data.chunks(PIECE_BYTES) {
+        for piece in data.chunks(CHUNK_BYTES) {
             self.add(piece, &mut sealed)?;
         }
         Ok(sealed)
@@ -293,8 +302,8 @@ pub struct Opening {
     /// `None` until the encapsulated secret at the start of the stream has been received.
     opener: Option<Box<dyn HpkeOpener>>,
     /// Received bytes that do not make up a complete chunk yet.
-    held: Vec<u8>,
-    is_over: bool,
+    pending: Vec<u8>,
+    has_end_marker: bool,
 }
 
 impl fmt::Debug for Opening {
@@ -309,8 +318,8 @@ impl Opening {
             path: path.to_owned(),
             secret: secret.secret_bytes().to_vec().into(),
             opener: None,
-            held: Vec::new(),
-            is_over: false,
+            pending: Vec::new(),
+            has_end_marker: false,
         }
     }
 
@@ -333,15 +342,15 @@ impl Opening {
         url: &str,
         key: &ExecutorKey,
     ) -> Result<Option<(String, Self)>, SealError> {
-        let Some((public, before, path)) = parts(url) else {
+        let Some((public, before, path)) = split_url(url) else {
             return Ok(None);
         };
         let request = [key.public.0.as_slice(), path.as_bytes()].concat();
-        let (EncapsulatedSecret(begin), hidden) =
+        let (EncapsulatedSecret(encapsulated), hidden) =
             HPKE.seal(REQUEST, &[], &request, &public)?;
-        let (begin, hidden) = (hex::encode(begin), hex::encode(hidden));
+        let (encapsulated, hidden) = (hex::encode(encapsulated), hex::encode(hidden));
         let opening = Opening::new(path, &key.secret);
-        Ok(Some((format!("{before}/{begin}/{hidden}"), opening)))
+        Ok(Some((format!("{before}/{encapsulated}/{hidden}"), opening)))
     }
 
     /// Returns the decryptor for a shared stream, given the value of [`STREAM_KEY_HEADER`].
@@ -373,38 +382,39 @@ impl Opening {
     ///
     /// If the data was modified in transit.
     pub fn open(&mut self, received: &[u8]) -> Result<Vec<u8>, SealError> {
-        self.held.extend_from_slice(received);
-        let mut data = Vec::with_capacity(self.held.len());
-        let mut rest = self.held.as_slice();
+        self.pending.extend_from_slice(received);
+        let mut data = Vec::with_capacity(self.pending.len());
+        let mut rest = self.pending.as_slice();
         let opener = match &mut self.opener {
             Some(opener) => opener,
             none => {
-                let Some((begin, others)) = rest.split_at_checked(KEY_BYTES) else {
+                let Some((encapsulated, others)) = rest.split_at_checked(KEY_BYTES)
+                else {
                     return Ok(data);
                 };
                 rest = others;
-                let begin = EncapsulatedSecret(begin.to_vec());
+                let encapsulated = EncapsulatedSecret(encapsulated.to_vec());
                 let opener =
-                    HPKE.setup_opener(&begin, self.path.as_bytes(), &self.secret);
+                    HPKE.setup_opener(&encapsulated, self.path.as_bytes(), &self.secret);
                 none.insert(opener.map_err(|_| SealError::Damaged)?)
             }
         };
         while let Some((length, others)) = rest.split_first_chunk::<LENGTH_BYTES>() {
             let length =
                 usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-            if self.is_over || length > PIECE_BYTES + TAG_BYTES {
+            if self.has_end_marker || length > CHUNK_BYTES + TAG_BYTES {
                 return Err(SealError::Damaged);
             }
             let Some((piece, others)) = others.split_at_checked(length) else {
                 break;
             };
             let piece = opener.open(&[], piece).map_err(|_| SealError::Damaged)?;
-            self.is_over = piece.is_empty();
+            self.has_end_marker = piece.is_empty();
             data.extend(piece);
             rest = others;
         }
-        let used = self.held.len() - rest.len();
-        self.held.drain(..used);
+        let used = self.pending.len() - rest.len();
+        self.pending.drain(..used);
         Ok(data)
     }
 
@@ -414,7 +424,7 @@ impl Opening {
     ///
     /// If the end marker is missing.
     pub fn finish(self) -> Result<(), SealError> {
-        match self.is_over && self.held.is_empty() {
+        match self.has_end_marker && self.pending.is_empty() {
             true => Ok(()),
             false => Err(SealError::Damaged),
         }
@@ -423,7 +433,7 @@ impl Opening {
 
 /// Splits a snapshot URL into the scheduler's key, the base URL, and the secret path (the last two
 /// segments).
-fn parts(url: &str) -> Option<(HpkePublicKey, String, &str)> {
+fn split_url(url: &str) -> Option<(HpkePublicKey, String, &str)> {
     let (scheme, rest) = url.split_once("://")?;
     let (key, rest) = rest.split_once('@')?;
     let key = hex::decode(key).ok().filter(|key| key.len() == KEY_BYTES)?;
@@ -447,15 +457,15 @@ mod tests {
     }
 
     fn read(key: &SchedulerKey, url: &str) -> Option<SnapshotRequest> {
-        let (begin, hidden) = url.strip_prefix(BASE)?[1..].split_once('/')?;
-        key.read(begin, hidden)
+        let (encapsulated, hidden) = url.strip_prefix(BASE)?[1..].split_once('/')?;
+        key.read(encapsulated, hidden)
     }
 
     /// Encrypts a response, and returns its parts: the first bytes, each encrypted piece, and the
     /// end marker.
     fn sealed(request: &SnapshotRequest, pieces: &[&[u8]]) -> Vec<Vec<u8>> {
-        let (begin, mut sealing) = request.answer().unwrap();
-        let mut all = vec![begin];
+        let (encapsulated, mut sealing) = request.answer().unwrap();
+        let mut all = vec![encapsulated];
         all.extend(pieces.iter().map(|piece| sealing.seal(piece).unwrap()));
         all.push(sealing.finish().unwrap());
         all
@@ -497,7 +507,7 @@ mod tests {
     #[test]
     fn a_snapshot_comes_as_it_was_sent() {
         let key = SchedulerKey::new().unwrap();
-        let large = vec![7; 2 * PIECE_BYTES + 5];
+        let large = vec![7; 2 * CHUNK_BYTES + 5];
         let all: [&[&[u8]]; 3] = [&[], &[b"one", b"", b"two"], &[&large, b"x"]];
         for pieces in all {
             for at_once in [1, 33, 1 << 20] {
