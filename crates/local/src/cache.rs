@@ -12,8 +12,8 @@ use crate::error::OrCannot;
 const CACHE_VARIABLE: &str = "ETCD_LOCAL_CACHE";
 /// How long to wait for another process's lock. This is longer than all its downloads and builds
 /// may take.
-const LOCK_LIMIT: Duration = Duration::from_secs(1800);
-const BETWEEN_LOCK_TRIES: Duration = Duration::from_millis(100);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the cache directory, and creates it if necessary: `$ETCD_LOCAL_CACHE` if set, and
 /// otherwise `etcd-mesos` in the user's cache directory.
@@ -35,7 +35,7 @@ pub fn cache_directory() -> Result<PathBuf> {
     fs::canonicalize(&directory).or_cannot("find", &directory)
 }
 
-/// Calls `make` under a file lock, unless `is_there` finds that the result already exists. If
+/// Calls `make` under a file lock, unless `is_done` finds that the result already exists. If
 /// several processes need the result, one makes it and the others wait.
 ///
 /// `doing` completes the message "waiting for another process that ...", for example with
@@ -44,14 +44,14 @@ pub(crate) fn make_once(
     lock: &Path,
     doing: &str,
     progress: &dyn Fn(&str),
-    is_there: impl Fn() -> bool,
+    is_done: impl Fn() -> bool,
     make: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    if is_there() {
+    if is_done() {
         return Ok(());
     }
     let _lock = wait_for_lock(lock, doing, progress)?;
-    match is_there() {
+    match is_done() {
         true => Ok(()),
         false => make(),
     }
@@ -68,8 +68,8 @@ pub(crate) fn fill_once(
 ) -> Result<()> {
     let complete = directory.join("complete");
     let lock = directory.with_added_extension("lock");
-    let is_there = || complete.is_file();
-    make_once(&lock, doing, progress, is_there, || {
+    let is_done = || complete.is_file();
+    make_once(&lock, doing, progress, is_done, || {
         fresh_directory(directory)?;
         fill()?;
         fs::write(&complete, "").or_cannot("write", &complete)
@@ -79,8 +79,8 @@ pub(crate) fn fill_once(
 /// Waits for an exclusive lock on `path`. The lock is held until the returned file is dropped.
 fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<File> {
     let file = File::create(path).or_cannot("create", path)?;
-    let deadline = Instant::now() + LOCK_LIMIT;
-    let mut told = false;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    let mut has_reported_wait = false;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
@@ -88,14 +88,14 @@ fn wait_for_lock(path: &Path, doing: &str, progress: &dyn Fn(&str)) -> Result<Fi
             Err(TryLockError::WouldBlock) if Instant::now() > deadline => bail!(
                 "another process has held {} for {} s. Stop it and try again.",
                 path.display(),
-                LOCK_LIMIT.as_secs()
+                LOCK_TIMEOUT.as_secs()
             ),
             Err(TryLockError::WouldBlock) => {
-                if !told {
+                if !has_reported_wait {
                     progress(&format!("waiting for another process that {doing}"));
-                    told = true;
+                    has_reported_wait = true;
                 }
-                std::thread::sleep(BETWEEN_LOCK_TRIES);
+                std::thread::sleep(LOCK_RETRY_INTERVAL);
             }
         }
     }

@@ -13,9 +13,9 @@ use crate::error::OrCannot;
 /// How many of a failed command's last output lines are shown. The cause is usually among them.
 const LINES_SHOWN: usize = 15;
 /// The timeout for creating a Python virtual environment, which normally takes seconds.
-const ENVIRONMENT_LIMIT: Duration = Duration::from_secs(180);
+const VENV_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often to check whether a command has exited.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs `command` to completion, and returns its stdout and stderr interleaved.
 pub(crate) fn run(
@@ -47,7 +47,7 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
         match child.try_wait()? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => bail!("{status}"),
-            None if Instant::now() < deadline => std::thread::sleep(BETWEEN_LOOKS),
+            None if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
             None => {
                 // Killing fails only if the process has just exited. `wait()` then returns its
                 // status.
@@ -64,7 +64,7 @@ pub(crate) fn make_environment(environment: &Path, log: &Path) -> Result<()> {
     let mut command = Command::new("python3");
     command.args(["-m", "venv"]).arg(environment);
     let doing = "create a Python environment";
-    run(command, doing, ENVIRONMENT_LIMIT, log).map(drop)
+    run(command, doing, VENV_TIMEOUT, log).map(drop)
 }
 
 /// Formats the command line for messages.

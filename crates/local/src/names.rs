@@ -24,10 +24,10 @@ const DOMAIN: &str = "autoip.dcos.thisdcos.directory";
 const PORT: u16 = 53;
 /// The maximum size of a DNS message over UDP. Longer messages need TCP, but no name here is that
 /// long.
-const LONGEST_MESSAGE: usize = 512;
-const HEADER: usize = 12;
+const MAX_UDP_MESSAGE_BYTES: usize = 512;
+const HEADER_BYTES: usize = 12;
 /// The TTL of dcos-net, in seconds.
-const VALID_FOR: u32 = 5;
+const TTL_SECONDS: u32 = 5;
 /// How long a change of a task is held back before it is published. This is also the polling
 /// period, so a change takes 1 to 2 s.
 ///
@@ -37,22 +37,22 @@ const PUBLICATION_DELAY: Duration = Duration::from_secs(1);
 /// How long NXDOMAIN is cached. This is scaled down from the 60 s of Mesos-DNS. dcos-net uses 1 s.
 const SCALED_NEGATIVE_TTL: Duration = Duration::from_secs(2);
 /// The DNS record type A and class IN, in wire format.
-const ADDRESS: [u8; 4] = [0, 1, 0, 1];
+const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
 
 /// Serves DNS queries until the socket fails.
 pub async fn serve(listen: Ipv4Addr, master: SocketAddrV4) -> io::Result<!> {
     let socket = UdpSocket::bind((listen, PORT)).await?;
     let mut tasks = discovery::poll(master, PUBLICATION_DELAY, PUBLICATION_DELAY)?;
-    let mut question = [0; LONGEST_MESSAGE];
+    let mut question = [0; MAX_UDP_MESSAGE_BYTES];
     let mut zone = Zone::default();
     let mut vips: Vec<(VipKey, Vip)> = Vec::new();
     loop {
         tokio::select! {
             received = socket.recv_from(&mut question) => {
-                let (length, asker) = received?;
+                let (length, client) = received?;
                 if let Some(answer) = answer(&question[..length], &mut zone) {
                     // Ignore send errors: a client that gets no response retries.
-                    let _ = socket.send_to(&answer, asker).await;
+                    let _ = socket.send_to(&answer, client).await;
                 }
                 continue;
             }
@@ -120,7 +120,7 @@ fn vip_keys(tasks: &[Task]) -> Vec<VipKey> {
 /// query has a header and a question, and the response repeats the question.
 fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     let mut labels = Vec::new();
-    let mut at = HEADER;
+    let mut at = HEADER_BYTES;
     loop {
         let length = usize::from(*message.get(at)?);
         at += 1;
@@ -131,22 +131,22 @@ fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
         labels.push(std::str::from_utf8(label).ok()?.to_ascii_lowercase());
         at += length;
     }
-    let kind = message.get(at..at + ADDRESS.len())?;
+    let kind = message.get(at..at + TYPE_A_CLASS_IN.len())?;
     let found = zone.resolve(&labels.join("."), Instant::now());
-    let address = found.filter(|_| kind == ADDRESS);
+    let address = found.filter(|_| kind == TYPE_A_CLASS_IN);
 
-    const ANSWER_WITH_AUTHORITY: u8 = 0x85;
-    const NO_SUCH_NAME: u8 = 3;
-    let error = if found.is_some() { 0 } else { NO_SUCH_NAME };
+    const AUTHORITATIVE_RESPONSE: u8 = 0x85;
+    const NXDOMAIN: u8 = 3;
+    let error = if found.is_some() { 0 } else { NXDOMAIN };
     let answers = u8::from(address.is_some());
     let mut answer = message.get(..2)?.to_vec();
-    answer.extend([ANSWER_WITH_AUTHORITY, error, 0, 1, 0, answers, 0, 0, 0, 0]);
-    answer.extend(&message[HEADER..at + ADDRESS.len()]);
+    answer.extend([AUTHORITATIVE_RESPONSE, error, 0, 1, 0, answers, 0, 0, 0, 0]);
+    answer.extend(&message[HEADER_BYTES..at + TYPE_A_CLASS_IN.len()]);
     if let Some(address) = address {
         // A pointer to the name in the question.
-        answer.extend([0xC0, u8::try_from(HEADER).ok()?]);
-        answer.extend(ADDRESS);
-        answer.extend(VALID_FOR.to_be_bytes());
+        answer.extend([0xC0, u8::try_from(HEADER_BYTES).ok()?]);
+        answer.extend(TYPE_A_CLASS_IN);
+        answer.extend(TTL_SECONDS.to_be_bytes());
         answer.extend([0, 4]);
         answer.extend(address.octets());
     }

@@ -19,15 +19,15 @@ use crate::error::OrCannot;
 
 /// The first two octets of host addresses. RFC 2544 reserves 198.18.0.0/15 for benchmarking, so no
 /// real network uses these addresses.
-const HOSTS: [u8; 2] = [198, 18];
-const CONTAINERS: [u8; 2] = [198, 19];
+const HOST_PREFIX: [u8; 2] = [198, 18];
+const CONTAINER_PREFIX: [u8; 2] = [198, 19];
 /// The host number (last octet) of the real machine in a simulated network.
 const THIS_MACHINE: u8 = 1;
 /// How many container addresses each host has: a sixteenth of the /24 range.
-const CONTAINERS_EACH: u8 = 16;
+const ADDRESSES_PER_HOST: u8 = 16;
 /// The directory in which `ip netns` keeps named namespaces.
 const NAMESPACES: &str = "/run/netns";
-const LIMIT: Duration = Duration::from_secs(20);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The name of the virtual network that services request, as on DC/OS.
 const VIRTUAL_NETWORK: &str = "dcos";
@@ -78,12 +78,12 @@ impl HostNetwork {
     /// their range.
     pub(crate) fn of(address: Ipv4Addr) -> Option<Self> {
         let [a, b, number, _] = address.octets();
-        ([a, b] == HOSTS).then_some(HostNetwork(number))
+        ([a, b] == HOST_PREFIX).then_some(HostNetwork(number))
     }
 
     /// Returns the address of the host with this number. The real machine is number 1.
     pub fn ip(self, host: u8) -> Ipv4Addr {
-        Ipv4Addr::new(HOSTS[0], HOSTS[1], self.0, host)
+        Ipv4Addr::new(HOST_PREFIX[0], HOST_PREFIX[1], self.0, host)
     }
 
     /// Adds a host to the network, unless it already exists.
@@ -107,9 +107,10 @@ impl HostNetwork {
 
     /// Returns a host's configuration for the CNI `bridge` plugin, which gives each container an
     /// address from the host's range.
-    pub(crate) fn for_containers(self, host: Ipv4Addr, kept: &Path) -> Value {
+    pub(crate) fn for_containers(self, host: Ipv4Addr, ipam_directory: &Path) -> Value {
         let first = first_container(host.octets()[3]);
-        let subnet = Ipv4Addr::new(CONTAINERS[0], CONTAINERS[1], self.0, first);
+        let subnet =
+            Ipv4Addr::new(CONTAINER_PREFIX[0], CONTAINER_PREFIX[1], self.0, first);
         json!({
             // With a later CNI version, Mesos reports no container addresses.
             "cniVersion": "0.2.0",
@@ -121,7 +122,7 @@ impl HostNetwork {
             "ipam": {
                 "type": "host-local",
                 "subnet": format!("{subnet}/28"),
-                "dataDir": kept,
+                "dataDir": ipam_directory,
                 "routes": [{"dst": "0.0.0.0/0"}],
             },
         })
@@ -195,18 +196,18 @@ impl HostNetwork {
         command
             .env("net", self.name())
             .env("host", host.to_string())
-            .env("hosts", range(HOSTS))
-            .env("containers", range(CONTAINERS))
+            .env("hosts", range(HOST_PREFIX))
+            .env("containers", range(CONTAINER_PREFIX))
             .env("first", first_container(host).to_string());
         let log = scratch.join("network.log");
-        run(command, "connect a host", LIMIT, &log).map(drop)
+        run(command, "connect a host", COMMAND_TIMEOUT, &log).map(drop)
     }
 }
 
 /// Returns the last octet at which a host's container range starts. Host numbers start at 2. With
 /// more than 16 hosts the ranges would overlap, but no test has that many.
 fn first_container(host: u8) -> u8 {
-    host.wrapping_sub(2).wrapping_mul(CONTAINERS_EACH)
+    host.wrapping_sub(2).wrapping_mul(ADDRESSES_PER_HOST)
 }
 
 #[cfg(test)]

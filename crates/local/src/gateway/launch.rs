@@ -20,7 +20,7 @@ use crate::mesos::SchedulerCgroup;
 use crate::programs::HelperProgram;
 
 /// How long a download may stall before it fails. All downloads come from this machine.
-const SILENT_AT_MOST: Duration = Duration::from_secs(60);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running scheduler process. It is killed when the gateway exits.
 pub(super) struct Launched {
@@ -45,7 +45,7 @@ pub(super) async fn launch(services: &Services, service: &Service) -> Result<Lau
         sandbox = sandbox.join("runs").join(service.port.to_string());
     }
     fs::create_dir_all(&sandbox)?;
-    let user = other_user(services, service)?;
+    let user = user_to_switch_to(services, service)?;
     fetch(service, &sandbox).await?;
     let mut as_user = Vec::new();
     if let Some(User { uid, gid, .. }) = user {
@@ -91,9 +91,10 @@ async fn fetch(service: &Service, sandbox: &Path) -> Result<()> {
         }
         let name = uri.rsplit('/').next().unwrap_or_default();
         let target = sandbox.join(Path::new(name).file_name().unwrap_or_default());
-        let is_program = fetch["executable"] == true;
+        let is_executable = fetch["executable"] == true;
         let source = fetcher::Source::Http(uri);
-        let fetched = fetcher::put(source, &target, is_program, SILENT_AT_MOST).await;
+        let fetched =
+            fetcher::put(source, &target, is_executable, DOWNLOAD_IDLE_TIMEOUT).await;
         fetched.with_context(|| format!("cannot fetch {uri}"))?;
     }
     Ok(())
@@ -101,7 +102,7 @@ async fn fetch(service: &Service, sandbox: &Path) -> Result<()> {
 
 /// Returns the app's user if the scheduler should run as that user: the gateway is in strict mode
 /// and runs as root, and the user is not root.
-fn other_user(services: &Services, service: &Service) -> Result<Option<User>> {
+fn user_to_switch_to(services: &Services, service: &Service) -> Result<Option<User>> {
     if services.strict.is_none() {
         return Ok(None);
     }
@@ -143,7 +144,7 @@ fn environment(
     }
     if !rustix::process::geteuid().is_root() {
         // An agent that is not root cannot become another user.
-        set("ETCDFW_SERVICE__USER", present_user()?);
+        set("ETCDFW_SERVICE__USER", current_user_name()?);
     }
     Ok(variables)
 }
@@ -204,7 +205,7 @@ fn users() -> Vec<User> {
 }
 
 /// Returns the name of the user that this process runs as.
-fn present_user() -> Result<String> {
+fn current_user_name() -> Result<String> {
     let uid = rustix::process::geteuid().as_raw();
     if let Some(user) = users().into_iter().find(|user| user.uid == uid) {
         return Ok(user.name);

@@ -30,7 +30,7 @@ pub(super) async fn answer(
     let services = &gateway.services;
     let path = path.trim_end_matches('/');
     if let Some(app) = path.strip_prefix("apps/") {
-        return answer_about_app(&gateway, &method, app, query.force, &body).await;
+        return handle_app_request(&gateway, &method, app, query.force, &body).await;
     }
     let all = services.all();
     let body = match (method, path) {
@@ -51,7 +51,7 @@ pub(super) async fn answer(
     Json(body).into_response()
 }
 
-async fn answer_about_app(
+async fn handle_app_request(
     gateway: &Gateway,
     method: &Method,
     path: &str,

@@ -15,14 +15,14 @@ use crate::error::OrCannot;
 use crate::network::HostNetwork;
 
 /// The cgroups mount point, which has one directory for each controller.
-const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// The cgroup controllers that Linux isolation needs. Mesos 1.x supports only cgroups v1.
-const NEEDED: [&str; 5] = ["blkio", "cpu", "devices", "freezer", "memory"];
+const REQUIRED_CONTROLLERS: [&str; 5] = ["blkio", "cpu", "devices", "freezer", "memory"];
 
 /// The directory in which Debian installs the CNI plugins.
 pub(crate) const PLUGINS: &str = "/usr/lib/cni";
 /// The subdirectory of an agent's directory that holds its CNI network configuration.
-const NETWORKS: &str = "networks";
+const CNI_CONFIG_DIRECTORY: &str = "networks";
 
 /// How agents isolate their containers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -45,13 +45,13 @@ impl Isolation {
             rustix::process::geteuid().is_root(),
             "isolation with Linux needs root"
         );
-        for controller in NEEDED {
+        for controller in REQUIRED_CONTROLLERS {
             ensure!(
-                Path::new(CONTROL_GROUPS)
+                Path::new(CGROUP_ROOT)
                     .join(controller)
                     .join("tasks")
                     .exists(),
-                "isolation with Linux needs cgroups v1, and {CONTROL_GROUPS} has \
+                "isolation with Linux needs cgroups v1, and {CGROUP_ROOT} has \
                  no {controller}. Boot with systemd.unified_cgroup_hierarchy=0, or use posix."
             );
         }
@@ -78,9 +78,9 @@ impl Isolation {
         let mut flags: Vec<String> =
             flags.iter().map(|flag| (*flag).to_owned()).collect();
         if self == Isolation::Linux {
-            flags.push(format!("--cgroups_root={}", group_of(agent)));
+            flags.push(format!("--cgroups_root={}", cgroup_name(agent)));
             flags.push(format!("--network_cni_plugins_dir={PLUGINS}"));
-            let networks = directory.join(NETWORKS);
+            let networks = directory.join(CNI_CONFIG_DIRECTORY);
             flags.push(path_flag("network_cni_config_dir", &networks));
         }
         flags
@@ -93,10 +93,12 @@ impl Isolation {
             return Ok(());
         };
         network.add_host(*agent.ip(), directory)?;
-        let networks = directory.join(NETWORKS);
+        let networks = directory.join(CNI_CONFIG_DIRECTORY);
         fs::create_dir_all(&networks).or_cannot("create", &networks)?;
-        let kept = directory.join("container-addresses");
-        let text = network.for_containers(*agent.ip(), &kept).to_string();
+        let ipam_directory = directory.join("container-addresses");
+        let text = network
+            .for_containers(*agent.ip(), &ipam_directory)
+            .to_string();
         let file = networks.join("virtual.conf");
         fs::write(&file, text).or_cannot("write", file)
     }
@@ -110,7 +112,7 @@ impl Isolation {
     /// Removes the cgroups of an agent. The agent and its containers must have exited.
     pub(crate) fn clear(self, agent: SocketAddrV4) {
         if self == Isolation::Linux {
-            remove_groups(agent);
+            remove_cgroups(agent);
         }
     }
 }
@@ -129,9 +131,9 @@ impl SchedulerCgroup {
         /// The default CFS period of both the kernel and Mesos.
         const CFS_PERIOD_US: f64 = 100_000.0;
         let group = |controller: &str, file: &str, limit: u64| {
-            let host = Path::new(CONTROL_GROUPS)
+            let host = Path::new(CGROUP_ROOT)
                 .join(controller)
-                .join(group_of(address));
+                .join(cgroup_name(address));
             let group = host.join(address.port().to_string());
             fs::create_dir_all(&group).or_cannot("create", &group)?;
             fs::write(group.join(file), limit.to_string()).or_cannot("limit", &group)?;
@@ -167,22 +169,22 @@ impl Drop for SchedulerCgroup {
     }
 }
 
-fn group_of(agent: SocketAddrV4) -> String {
+fn cgroup_name(agent: SocketAddrV4) -> String {
     format!("etcd-local-{}", agent.ip())
 }
 
 /// How long to retry removing a cgroup. The kernel needs some time to release killed processes from
 /// it.
-const FORGOTTEN_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const CGROUP_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+const CGROUP_REMOVAL_INTERVAL: Duration = Duration::from_millis(10);
 
-fn remove_groups(agent: SocketAddrV4) {
+fn remove_cgroups(agent: SocketAddrV4) {
     let started = Instant::now();
-    for controller in fs::read_dir(CONTROL_GROUPS).into_iter().flatten().flatten() {
-        let group = controller.path().join(group_of(agent));
-        while group.exists() && started.elapsed() < FORGOTTEN_WITHIN {
+    for controller in fs::read_dir(CGROUP_ROOT).into_iter().flatten().flatten() {
+        let group = controller.path().join(cgroup_name(agent));
+        while group.exists() && started.elapsed() < CGROUP_REMOVAL_TIMEOUT {
             remove_tree(&group);
-            thread::sleep(LOOK_AGAIN);
+            thread::sleep(CGROUP_REMOVAL_INTERVAL);
         }
     }
 }

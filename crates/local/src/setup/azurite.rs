@@ -11,7 +11,7 @@ use crate::cache::fill_once;
 use crate::commands::run;
 
 const PACKAGE: &str = "azurite@3.35.0";
-const INSTALL_LIMIT: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the path of `azurite-blob`, and downloads it first if it is not in `cache`.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
@@ -31,7 +31,7 @@ pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
         run(
             npm,
             "install Azurite",
-            INSTALL_LIMIT,
+            INSTALL_TIMEOUT,
             &root.join("install.log"),
         )
         .map(drop)

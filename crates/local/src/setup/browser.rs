@@ -13,20 +13,20 @@ use crate::commands::run;
 use crate::error::OrCannot;
 
 /// The required binaries, each with its Debian package.
-const PROGRAMS: [(&str, &str); 3] = [
+const REQUIRED_BINARIES: [(&str, &str); 3] = [
     ("chromium", "chromium"),
     ("chromedriver", "chromium-driver"),
     ("npm", "npm"),
 ];
-const RULES: &str = "axe-core@4.14.1";
-const DIRECTORY: &str = "axe-core-4.14.1";
-const INSTALL_LIMIT: Duration = Duration::from_secs(600);
+const AXE_PACKAGE: &str = "axe-core@4.14.1";
+const AXE_DIRECTORY: &str = "axe-core-4.14.1";
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the path of the axe-core script. Installs the browser and axe-core first if they are
 /// missing.
 pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
-    let directory = cache.join(DIRECTORY);
-    let rules = directory.join("node_modules/axe-core/axe.min.js");
+    let directory = cache.join(AXE_DIRECTORY);
+    let axe_script = directory.join("node_modules/axe-core/axe.min.js");
     let lock = cache.join("browser.lock");
     make_once(
         &lock,
@@ -34,18 +34,18 @@ pub fn ensure(cache: &Path, progress: &dyn Fn(&str)) -> Result<PathBuf> {
         progress,
         || false,
         || {
-            machine::ensure_programs(&PROGRAMS, cache, progress)?;
-            if rules.is_file() {
+            machine::ensure_programs(&REQUIRED_BINARIES, cache, progress)?;
+            if axe_script.is_file() {
                 return Ok(());
             }
             progress("downloading axe-core, which checks the web UI");
             fresh_directory(&directory)?;
             let mut command = Command::new("npm");
             command.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
-            command.arg("--prefix").arg(&directory).arg(RULES);
+            command.arg("--prefix").arg(&directory).arg(AXE_PACKAGE);
             let log = cache.join("axe-core.log");
-            run(command, "download axe-core", INSTALL_LIMIT, &log).map(drop)
+            run(command, "download axe-core", INSTALL_TIMEOUT, &log).map(drop)
         },
     )?;
-    fs::canonicalize(&rules).or_cannot("find", &rules)
+    fs::canonicalize(&axe_script).or_cannot("find", &axe_script)
 }

@@ -9,7 +9,7 @@ use anyhow::Result;
 use crate::cache::fill_once;
 use crate::commands::run;
 
-const INSTALL_LIMIT: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the installation prefix of a package, and installs it with `micromamba` first if it is
 /// not in `cache`.
@@ -31,7 +31,7 @@ pub fn ensure(
                 .arg(root.join("env"))
                 .arg(format!("{package}={version}"));
             let doing = format!("install {package} {version} with micromamba");
-            run(install, &doing, INSTALL_LIMIT, &root.join("install.log")).map(drop)
+            run(install, &doing, INSTALL_TIMEOUT, &root.join("install.log")).map(drop)
         },
     )?;
     Ok(root.join("env"))

@@ -14,8 +14,8 @@ use crate::error::OrCannot;
 
 const RELEASE: &str = "bookworm";
 const TOOL: &str = "debootstrap";
-const INSTALL_LIMIT: Duration = Duration::from_secs(1200);
-const COPY_LIMIT: Duration = Duration::from_secs(300);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(1200);
+const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Creates a minimal Debian root file system in `directory`, which must not exist yet. The first
 /// call blocks while it downloads about 60 MB.
@@ -31,10 +31,10 @@ pub fn root_of(
     directory: &Path,
     progress: &dyn Fn(&str),
 ) -> Result<()> {
-    let kept = cache.join([&["debian", release], packages].concat().join("-"));
+    let cached = cache.join([&["debian", release], packages].concat().join("-"));
     let log = cache.join("debian.log");
     let lock = cache.join("debian.lock");
-    let is_there = || kept.is_dir();
+    let is_there = || cached.is_dir();
     make_once(&lock, "downloads a Debian", progress, is_there, || {
         machine::ensure_programs(&[(TOOL, TOOL)], cache, progress)?;
         progress("downloading a Debian to test packages in");
@@ -44,10 +44,10 @@ pub fn root_of(
             (!packages.is_empty()).then(|| format!("--include={}", packages.join(","))),
         );
         make.args(["--variant=minbase", release]).arg(&unfinished);
-        run(make, "make a Debian", INSTALL_LIMIT, &log)?;
-        fs::rename(&unfinished, &kept).or_cannot("move", &unfinished)
+        run(make, "make a Debian", INSTALL_TIMEOUT, &log)?;
+        fs::rename(&unfinished, &cached).or_cannot("move", &unfinished)
     })?;
     let mut copy = Command::new("cp");
-    copy.arg("-a").arg(&kept).arg(directory);
-    run(copy, "copy a Debian", COPY_LIMIT, &log).map(drop)
+    copy.arg("-a").arg(&cached).arg(directory);
+    run(copy, "copy a Debian", COPY_TIMEOUT, &log).map(drop)
 }

@@ -10,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cache::make_once;
 
-const PROGRAMS: [&str; 3] = ["etcd-scheduler", "etcd-executor", "dcos-etcd"];
+const BINARIES: [&str; 3] = ["etcd-scheduler", "etcd-executor", "dcos-etcd"];
 
 /// The root of the workspace from which `etcd-local` was built.
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// The output directory below Cargo's target directory, given the workspace's Cargo settings.
-const BUILT: &str = "x86_64-unknown-linux-gnu/debug";
+const OUTPUT_DIRECTORY: &str = "x86_64-unknown-linux-gnu/debug";
 
 /// Returns the directory with the scheduler, executor and CLI. Builds them first unless they are
 /// all in `beside`, the directory of `etcd-local`.
@@ -25,7 +25,7 @@ pub(crate) fn ensure(
     cache: &Path,
     progress: &dyn Fn(&str),
 ) -> Result<PathBuf> {
-    if are_in(beside) {
+    if has_all_binaries(beside) {
         return Ok(beside.to_owned());
     }
     let source = Path::new(SOURCE);
@@ -39,7 +39,7 @@ pub(crate) fn ensure(
     let revision = source.components().rev().nth(4);
     let revision = revision.context("the source has no directory")?.as_os_str();
     let target = cache.join("own-programs").join(revision);
-    let built = target.join(BUILT);
+    let built = target.join(OUTPUT_DIRECTORY);
     let build = || {
         progress("building scheduler, executor and command line (about 4 minutes, once)");
         run(
@@ -50,7 +50,7 @@ pub(crate) fn ensure(
         cargo
             .args(["build", "--locked", "--workspace", "--target-dir"])
             .arg(&target)
-            .args(PROGRAMS.iter().flat_map(|program| ["--bin", program]));
+            .args(BINARIES.iter().flat_map(|program| ["--bin", program]));
         run(source, cargo)
     };
     let lock = cache.join("own-programs.lock");
@@ -58,14 +58,14 @@ pub(crate) fn ensure(
         &lock,
         "builds the scheduler",
         progress,
-        || are_in(&built),
+        || has_all_binaries(&built),
         build,
     )?;
     Ok(built)
 }
 
-fn are_in(directory: &Path) -> bool {
-    let mut programs = PROGRAMS.iter();
+fn has_all_binaries(directory: &Path) -> bool {
+    let mut programs = BINARIES.iter();
     programs.all(|program| directory.join(program).is_file())
 }
 

@@ -14,7 +14,7 @@ use crate::error::OrCannot;
 use crate::layout::Layout;
 use crate::setup::python;
 
-const INSTALL_LIMIT: Duration = Duration::from_secs(300);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The directory with the `dcos` command, for `PATH`.
 pub(super) fn directory(layout: &Layout) -> PathBuf {
@@ -52,7 +52,7 @@ pub(super) fn install(
     run(
         command,
         "install `dcos etcd`",
-        INSTALL_LIMIT,
+        INSTALL_TIMEOUT,
         &home.join("install.log"),
     )
     .map(drop)

@@ -122,12 +122,12 @@ pub(super) fn quoted(word: &OsStr) -> String {
 
 /// Returns a script that wraps etcdctl. etcdctl rejects a flag whose environment variable is set
 /// too, so the script unsets the variable, and the flag wins as it does in other tools.
-fn wrapper_script(within: &[OsString], etcdctl: &Path) -> String {
+fn wrapper_script(command_prefix: &[OsString], etcdctl: &Path) -> String {
     let options = ["endpoints", "cacert", "cert", "key"].map(|option| {
         let variable = option.to_uppercase();
         format!("    --{option}|--{option}=*) unset ETCDCTL_{variable} ;;\n")
     });
-    let words = within.iter().map(OsString::as_os_str);
+    let words = command_prefix.iter().map(OsString::as_os_str);
     let words = words.chain([etcdctl.as_os_str()]);
     let words: String = words.map(|word| quoted(word) + " ").collect();
     format!(

@@ -18,21 +18,22 @@ pub(super) fn ensure(
     options: Option<&Value>,
     progress: &dyn Fn(&str),
 ) -> Result<Vec<EtcdBinaries>> {
-    let mut kept = layout.etcd_versions();
-    let of_options = options.and_then(|options| named_by(options, kept.is_empty()));
+    let mut existing = layout.etcd_versions();
+    let from_options =
+        options.and_then(|options| release_required_by(options, existing.is_empty()));
     // An existing cluster keeps its default release until another is requested. A new cluster
     // builds only the release that it runs.
-    let default = kept.first().map(String::as_str).or(of_options);
+    let default = existing.first().map(String::as_str).or(from_options);
     let default = etcd::ensure(cache, default, progress)?;
-    kept.retain(|version| etcd::is_cached(cache, version));
+    existing.retain(|version| etcd::is_cached(cache, version));
     let mut wanted: Vec<&str> = asked
         .iter()
         .map(|version| etcd::release_of(version))
         .collect();
-    wanted.extend(of_options);
+    wanted.extend(from_options);
 
     let mut releases = Vec::new();
-    for version in others(&default.version, &wanted, &kept)? {
+    for version in additional_releases(&default.version, &wanted, &existing)? {
         releases.push(etcd::ensure_release(cache, &version.to_string(), progress)?);
     }
     releases.insert(0, default);
@@ -41,7 +42,7 @@ pub(super) fn ensure(
 
 /// Returns the etcd release that the service options require, or `None` if they require none or set
 /// `etcd.uri`.
-fn named_by(options: &Value, is_new: bool) -> Option<&str> {
+fn release_required_by(options: &Value, is_new: bool) -> Option<&str> {
     let text = |key: &str| {
         options["etcd"][key]
             .as_str()
@@ -56,7 +57,11 @@ fn named_by(options: &Value, is_new: bool) -> Option<&str> {
 
 /// Returns the releases to include in addition to the default, one for each minor version. Minor
 /// versions between the wanted ones are included too, because an upgrade cannot skip them.
-fn others(default: &str, wanted: &[&str], kept: &[String]) -> Result<Vec<EtcdVersion>> {
+fn additional_releases(
+    default: &str,
+    wanted: &[&str],
+    existing: &[String],
+) -> Result<Vec<EtcdVersion>> {
     let parse = |text: &str| {
         EtcdVersion::parse(text).with_context(|| {
             format!("{text} is no version of etcd, such as 3.6 or 3.6.18")
@@ -69,7 +74,8 @@ fn others(default: &str, wanted: &[&str], kept: &[String]) -> Result<Vec<EtcdVer
     let minors = || versions.iter().map(|version| version.minor);
     let (lowest, highest) = (minors().min(), minors().max());
     versions.extend(
-        kept.iter()
+        existing
+            .iter()
             .filter_map(|version| EtcdVersion::parse(version)),
     );
     let tested = RELEASES.into_iter().filter_map(EtcdVersion::parse);
@@ -96,7 +102,7 @@ mod tests {
     fn only_what_is_asked_for_is_built_with_the_steps_between() {
         let built = |default, wanted: &[&str]| {
             Vec::from_iter(
-                others(default, wanted, &[])
+                additional_releases(default, wanted, &[])
                     .unwrap()
                     .iter()
                     .map(ToString::to_string),
