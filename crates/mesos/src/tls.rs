@@ -72,10 +72,10 @@ impl TlsSettings {
     /// CAs if `None` is given.
     pub(crate) fn client_config(
         &self,
-        authorities: Option<&[u8]>,
+        ca_pem: Option<&[u8]>,
     ) -> Result<ClientConfig, Box<dyn Error>> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let inner: Arc<dyn ServerCertVerifier> = match authorities {
+        let inner: Arc<dyn ServerCertVerifier> = match ca_pem {
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
                 for certificate in CertificateDer::pem_slice_iter(pem) {
