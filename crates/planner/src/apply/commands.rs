@@ -123,8 +123,8 @@ impl Model {
     }
 
     pub(super) fn change_slot(&mut self, pod: SlotName, change: impl FnOnce(&mut Slot)) {
-        if let Some(pod) = self.state.slots_mut().get_mut(pod) {
-            change(pod);
+        if let Some(slot) = self.state.slots_mut().get_mut(pod) {
+            change(slot);
         }
     }
 

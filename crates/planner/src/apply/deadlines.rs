@@ -18,10 +18,10 @@ use crate::waiting::WaitingReason;
 /// A wait is forgotten once its reason has not been seen for this long. A shorter absence is only
 /// the time between two attempts. Planner passes are at most 5 s apart, so a longer gap between
 /// passes means that the scheduler itself was suspended.
-const GAP: Duration = Duration::from_secs(10);
+const MAX_GAP: Duration = Duration::from_secs(10);
 /// The lag, in Raft entries, above which a member counts as catching up. Members are probed at
 /// different times, so a smaller lag is only noise.
-const BEHIND_BY: u64 = 100;
+const CATCHING_UP_LAG: u64 = 100;
 
 /// The precedence of a waiting reason. A wait's timer is paused while a wait of a higher rank
 /// blocks it, so only the root cause becomes overdue, and not the waits queued behind it.
@@ -47,7 +47,7 @@ fn rank(code: Code) -> Rank {
 ///
 /// A pod that is out of service until an operator acts blocks only queued waits, and waits that
 /// depend on other members.
-fn holds_up(subject: &Subject, cause: Code, wait: Code) -> bool {
+fn blocks(subject: &Subject, cause: Code, wait: Code) -> bool {
     let is_of_plan = matches!(
         cause,
         Code::AwaitsApproval
@@ -89,13 +89,13 @@ pub(super) fn record_pass(
 
     let now = model.clock;
     let mut waits = std::mem::take(&mut model.waits);
-    waits.retain(|_, wait| now.since(wait.seen_at) <= GAP);
+    waits.retain(|_, wait| now.since(wait.seen_at) <= MAX_GAP);
     for wait in waits.values_mut() {
         if let Some(code) = wait.running.take() {
             *wait.elapsed.entry(code).or_default() += now.since(wait.seen_at);
         }
         wait.overdue
-            .take_if(|overdue| now.since(overdue.seen_at) > GAP);
+            .take_if(|overdue| now.since(overdue.seen_at) > MAX_GAP);
     }
     for (subject, reason) in &reasons {
         let progress = progress(model, subject);
@@ -110,7 +110,7 @@ pub(super) fn record_pass(
         let code = reason.condition_code();
         if !reasons
             .iter()
-            .any(|(other, cause)| holds_up(other, cause.condition_code(), code))
+            .any(|(other, cause)| blocks(other, cause.condition_code(), code))
         {
             wait.running = Some(code);
             check_deadline(model, wait, reason);
@@ -178,7 +178,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
         mark.copied = match model.readings(pod) {
             // An available member applies entries all the time, which is no progress for any wait.
             _ if model.history(pod).unavailable_since().is_none() => 0,
-            Some(answer) if member_status::lag(model, pod) > Some(BEHIND_BY) => {
+            Some(answer) if member_status::lag(model, pod) > Some(CATCHING_UP_LAG) => {
                 answer.applied_index()
             }
             Some(_) => 0,

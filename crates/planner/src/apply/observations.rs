@@ -53,7 +53,9 @@ impl Model {
                 self.inventory.backups = backups;
                 self.inventory.backups_reported_at = self.clock;
             }
-            Observation::Reservations(places) => adoption::take_in_late(self, places),
+            Observation::Reservations(found) => {
+                adoption::retain_unknown_volumes(self, found)
+            }
             Observation::SnapshotPrecedes(version) => {
                 self.inventory.snapshot_precedes = Some(version)
             }
@@ -70,7 +72,7 @@ impl Model {
                 self.observed.recovered_agents = Some((began, agents))
             }
             Observation::Probe(pod, answer) => {
-                self.note_probe(pod, Probe { at: began, answer })
+                self.apply_probe(pod, Probe { at: began, answer })
             }
             Observation::SlowRead(pod, duration) => {
                 let result = Err(ClientCheckError::Stalled(duration));
@@ -94,16 +96,16 @@ impl Model {
         self.update_derived_state(self.clock);
     }
 
-    fn note_probe(&mut self, index: SlotName, mut probe: Probe) {
+    fn apply_probe(&mut self, index: SlotName, mut probe: Probe) {
         if !self.runs(index) {
             // The probe result is late: the member has since been replaced or has left.
             return;
         }
-        let asked = self.state.reservation_of(index).cloned();
+        let probed = self.state.reservation_of(index).cloned();
         if let Ok(answer) = &probe.answer {
             adoption::learn_members(self, answer, self.clock);
         }
-        if self.state.reservation_of(index) != asked.as_ref() {
+        if self.state.reservation_of(index) != probed.as_ref() {
             // The member list in this answer has given the slot's name to another reservation, so
             // the result does not belong to this slot.
             return;
@@ -124,7 +126,7 @@ impl Model {
     /// For a member that is not being stopped, the request also expires in time for the next
     /// attempt to defragment it.
     fn forget_leader_moves(&mut self) {
-        for (index, asked) in self.seen_of_all(|seen| seen.leader_move) {
+        for (index, asked_at) in self.seen_of_all(|seen| seen.leader_move) {
             let has_moved = quorum::leader(self).is_some()
                 && !quorum::leads(self, &self.state, index);
             let is_stopping = self
@@ -133,7 +135,7 @@ impl Model {
                 .get(index)
                 .is_some_and(crate::model::state::Slot::is_told_to_stop);
             let has_expired =
-                !is_stopping && self.clock.since(asked) >= DEFRAGMENT_AGAIN_AFTER;
+                !is_stopping && self.clock.since(asked_at) >= DEFRAGMENT_AGAIN_AFTER;
             if has_moved || has_expired {
                 self.see(index, |seen| seen.leader_move = None);
             }

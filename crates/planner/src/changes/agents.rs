@@ -68,7 +68,10 @@ pub(crate) fn pods_on(state: &PersistedState, host: &Hostname) -> Vec<SlotName> 
     slots.map(|(index, _)| index).collect()
 }
 
-fn some_pods_on(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRefusal> {
+fn require_pods_on(
+    model: &Model,
+    host: &Hostname,
+) -> Result<Vec<SlotName>, AgentRefusal> {
     match pods_on(&model.state, host) {
         pods if pods.is_empty() => Err(AgentRefusal::NothingThere(host.clone())),
         pods => Ok(pods),
@@ -99,7 +102,7 @@ pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, Agent
     if pods_on(state, host).is_empty() && !retained.is_empty() {
         return Ok(retained);
     }
-    let pods = some_pods_on(model, host)?;
+    let pods = require_pods_on(model, host)?;
     let mut answering = pods.iter();
     let is_there = |pod: &&SlotName| {
         let serves = model.is_seen_serving(**pod);
@@ -121,7 +124,7 @@ pub(crate) fn note_gone(state: &mut PersistedState, host: &Hostname) {
     }
     for index in pods_on(state, host) {
         if let Some(slot) = state.slots_mut().get_mut(index) {
-            slot.note(|place| place.host_gone = true);
+            slot.note(|notes| notes.host_gone = true);
         }
     }
 }
@@ -166,14 +169,14 @@ pub fn judge_drain(
     model: &Model,
     host: &Hostname,
 ) -> Result<Vec<(SlotName, Drained)>, AgentRefusal> {
-    let pods = some_pods_on(model, host)?.into_iter();
-    if let Some(busy) = another_at_work(&model.state, host) {
+    let pods = require_pods_on(model, host)?.into_iter();
+    if let Some(busy) = blocking_change(&model.state, host) {
         return Err(AgentRefusal::NotItsTurn(busy));
     }
     let drained = pods.map(|pod| {
-        let judged = validate_move(model, pod);
+        let validation = validate_move(model, pod);
         if matches!(
-            judged,
+            validation,
             Ok(_)
                 | Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced)
         ) {
@@ -196,12 +199,12 @@ fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusa
 
 /// Returns the membership change that has to finish before `host` can be drained, if any. A member
 /// that is already leaving `host` does not count.
-fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
-    let at_work = |(index, slot): &(SlotName, &Slot)| {
+fn blocking_change(state: &PersistedState, host: &Hostname) -> Option<Cause> {
+    let is_blocking = |(index, slot): &(SlotName, &Slot)| {
         let is_there = slot.placement().is_some_and(|it| is_on(it, host));
-        is_on_its_way(*index, slot) && !(is_there && leaves_agent(*index, slot))
+        is_changing_membership(*index, slot) && !(is_there && leaves_agent(*index, slot))
     };
-    if let Some((busy, _)) = state.slots().iter().find(at_work) {
+    if let Some((busy, _)) = state.slots().iter().find(is_blocking) {
         return Some(Cause::JoiningOrLeaving(busy.current()));
     }
     let mut others = state.left_volumes().iter();
@@ -211,7 +214,7 @@ fn another_at_work(state: &PersistedState, host: &Hostname) -> Option<Cause> {
 }
 
 /// Whether a pod's member is joining, leaving, lost, or about to be replaced.
-fn is_on_its_way(index: SlotName, slot: &Slot) -> bool {
+fn is_changing_membership(index: SlotName, slot: &Slot) -> bool {
     let changes = slot.membership().joins() || slot.membership().is_lost();
     index.is_leaving() || changes || slot.is_to_be_replaced()
 }

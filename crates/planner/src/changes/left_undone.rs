@@ -80,11 +80,17 @@ pub(crate) fn steps(model: &Assessment<'_>, plan: PlanName) -> Vec<Undone> {
     let wanted = (0..model.target.members).map(SlotName::of);
     let known = model.state.slots().names();
     let pods: BTreeSet<SlotName> = wanted.chain(known).collect();
-    let undone = pods.into_iter().filter_map(|pod| of_pod(model, plan, pod));
+    let undone = pods
+        .into_iter()
+        .filter_map(|pod| undone_step(model, plan, pod));
     undone.collect()
 }
 
-fn of_pod(model: &Assessment<'_>, plan: PlanName, index: SlotName) -> Option<Undone> {
+fn undone_step(
+    model: &Assessment<'_>,
+    plan: PlanName,
+    index: SlotName,
+) -> Option<Undone> {
     let state = &model.state;
     let slot = state.slots().get(index);
     let not_replaced = slot.and_then(|slot| slot.replacement().given_up());

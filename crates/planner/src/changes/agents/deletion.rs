@@ -4,7 +4,7 @@
 
 use etcd_launch::SlotName;
 
-use super::{is_on, is_on_its_way, leaves_agent, pods_on};
+use super::{is_changing_membership, is_on, leaves_agent, pods_on};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
@@ -43,7 +43,7 @@ pub enum HostNeeded {
     )]
     NothingListed,
     /// The member is leaving the host.
-    #[error("waiting until {pod} has moved to another agent{}", because(why))]
+    #[error("waiting until {pod} has moved to another agent{}", reason_suffix(why))]
     Moves {
         pod: SlotName,
         /// What the move is waiting for, if that is known.
@@ -68,7 +68,7 @@ pub enum HostNeeded {
     OthersNotHealthy(Cause),
 }
 
-fn because(why: &Option<String>) -> String {
+fn reason_suffix(why: &Option<String>) -> String {
     let why = why.as_ref().map(|why| format!(": {why}"));
     why.unwrap_or_default()
 }
@@ -100,7 +100,7 @@ impl HostNeeded {
 pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     let state = &model.state;
     if let Some(pod) = pods_on(state, host).first() {
-        return Err(why_there(*pod, &state.slots()[*pod]));
+        return Err(obstacle_for_slot(*pod, &state.slots()[*pod]));
     }
     let mut old = state.left_volumes().iter();
     if let Some(old) = old.find(|old| is_on(old.placement(), host)) {
@@ -109,19 +109,19 @@ pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> 
             false => HostNeeded::HasOldVolume(old.pod().slot()),
         });
     }
-    see_nothing_reserved(model, host)?;
+    check_nothing_reserved(model, host)?;
     let turn = Turn {
         now: model.clock,
         entropy: 0,
         identify_initial_members: |_, _| Err(String::new()),
     };
-    match not_healthy(&Draft::new(&assess(model), &turn)) {
+    match why_not_healthy(&Draft::new(&assess(model), &turn)) {
         Some(why) => Err(HostNeeded::OthersNotHealthy(why)),
         None => Ok(()),
     }
 }
 
-fn why_there(index: SlotName, slot: &Slot) -> HostNeeded {
+fn obstacle_for_slot(index: SlotName, slot: &Slot) -> HostNeeded {
     let name = index.current();
     if leaves_agent(index, slot) || slot.notes().host_gone {
         HostNeeded::Moves {
@@ -139,7 +139,7 @@ fn why_there(index: SlotName, slot: &Slot) -> HostNeeded {
 
 /// Checks that the master lists no reservation of this service on the host. The persisted state
 /// alone is no proof, because it may have been lost and rebuilt at some point.
-fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
+fn check_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     if model.session().is_none() {
         return Err(HostNeeded::NothingReported);
     }
@@ -165,14 +165,14 @@ fn see_nothing_reserved(model: &Model, host: &Hostname) -> Result<(), HostNeeded
 
 /// Returns why the cluster is not ready to lose another host, or `None` if all members are healthy
 /// voters.
-fn not_healthy(draft: &Draft<'_>) -> Option<Cause> {
+fn why_not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     let state: &PersistedState = &draft.state;
     if !state.cluster().is_formed() {
         return Some(Cause::ClusterIsForming);
     }
     let votes = |pod: &SlotName| state.slots().get(*pod).is_some_and(Slot::votes);
     let mut slots = state.slots().iter();
-    let busy = slots.find(|(index, pod)| is_on_its_way(*index, pod));
+    let busy = slots.find(|(index, pod)| is_changing_membership(*index, pod));
     let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.current()));
     busy.or_else(|| {
         draft

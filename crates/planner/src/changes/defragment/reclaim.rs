@@ -29,15 +29,15 @@ pub(super) const BY_OPTION: &str = "etcd.reclaim_history";
 
 /// The maximum age of a usable reading of etcd's revision range. An older reading could miss a
 /// prefix restore that has started since.
-const READING_COUNTS_FOR: Duration = Duration::from_secs(5);
+const MAX_READING_AGE: Duration = Duration::from_secs(5);
 
 /// A compaction may stop up to this many revisions before the requested one, if that revision is
 /// not safe from etcd#22376.
-const SAFE_REVISION_WITHIN: i64 = 15;
+const MAX_COMPACTION_SHORTFALL: i64 = 15;
 
 /// How long it can take for a defragmentation round's compaction to show up in a reading of etcd's
 /// revision range.
-const ROUND_SEEN_WITHIN: Duration = Duration::from_secs(60);
+const ROUND_COMPACTION_DELAY: Duration = Duration::from_secs(60);
 
 /// Compacts history, or starts a defragmentation round that frees space, if the policy calls for
 /// it.
@@ -127,7 +127,7 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
     if alarms::of_members(model, &AlarmKind::NoSpace).is_empty() {
         return None;
     }
-    let limit = roomy_bytes(model);
+    let limit = max_size_with_headroom(model);
     let mut readings = model.all_readings();
     let newest = model.observed.revisions.latest().map(|(_, it)| it.newest);
     let last = draft.state.maintenance().reclaim.round;
@@ -147,24 +147,24 @@ fn alarm(draft: &Draft<'_>) -> Option<Alarm> {
 fn database(draft: &Draft<'_>) -> Option<Database> {
     let (log, now) = (&draft.model.observed.revisions, draft.now());
     let (at, reading) = log.latest()?;
-    if now.since(at) > READING_COUNTS_FOR || !is_of_cluster(&draft.state, &reading) {
+    if now.since(at) > MAX_READING_AGE || !is_of_cluster(&draft.state, &reading) {
         return None;
     }
-    let (in_use, quota) = fullest(draft.model)?;
+    let (in_use, quota) = fullest_voter_usage(draft.model)?;
     Some(Database {
         quota,
         in_use,
         growth_per_minute: log.growth_per_minute(now, in_use),
         oldest: reading.oldest,
         newest: reading.newest,
-        last_old: log.last_old_revision(now),
+        newest_aged: log.last_old_revision(now),
         recorded: reading.recorded,
         is_restoring_prefix: reading.is_restoring_prefix,
     })
 }
 
 /// The bytes in use and the quota of the voter that is closest to its quota.
-fn fullest(model: &Model) -> Option<(u64, u64)> {
+fn fullest_voter_usage(model: &Model) -> Option<(u64, u64)> {
     let voters = quorum::voters(&model.state).into_iter();
     let sizes = voters.filter_map(|pod| {
         let launch_config = model.state.slots().get(pod)?.last_launch_config()?;
@@ -175,7 +175,7 @@ fn fullest(model: &Model) -> Option<(u64, u64)> {
 }
 
 /// Returns the largest database size that still leaves enough headroom under the configured quota.
-fn roomy_bytes(model: &Model) -> u64 {
+fn max_size_with_headroom(model: &Model) -> u64 {
     model.target.tuning.quota_backend_bytes / 100 * alarms::ROOMY_BELOW_PERCENT
 }
 
@@ -193,7 +193,7 @@ fn track_compaction(draft: &mut Draft<'_>) {
     let Some(last) = &mut draft.state.maintenance_mut().reclaim.compaction else {
         return;
     };
-    let Some((in_use, quota)) = fullest(draft.model) else {
+    let Some((in_use, quota)) = fullest_voter_usage(draft.model) else {
         return;
     };
     // Record only drops of more than 1% of the quota, to limit writes to the state store.
@@ -228,7 +228,7 @@ fn track_round(draft: &mut Draft<'_>) {
             automatic.has_failed_to_compact = is_uncompacted;
             // A fast writer can raise the next alarm before the scheduler sees this one clear, so a
             // round that freed enough space counts as a success too.
-            is_settled |= has_made_space(round, roomy_bytes(model));
+            is_settled |= has_made_space(round, max_size_with_headroom(model));
         } else if !has_begun && (is_alarm_gone || model.target.keeps_history) {
             maintenance.round = None;
             draft
@@ -283,11 +283,11 @@ pub(crate) fn record_reading(
     began: Timestamp,
 ) {
     let now = model.clock;
-    let is_current = now.since(began) <= READING_COUNTS_FOR;
+    let is_current = now.since(began) <= MAX_READING_AGE;
     if !is_current || !is_of_cluster(&model.state, &reading) {
         return;
     }
-    let in_use = fullest(model).map(|(in_use, _)| in_use);
+    let in_use = fullest_voter_usage(model).map(|(in_use, _)| in_use);
     model.observed.revisions.record(now, reading, in_use);
 
     let maintenance = model.state.maintenance_mut();
@@ -315,7 +315,7 @@ pub(crate) fn record_reading(
     }
     reclaim.oldest_revision = Some(reading.oldest);
     if let Some(own) = &mut reclaim.compaction
-        && (0..=SAFE_REVISION_WITHIN).contains(&(own.revision - reading.oldest))
+        && (0..=MAX_COMPACTION_SHORTFALL).contains(&(own.revision - reading.oldest))
     {
         // The compaction is the scheduler's own. Its result may have been lost in a scheduler
         // restart.
@@ -333,7 +333,7 @@ fn may_have_just_compacted(round: &Round, now: Timestamp) -> bool {
     };
     // A compaction that timed out may still have happened, so fall back to the end of the round.
     let ended = space.compacted.or(round.end.as_ref().map(|end| end.at));
-    ended.is_none_or(|at| now.since(at) <= ROUND_SEEN_WITHIN)
+    ended.is_none_or(|at| now.since(at) <= ROUND_COMPACTION_DELAY)
 }
 
 /// Records the result of a preventive compaction, which the scheduler makes before NOSPACE is

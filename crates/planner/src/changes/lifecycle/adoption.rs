@@ -60,7 +60,7 @@ pub fn adopt(
 
 fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
     let has_volume =
-        |pod: &SlotName| found.places.iter().any(|place| place.pod.slot() == *pod);
+        |pod: &SlotName| found.places.iter().any(|volume| volume.pod.slot() == *pod);
     let pods = (0..target.members).map(SlotName::of);
     let missing = pods.filter(|pod| !has_volume(pod));
     let missing: Vec<String> = missing.map(|pod| pod.to_string()).collect();
@@ -86,16 +86,16 @@ pub fn adopt_remaining(
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<PersistedState, NotAdopted> {
-    judge_version(&found.answers, target)?;
+    validate_version(&found.answers, target)?;
     let mut state = PersistedState::adopting(target_id.clone(), found, now);
     if target.tls.has_certificates() {
         state.doubt_authentication();
     }
     let Some(newest) = newest_answer(&found.answers)? else {
-        without_quorum(&mut state, found, (target_id, target), now);
+        adopt_without_quorum(&mut state, found, (target_id, target), now);
         return Ok(state);
     };
-    take_over(&mut state, found, newest, (target_id, target), now)?;
+    adopt_with_quorum(&mut state, found, newest, (target_id, target), now)?;
     match needed_count(&state, target) {
         Some(count) => Err(NotAdopted::MoreMembers(count)),
         None => Ok(state),
@@ -122,7 +122,7 @@ pub(crate) fn obstacle(model: &Model) -> Option<NotAdopted> {
 }
 
 /// Fills the state from a member list that a quorum has confirmed.
-fn take_over(
+fn adopt_with_quorum(
     state: &mut PersistedState,
     found: &Found,
     newest: &MemberAnswer,
@@ -131,18 +131,18 @@ fn take_over(
 ) -> Result<(), NotAdopted> {
     // If a pod has several volumes on unreachable agents, its member gets the first. So sort the
     // newest task first: the task on a replaced host is older.
-    let mut places: Vec<Volume> = volumes(found).collect();
-    places.sort_by_key(|place| {
-        let is_unreachable = place.placement().address.is_empty();
+    let mut volumes: Vec<Volume> = found_volumes(found).collect();
+    volumes.sort_by_key(|volume| {
+        let is_unreachable = volume.placement().address.is_empty();
         Reverse(
-            task_in(found, place)
+            task_on(found, volume)
                 .filter(|_| is_unreachable)
                 .map(|task| task.since),
         )
     });
-    assign_slots(state, newest, places, target, now, |member, place| {
-        let task = place.as_ref().and_then(|place| task_in(found, place));
-        slot(member, place, task, (target_id, target), now)
+    assign_slots(state, newest, volumes, target, now, |member, volume| {
+        let task = volume.as_ref().and_then(|volume| task_on(found, volume));
+        slot(member, volume, task, (target_id, target), now)
     });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
     match answering.any(|id| lacks_task(state, newest, id)) {
@@ -152,9 +152,9 @@ fn take_over(
 }
 
 /// Converts the reservations that Mesos lists into volume records.
-fn volumes(found: &Found) -> impl Iterator<Item = Volume> {
-    let places = found.places.iter();
-    places.map(|place| Volume::found(place.pod, place.placement.clone()))
+fn found_volumes(found: &Found) -> impl Iterator<Item = Volume> {
+    let volumes = found.places.iter();
+    volumes.map(|volume| Volume::found(volume.pod, volume.placement.clone()))
 }
 
 /// Records the cluster ID from a quorum's answer, and gives each listed member a slot with the
@@ -162,7 +162,7 @@ fn volumes(found: &Found) -> impl Iterator<Item = Volume> {
 fn assign_slots(
     state: &mut PersistedState,
     answer: &MemberAnswer,
-    mut places: Vec<Volume>,
+    mut volumes: Vec<Volume>,
     target: &Target,
     now: Timestamp,
     slot_of: impl Fn(&MemberSeen, Option<Volume>) -> Slot,
@@ -171,26 +171,29 @@ fn assign_slots(
     state.cluster_mut().apply(named);
     // The notes on which cluster each volume holds are obsolete once a quorum has listed the
     // members.
-    for place in &mut places {
-        place.placement_mut().notes.holds = None;
+    for volume in &mut volumes {
+        volume.placement_mut().notes.holds = None;
     }
     let mut members: BTreeMap<SlotName, Vec<Slot>> = BTreeMap::new();
     for member in &answer.members {
         let named = SlotName::of_task_name(&member.name);
-        let place = take_place(&mut places, member, named);
+        let volume = take_volume_of(&mut volumes, member, named);
         // A member with neither a volume nor a pod's name was added by hand, and gets no slot.
-        if let Some(pod) = place.as_ref().map(|place| place.pod().slot()).or(named) {
-            members.entry(pod).or_default().push(slot_of(member, place));
+        if let Some(pod) = volume.as_ref().map(|volume| volume.pod().slot()).or(named) {
+            members
+                .entry(pod)
+                .or_default()
+                .push(slot_of(member, volume));
         }
     }
     state.slots_mut().clear();
     for (pod, members) in members {
-        enter(state, pod, members, now);
+        insert_pod_slots(state, pod, members, now);
     }
     state.take_left_volumes(|_| true);
-    for volume in places {
+    for volume in volumes {
         let is_wanted = target.wants(volume.pod().slot());
-        let left = state.leave_volume(volume, without_member(now));
+        let left = state.leave_volume(volume, unknown_departure(now));
         // The volume of a member that a scale-in has removed stays until an operator releases it.
         if !is_wanted {
             left.retain_for_operator();
@@ -212,7 +215,7 @@ const UNKNOWN_MEMBER: MemberId = MemberId(0);
 /// Fills the state of a service that has no quorum. Each pod's slot gets the volume that was used
 /// last, as far as Mesos knows. The pod's other volumes are retained until they have been read, so
 /// they do not count as voters.
-fn without_quorum(
+fn adopt_without_quorum(
     state: &mut PersistedState,
     found: &Found,
     (target_id, target): (&TargetId, &Target),
@@ -226,42 +229,42 @@ fn without_quorum(
             .apply(ClusterInput::Select(answer.cluster_id));
     }
 
-    let is_reachable = |place: &Volume| !place.placement().address.is_empty();
-    let mut places: Vec<Volume> = volumes(found).collect();
-    places.sort_by_key(|place| {
-        let task = task_in(found, place);
-        Reverse(task.map(|task| (is_reachable(place), task.since)))
+    let is_reachable = |volume: &Volume| !volume.placement().address.is_empty();
+    let mut volumes: Vec<Volume> = found_volumes(found).collect();
+    volumes.sort_by_key(|volume| {
+        let task = task_on(found, volume);
+        Reverse(task.map(|task| (is_reachable(volume), task.since)))
     });
-    let running = places
+    let running = volumes
         .iter()
-        .filter(|place| is_reachable(place) && task_in(found, place).is_some());
+        .filter(|volume| is_reachable(volume) && task_on(found, volume).is_some());
     let listed = found.answers.iter().flat_map(|answer| &answer.members);
     let listed = listed.filter_map(|member| SlotName::of_task_name(&member.name));
     let pods = running.map(Volume::pod).chain(listed.map(SlotName::pod));
     let pod_count = pods.map(|pod| pod.0 + 1).fold(target.members, u16::max);
 
-    for place in &places {
-        if place.pod().0 >= pod_count {
-            retain(state, place.clone(), now);
+    for volume in &volumes {
+        if volume.pod().0 >= pod_count {
+            retain(state, volume.clone(), now);
             continue;
         }
-        let task = task_in(found, place);
-        let mut slot = unknown_slot(place.clone(), task, (target_id, target), now);
+        let task = task_on(found, volume);
+        let mut slot = unknown_slot(volume.clone(), task, (target_id, target), now);
         // An etcd that has answered may be serving clients, so it keeps running. Any other is
         // paused, because starting it could bootstrap a new cluster.
         if task.is_none_or(|task| !task.has_answered) {
             slot.pause(Initiator::VolumeComparison, now);
         }
         // A pod can have two running tasks: a member that was being replaced, and its successor.
-        let runs_too = task.is_some() && is_reachable(place);
-        if !state.slots().has(place.pod().slot()) {
-            state.slots_mut().insert(place.pod(), slot);
-        } else if runs_too && !state.slots().has(place.pod().slot().leaving()) {
+        let runs_too = task.is_some() && is_reachable(volume);
+        if !state.slots().has(volume.pod().slot()) {
+            state.slots_mut().insert(volume.pod(), slot);
+        } else if runs_too && !state.slots().has(volume.pod().slot().leaving()) {
             state
                 .slots_mut()
-                .insert(place.pod(), slot.into_predecessor(now));
+                .insert(volume.pod(), slot.into_predecessor(now));
         } else {
-            retain(state, place.clone(), now);
+            retain(state, volume.clone(), now);
         }
     }
     add_missing_slots(state, pod_count);
@@ -281,7 +284,7 @@ pub(super) fn add_missing_slots(state: &mut PersistedState, pod_count: u16) {
 
 /// Creates the slot of a pod that has no volume of the cluster being adopted.
 pub(super) fn slot_without_volume(generation: PodGeneration) -> Slot {
-    Slot::adopted(generation, without_place(UNKNOWN_MEMBER), None, None)
+    Slot::adopted(generation, lost_membership(UNKNOWN_MEMBER), None, None)
 }
 
 /// Retains a volume that has no slot until an operator releases it, and marks it as possibly
@@ -290,23 +293,23 @@ pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timest
     volume.placement_mut().keep_host_gone();
     volume.mark_unread();
     state
-        .leave_volume(volume, without_member(now))
+        .leave_volume(volume, unknown_departure(now))
         .retain_for_operator();
 }
 
 /// Adds volumes of this service that the persisted state does not know as retained volumes, if they
 /// may hold the newest data. That is so if their agents were unreachable during an adoption, or if
 /// the cluster has no quorum and the state may be older than the volumes.
-pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
+pub(crate) fn retain_unknown_volumes(model: &mut Model, mut volumes: Vec<PlaceFound>) {
     let state = &model.state;
     if !state.has_begun() || state.uninstall().is_some() {
         return;
     }
-    places.retain(|place| {
-        let id = &place.placement.reservation_id;
+    volumes.retain(|volume| {
+        let id = &volume.placement.reservation_id;
         !state.has_reservation(id)
             && !model.inventory.known_reservations.contains(id)
-            && !place.placement.volume_id.0.is_empty()
+            && !volume.placement.volume_id.0.is_empty()
     });
     // Do not retain volumes that a newer member may be running on: they are the evidence that the
     // state is out of date.
@@ -317,12 +320,12 @@ pub(crate) fn take_in_late(model: &mut Model, mut places: Vec<PlaceFound>) {
         && (state.adopted().is_some()
             || idle::is_outage_lasting(model)
                 && other_clusters::hold(&assess(model)).is_none());
-    model.inventory.has_unknown_volumes = !places.is_empty() && !are_taken;
+    model.inventory.has_unknown_volumes = !volumes.is_empty() && !are_taken;
     if !are_taken {
         return;
     }
-    for place in places {
-        let volume = Volume::found(place.pod, place.placement);
+    for volume in volumes {
+        let volume = Volume::found(volume.pod, volume.placement);
         retain(&mut model.state, volume, model.clock);
         model.inventory.grown_at = model.clock;
         // An offer may already have marked this reservation as unknown. Reservations that really
@@ -362,26 +365,29 @@ pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> boo
 /// Creates a slot for a volume whose member ID is not known yet. It starts as whichever member's
 /// data is on the volume.
 pub(super) fn unknown_slot(
-    place: Volume,
+    volume: Volume,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Slot {
     let member = MemberSeen {
         member_id: UNKNOWN_MEMBER,
-        name: place.pod().task_name(),
-        peer_urls: vec![peer_url(target.tls.peer_scheme(), place.placement())],
+        name: volume.pod().task_name(),
+        peer_urls: vec![peer_url(target.tls.peer_scheme(), volume.placement())],
         is_learner: false,
     };
-    slot(&member, Some(place), task, (target_id, target), now)
+    slot(&member, Some(volume), task, (target_id, target), now)
 }
 
-fn peer_url(scheme: &str, place: &Placement) -> String {
-    format!("{scheme}://{}:{}", place.address, place.needs.peer_port)
+fn peer_url(scheme: &str, placement: &Placement) -> String {
+    format!(
+        "{scheme}://{}:{}",
+        placement.address, placement.needs.peer_port
+    )
 }
 
 /// Returns the membership of a member that has lost its volume, and so can never start again.
-fn without_place(member_id: MemberId) -> Membership {
+fn lost_membership(member_id: MemberId) -> Membership {
     Membership::lost(member_id, Cause::PlaceGone)
 }
 
@@ -408,17 +414,17 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     if !old.is_adopting() || !answer.linearizable {
         return;
     }
-    let places = old.volumes().cloned().collect();
+    let volumes = old.volumes().cloned().collect();
     let mut learned = old.clone();
     assign_slots(
         &mut learned,
         answer,
-        places,
+        volumes,
         &model.target,
         now,
-        |member, place| {
+        |member, volume| {
             let target = (&model.target_id, &model.target);
-            with_launch_of(old, slot(member, place, None, target, now))
+            with_launch_of(old, slot(member, volume, None, target, now))
         },
     );
     if lacks_task(&learned, answer, answer.member_id) {
@@ -489,7 +495,7 @@ fn newest_answer(answers: &[MemberAnswer]) -> Result<Option<&MemberAnswer>, NotA
 /// A member that is relaunched gets the target's etcd, which must not upgrade or downgrade the
 /// cluster. If the cluster is in the middle of an upgrade, the target has to match the newer
 /// version.
-fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdopted> {
+fn validate_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdopted> {
     let running = answers.iter().map(|it| EtcdVersion::parse(&it.version));
     match (running.max().flatten(), target.program.version) {
         (Some(running), Some(ours)) if !running.has_same_minor(ours) => {
@@ -501,42 +507,42 @@ fn judge_version(answers: &[MemberAnswer], target: &Target) -> Result<(), NotAdo
 
 /// Removes a member's volume from the list and returns it. That is the volume at the member's peer
 /// URL, or otherwise a volume of its pod on an unreachable agent, whose address is unknown.
-fn take_place(
-    places: &mut Vec<Volume>,
+fn take_volume_of(
+    volumes: &mut Vec<Volume>,
     member: &MemberSeen,
     named: Option<SlotName>,
 ) -> Option<Volume> {
-    let is_at_url = |place: &Volume| {
-        let own = peer_url("http", place.placement());
+    let is_at_url = |volume: &Volume| {
+        let own = peer_url("http", volume.placement());
         member
             .peer_urls
             .iter()
             .any(|url| is_same_address(url, &own))
     };
-    let is_lost = |place: &Volume| {
-        place.placement().address.is_empty() && Some(place.pod().slot()) == named
+    let is_lost = |volume: &Volume| {
+        volume.placement().address.is_empty() && Some(volume.pod().slot()) == named
     };
-    let at = places.iter().position(is_at_url);
-    let mut place = places.remove(at.or_else(|| places.iter().position(is_lost))?);
-    if place.placement().address.is_empty()
+    let at = volumes.iter().position(is_at_url);
+    let mut volume = volumes.remove(at.or_else(|| volumes.iter().position(is_lost))?);
+    if volume.placement().address.is_empty()
         && let Some(url) = member.peer_urls.first()
     {
         let address = url.split_once("://").map_or(url.as_str(), |(_, it)| it);
         let address = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        place.placement_mut().address = address.to_owned();
-        place.placement_mut().hostname = Hostname(address.to_owned());
+        volume.placement_mut().address = address.to_owned();
+        volume.placement_mut().hostname = Hostname(address.to_owned());
     }
-    Some(place)
+    Some(volume)
 }
 
-fn task_in<'f>(found: &'f Found, place: &Volume) -> Option<&'f TaskFound> {
-    let id = place.id();
+fn task_on<'f>(found: &'f Found, volume: &Volume) -> Option<&'f TaskFound> {
+    let id = volume.id();
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
 
 fn slot(
     member: &MemberSeen,
-    place: Option<Volume>,
+    volume: Option<Volume>,
     task: Option<&TaskFound>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
@@ -568,23 +574,23 @@ fn slot(
         stop_asked: None,
         end: None,
     });
-    let membership = if place.is_none() {
-        without_place(member.member_id)
+    let membership = if volume.is_none() {
+        lost_membership(member.member_id)
     } else if member.is_learner {
         Membership::Learner(enrolled)
     } else {
         Membership::Voter(enrolled)
     };
 
-    let mut slot = Slot::adopted(generation, membership, place, launch);
+    let mut slot = Slot::adopted(generation, membership, volume, launch);
     slot.set_launch_config(Some(target.launch_config(tls)));
-    slot.note(|place| place.was_used = !member.is_learner);
+    slot.note(|notes| notes.was_used = !member.is_learner);
     slot
 }
 
 /// Inserts the slots of one pod into the state. If the pod has two members, the newer one is taken
 /// to be replacing the older one.
-fn enter(
+fn insert_pod_slots(
     state: &mut PersistedState,
     index: SlotName,
     mut members: Vec<Slot>,
@@ -605,7 +611,7 @@ fn enter(
 
 /// Returns the departure record for a volume that was found without a member. Its history is
 /// unknown, so the record assumes that it held a voter, and lets any data on it be set aside.
-fn without_member(now: Timestamp) -> Departure {
+fn unknown_departure(now: Timestamp) -> Departure {
     let why = Cause::FoundWithoutMember.to_string();
     Departure::new(now, &why, BTreeSet::from([SupersededIdentity::ANY]), true)
 }

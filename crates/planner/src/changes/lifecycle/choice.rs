@@ -173,7 +173,7 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     }
     let newest = ranking
         .readable()
-        .find(|copy| !copy.is_empty() && !is_spent(model, copy));
+        .find(|copy| !copy.is_empty() && !is_exhausted(model, copy));
     let may_be_newer = |copy: &&KnownCopy| {
         Some(*copy) != newest
             && newest.is_none_or(|newest| ranking.may_be_newer(copy, newest))
@@ -195,11 +195,11 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
     };
     let has_rival =
         rivals().any(|copy| copy.access == Access::Readable && copy.volume().is_some());
-    let is_open = rivals().any(is_unranked)
+    let is_undecided = rivals().any(is_unranked)
         || newest.is_some_and(|newest| {
             has_rival && is_unranked(newest) || awaits_end_of_wal(model, ranking, newest)
         });
-    let step = if is_open {
+    let step = if is_undecided {
         Step::Wait
     } else {
         Step::Recover {
@@ -216,7 +216,7 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
 
 /// Whether a copy on a retained volume is no longer a candidate for recovery. While a voter still
 /// has data, such a copy can only be saved as a backup, and that has already succeeded or failed.
-fn is_spent(model: &Model, copy: &KnownCopy) -> bool {
+fn is_exhausted(model: &Model, copy: &KnownCopy) -> bool {
     let volume = copy.volume().filter(|volume| volume.is_retained);
     let row = volume.and_then(|volume| model.state.volume(&volume.reservation));
     let has_result = row.is_some_and(|row| {

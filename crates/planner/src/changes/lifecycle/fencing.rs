@@ -18,7 +18,7 @@ pub(crate) fn is_fenced(fenced: &[SlotName], slot: &Slot) -> bool {
 
 /// While members stop for a restore or rollback, stops waiting for the tasks that cannot confirm
 /// their stop. If such a task returns, it is killed as a stray.
-pub(super) fn leave_absent_hosts(draft: &mut Draft<'_>) {
+pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
     let is_stopping = matches!(
         draft.state.lifecycle(),
         Lifecycle::Switching(SwitchStep::Stopping)

@@ -70,7 +70,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     take_step(draft);
     // Run this after the step: the step may have begun stopping the members, and if no task is
     // running, the stop completes in this same pass.
-    fencing::leave_absent_hosts(draft);
+    fencing::abandon_absent_hosts(draft);
     rollback::keep_source_usable(draft);
     staging::forget_unneeded(draft);
     saving::forget_deleted(draft);
@@ -92,7 +92,7 @@ fn take_step(draft: &mut Draft<'_>) {
             switching::stop_members(draft, &restore)
         }
         Lifecycle::Switching(SwitchStep::Starting) => {
-            switching::give_up_if_hopeless(draft, &restore)
+            switching::roll_back_if_majority_fails(draft, &restore)
         }
         Lifecycle::Joining => switching::complete_if_joined(draft),
         // `bootstrap` stops and starts the members in these states.

@@ -20,7 +20,7 @@ use crate::model::target::Target;
 use crate::turn::draft::Draft;
 use crate::waiting::WaitingReason;
 
-const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+const CHECK_RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Whether the first cluster has to wait for a backup.
 #[must_use]
@@ -33,7 +33,7 @@ pub fn awaits_backup(state: &PersistedState, target: &Target) -> bool {
 pub(super) fn check_backup(draft: &mut Draft<'_>, pods: &[SlotName]) {
     let model = draft.model;
     let failure = model.observed.rebuild_failure.as_ref();
-    let retry_at = failure.map(|(at, _)| at.plus(CHECK_AGAIN_AFTER));
+    let retry_at = failure.map(|(at, _)| at.plus(CHECK_RETRY_INTERVAL));
     let is_checking =
         model.is_in_flight(|effect| matches!(effect, Effect::PrepareRestore { .. }));
     match retry_at {

@@ -20,7 +20,7 @@ use crate::turn::draft::Draft;
 
 /// How long a reseed waits for the source's executor to report whether its etcd has loaded the
 /// data.
-const LOADED_WITHIN: Duration = REPORT_INTERVAL.saturating_mul(3);
+const LOAD_REPORT_TIMEOUT: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// Returns the newest readable copy on any volume of a pod.
 ///
@@ -125,7 +125,8 @@ pub(super) fn validate_source(draft: &Draft<'_>, restore: &Restore) -> Verdict {
     let is_loaded = report.is_some_and(|(_, report)| !report.links.outgoing.is_empty());
     let launched = state.slots()[pod].running().map(|launch| launch.issued);
     let since = launched.max(model.session().map(|session| session.since));
-    let is_early = since.is_some_and(|since| draft.now().since(since) < LOADED_WITHIN);
+    let is_early =
+        since.is_some_and(|since| draft.now().since(since) < LOAD_REPORT_TIMEOUT);
     if is_early && !is_loaded {
         Verdict::Wait
     } else {

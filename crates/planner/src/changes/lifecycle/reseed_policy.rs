@@ -24,14 +24,16 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     let Some(delay) = model.target.reseed_after_ms.map(Duration::from_millis) else {
         return;
     };
-    let is_over =
+    let has_delay_passed =
         |since: Option<Timestamp>| since.is_some_and(|since| now >= since.plus(delay));
     // After the cluster was stopped, disks that are mounted late look like lost data. So the policy
     // is suspended until the cluster has had a quorum again.
     if draft.state.cluster().shutdown().is_some() {
         return;
     }
-    if quorum_may_return(&draft.state) || !is_over(model.observed.without_quorum_since) {
+    if quorum_may_return(&draft.state)
+        || !has_delay_passed(model.observed.without_quorum_since)
+    {
         return;
     }
     if other_clusters::hold(model).is_some() {
@@ -55,7 +57,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         let pod = copy.in_place().filter(|volume| !volume.is_retained)?.pod;
         let qualifies = copy.access == Access::Readable
             && copy.cluster == newest.cluster
-            && is_over(standing_since(model, pod))
+            && has_delay_passed(stable_since(model, pod))
             && judge_member(model, pod, &[]).is_ok();
         qualifies.then_some(pod)
     };
@@ -95,7 +97,7 @@ fn quorum_may_return(state: &PersistedState) -> bool {
 /// Returns since when a surviving member has been answering without a break. An etcd that was
 /// started without a quorum never answers, so this falls back to the time since which its WAL has
 /// not grown.
-fn standing_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
+fn stable_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
     let seen = model.seen(pod);
     let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
     seen.answering_since()

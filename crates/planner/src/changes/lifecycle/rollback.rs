@@ -131,11 +131,11 @@ pub(crate) fn rank_sources(model: &mut Model) {
         [reported, unreported].concat()
     } else {
         let mut newest = reported.into_iter();
-        let in_turn = |source: &MemberData| match end_of(source) {
+        let source_for_rank = |source: &MemberData| match end_of(source) {
             Some(_) => newest.next(),
             None => Some(*source),
         };
-        sources.iter().filter_map(in_turn).collect()
+        sources.iter().filter_map(source_for_rank).collect()
     };
     model.state.cluster_mut().set_rollback_sources(ranked);
 }

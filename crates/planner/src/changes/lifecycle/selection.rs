@@ -19,7 +19,7 @@ use crate::model::offer::ReservationId;
 use crate::model::state::VolumeFault;
 
 /// How long the selection waits for volumes and backups to be read.
-pub(super) const ALL_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
@@ -201,7 +201,7 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
 /// whenever another agent or volume appears.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
     let adopted = model.state.adopted().unwrap_or_default();
-    adopted.max(model.inventory.grown_at).plus(ALL_WITHIN)
+    adopted.max(model.inventory.grown_at).plus(READ_TIMEOUT)
 }
 
 /// Whether a cluster provably never served, because its restore was interrupted. The proof needs

@@ -191,7 +191,7 @@ fn stop(
     is_saved: bool,
 ) {
     let before = if draft.state.cluster().is_formed() {
-        data_from_before(draft)
+        rollback_candidates(draft)
     } else {
         restore.rollback_sources.clone()
     };
@@ -209,7 +209,7 @@ fn stop(
 /// Writes continue until the members stop, so this order holds only until the executors report
 /// where each WAL ends. In a tie, the pod with the lowest index comes last, because it may have to
 /// delete its data to start the new cluster.
-fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
+fn rollback_candidates(draft: &Draft<'_>) -> Vec<MemberData> {
     let (model, state) = (draft.model, &draft.state);
     let ranking = copies::rank(model);
     let source = state.restore().and_then(Restore::member);
@@ -254,8 +254,8 @@ fn data_from_before(draft: &Draft<'_>) -> Vec<MemberData> {
 
 /// Rolls the restore back if a majority of the members cannot start from the backup. An operator
 /// can do the same with `plan stop restore`.
-pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
-    let Some(why) = why_hopeless(draft, restore) else {
+pub(super) fn roll_back_if_majority_fails(draft: &mut Draft<'_>, restore: &Restore) {
+    let Some(why) = why_majority_fails(draft, restore) else {
         return;
     };
     let why = format!("{why}. The cluster is rolled back to its data from before");
@@ -269,7 +269,7 @@ pub(super) fn give_up_if_hopeless(draft: &mut Draft<'_>, restore: &Restore) {
 /// Returns why a majority of the initial members cannot start from the backup, or `None` if a
 /// majority still can. Members that have started may have served clients, so only the failures of
 /// the other members count.
-fn why_hopeless(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
+fn why_majority_fails(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
     if !matches!(restore.source(), Some(RestoreSource::Backup { .. })) {
         return None;
     }

@@ -37,7 +37,7 @@ use crate::model::state::Compaction;
 const WORTHWHILE_PERCENT: u64 = 5;
 
 /// After a client has compacted, the scheduler leaves compaction to that client for this long.
-const CLIENT_TRUSTED_FOR: Duration = Duration::from_secs(3600);
+const CLIENT_COMPACTION_GRACE: Duration = Duration::from_secs(3600);
 
 /// The backoff between defragmentation rounds for the same NOSPACE alarm. Each round pauses every
 /// member in turn.
@@ -89,7 +89,7 @@ pub(super) struct Database {
     pub(super) oldest: i64,
     pub(super) newest: i64,
     /// The newest revision that is known to be at least five minutes old.
-    pub(super) last_old: i64,
+    pub(super) newest_aged: i64,
     /// The last revision that the continuous backup has stored, or `None` if continuous backup is
     /// off.
     pub(super) recorded: Option<i64>,
@@ -113,7 +113,7 @@ pub(super) fn decide(facts: &Facts) -> Option<Action> {
     }
     let client_compacts = facts
         .client_compacted_ago
-        .is_some_and(|ago| ago < CLIENT_TRUSTED_FOR);
+        .is_some_and(|ago| ago < CLIENT_COMPACTION_GRACE);
     if facts.has_auto_compaction || client_compacts {
         return None;
     }
@@ -146,7 +146,9 @@ pub(super) fn decide(facts: &Facts) -> Option<Action> {
         return None;
     }
 
-    let unprotected = database.last_old.min(database.recorded.unwrap_or(i64::MAX));
+    let unprotected = database
+        .newest_aged
+        .min(database.recorded.unwrap_or(i64::MAX));
     let older_half = Action::Compact {
         revision: half,
         next_from: database.newest,

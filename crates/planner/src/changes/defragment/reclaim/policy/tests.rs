@@ -11,7 +11,7 @@ fn facts(change: impl FnOnce(&mut Facts, &mut Database)) -> Facts {
         growth_per_minute: 1,
         oldest: 1000,
         newest: 3000,
-        last_old: 2990,
+        newest_aged: 2990,
         recorded: None,
         is_restoring_prefix: false,
     };
@@ -62,7 +62,7 @@ fn whoever_else_compacts_is_left_alone() {
 #[test]
 fn protected_revisions_are_kept_unless_writes_would_stop() {
     let protections: [fn(&mut Database, i64); 2] = [
-        |it, revision| it.last_old = revision,
+        |it, revision| it.newest_aged = revision,
         |it, revision| it.recorded = Some(revision),
     ];
     for protect in protections {
