@@ -108,8 +108,10 @@ fn may_leave(draft: &Draft<'_>, index: SlotName) -> bool {
 /// move, pauses it shortly before the window. Returns whether either happened.
 fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> bool {
     let now = draft.now();
-    let window_start = agent.unavailable_from.filter(|_| !agent.is_drained);
-    let window_start = window_start.unwrap_or_default();
+    let window_start = match agent.unavailable_from {
+        Some(start) if !agent.is_drained => start,
+        _ => Default::default(),
+    };
     let has_tried = draft.slot(index).notes().left_for == Some(window_start);
     if !has_tried
         && replacement::validate(

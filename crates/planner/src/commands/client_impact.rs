@@ -14,7 +14,10 @@ use crate::waiting::RENEWS_LEASES;
 /// Returns the `host:port` at which clients reach a voter. Returns `None` on a virtual network,
 /// where the name moves with the pod.
 fn address(slot: &Slot) -> Option<String> {
-    let placement = slot.placement().filter(|_| slot.votes())?;
+    if !slot.votes() {
+        return None;
+    }
+    let placement = slot.placement()?;
     let is_of_host = !matches!(placement.network, Some(Network::Virtual(_)));
     // The address is empty if the member was found on an unreachable agent.
     (is_of_host && !placement.address.is_empty())

@@ -121,7 +121,10 @@ impl ClusterStopped {
     /// Returns the error if an operator has stopped the cluster, and `None` otherwise.
     #[must_use]
     pub fn of(state: &PersistedState) -> Option<Self> {
-        let shutdown = state.cluster().stopped().filter(|_| state.is_stopped())?;
+        if !state.is_stopped() {
+            return None;
+        }
+        let shutdown = state.cluster().stopped()?;
         Some(ClusterStopped {
             by: shutdown.by.clone(),
         })

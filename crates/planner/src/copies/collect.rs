@@ -111,7 +111,10 @@ fn has_no_wal(model: &Model, pod: SlotName) -> bool {
 /// no voter or no data.
 fn of_member(model: &Model, slot: &Slot) -> Option<KnownCopy> {
     let (state, pod) = (&model.state, slot.name());
-    let ids = state.ids_of(pod).filter(|_| slot.votes())?;
+    if !slot.votes() {
+        return None;
+    }
+    let ids = state.ids_of(pod)?;
     let location = Location::InPlace(volume(pod, slot.placement()?, false));
     let is_away = model
         .task(pod)

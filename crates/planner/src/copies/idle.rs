@@ -57,8 +57,10 @@ pub(crate) fn are_candidates(model: &Model) -> bool {
 fn outage(model: &Model) -> Option<Duration> {
     let state = &model.state;
     let is_running = matches!(state.lifecycle(), Lifecycle::Running | Lifecycle::Joining);
-    let since = model.observed.without_quorum_since;
-    let since = since.filter(|_| is_running && state.uninstall().is_none())?;
+    if !is_running || state.uninstall().is_some() {
+        return None;
+    }
+    let since = model.observed.without_quorum_since?;
     Some(model.clock.since(since))
 }
 

@@ -117,8 +117,9 @@ pub(crate) fn drain(draft: &mut Draft<'_>, pod: SlotName) -> bool {
     let drained = draft.model.seen(pod).drained;
     let is_due =
         drained.is_none_or(|since| draft.now().since(since) >= DRAIN_EXPIRES_AFTER);
-    let Some(launch) = draft.model.running(pod).filter(|_| is_due) else {
-        return is_in_progress(draft, pod);
+    let launch = match draft.model.running(pod) {
+        Some(launch) if is_due => launch,
+        _ => return is_in_progress(draft, pod),
     };
     draft.effects.push(Effect::Drain {
         pod,
@@ -137,7 +138,11 @@ pub(super) fn is_in_progress(draft: &mut Draft<'_>, pod: SlotName) -> bool {
         .seen(pod)
         .drained
         .map(|since| since.plus(DRAIN_TIME));
-    end.filter(|end| *end > draft.now())
-        .inspect(|end| draft.wake_at(*end))
-        .is_some()
+    match end {
+        Some(end) if end > draft.now() => {
+            draft.wake_at(end);
+            true
+        }
+        _ => false,
+    }
 }

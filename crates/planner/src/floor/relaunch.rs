@@ -15,8 +15,11 @@ pub(crate) fn obstacle(
     cause: StopCause,
     is_unresponsive: bool,
 ) -> Option<WaitingReason> {
+    if cause == StopCause::Replace {
+        return None;
+    }
     let slot = model.state.slots().get(pod)?;
-    let placement = slot.placement().filter(|_| cause != StopCause::Replace)?;
+    let placement = slot.placement()?;
     if links::is_data_deleted(model, pod) && !is_unresponsive {
         return Some(WaitingReason::DataDeleted);
     }
@@ -24,7 +27,7 @@ pub(crate) fn obstacle(
     let needs_signature = launch_config
         .is_some_and(|launch_config| launch_config.tls.has_certificates())
         && !model.target.members_sign;
-    if let Some(skew) = clocks::skew(model, pod).filter(|_| needs_signature) {
+    if needs_signature && let Some(skew) = clocks::skew(model, pod) {
         return Some(WaitingReason::ClockSkew { skew });
     }
     let next_files = match cause {
@@ -44,8 +47,9 @@ pub(crate) fn obstacle(
     }
     // Check the current launch configuration only for a plain restart. After any other kind of
     // stop, the member may get a different configuration.
-    if let Some(launch_config) =
-        launch_config.filter(|_| cause == StopCause::Restart && !is_unresponsive)
+    if cause == StopCause::Restart
+        && !is_unresponsive
+        && let Some(launch_config) = launch_config
     {
         let is_pre_issued = launch_config.tuning.certificate.is_some();
         let why = if is_pre_issued {
@@ -54,7 +58,7 @@ pub(crate) fn obstacle(
         } else {
             model.observed.cannot_sign.clone()
         };
-        if let Some(why) = why.filter(|_| needs_signature) {
+        if needs_signature && let Some(why) = why {
             return Some(WaitingReason::NoCertificates { why });
         }
         if let Some(why) = model.observed.why_not_at_hand(&launch_config.program) {

@@ -66,12 +66,12 @@ fn may_remove_slot(model: &Model, old: &Slot) -> bool {
         }
         _ => old.replacement().is_cancelled(),
     };
-    let new = model
-        .state
-        .slots()
-        .get(old.pod().slot())
-        .filter(|new| is_over(new));
-    new.is_some_and(|new| *new.membership() == Membership::Absent && !new.runs())
+    let Some(new) = model.state.slots().get(old.pod().slot()) else {
+        return false;
+    };
+    is_over(new)
+        && *new.membership() == Membership::Absent
+        && !new.runs()
         && old.votes()
         && !has_effect_in_flight(model, old.pod().slot())
         && !model.state.is_reseed_source(old.pod().slot())

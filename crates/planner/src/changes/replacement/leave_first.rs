@@ -28,13 +28,16 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMet
     } else if is_up && strategy == ReplaceMethod::JoinFirst {
         // `update_slots` starts a join-first replacement, by adding the successor's slot.
         Some(Cause::SuccessorJoinsElsewhere)
+    } else if is_up {
+        member_list::unsettled(draft)
     } else {
-        member_list::unsettled(draft).filter(|_| is_up)
+        None
     };
     let reason =
         obstacle.or(unsettled.map(|why| WaitingReason::MembershipUnsettled { why }));
-    let Some(reason) = reason.filter(|_| !has_begun(slot)) else {
-        return retire(draft, pod, strategy);
+    let reason = match reason {
+        Some(reason) if !has_begun(slot) => reason,
+        _ => return retire(draft, pod, strategy),
     };
     draft.poll(pod, reason);
     if may_change {
@@ -55,8 +58,11 @@ pub(crate) fn has_begun(slot: &Slot) -> bool {
 /// removed.
 pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMethod) {
     let (slot, is_hung) = (draft.slot(pod), stopping::does_not_stop(draft, pod));
-    let cost = draft.count_without(pod).allows_stop().err();
-    let cost = cost.filter(|_| slot.membership().has_vote());
+    let cost = if slot.membership().has_vote() {
+        draft.count_without(pod).allows_stop().err()
+    } else {
+        None
+    };
     if quorum::voters(&draft.state) == [pod] {
         if slot.is_to_be_replaced() && !pod.is_leaving() {
             give_up(draft, pod, "it has become the only voter");

@@ -29,7 +29,10 @@ pub(crate) fn replace_failed_member(draft: &mut Draft<'_>) {
             continue;
         }
         let (slot, how) = (draft.slot(pod), ReplaceOptions::default());
-        match due_at(draft.model, slot).filter(|_| slot.is_deployed()) {
+        if !slot.is_deployed() {
+            continue;
+        }
+        match due_at(draft.model, slot) {
             Some(due) if draft.now() < due => draft.wake_at(due),
             Some(_) if validate(draft.model, pod, how, ReplaceCause::Policy).is_ok() => {
                 return request_now(draft, pod, how, ReplaceCause::Policy);

@@ -17,11 +17,14 @@ pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequ
     let searched = now.since(request.since);
     // A member that is down does not wait for the previous replacement, which may itself be unable
     // to finish until the down member has a successor.
-    let unsettled = join_first::retains_volume(&draft.state)
-        .then_some(Cause::LastReplacement)
-        .or_else(|| member_list::unsettled(draft))
-        .filter(|_| !is_down)
-        .map(|why| WaitingReason::MembershipUnsettled { why });
+    let unsettled = if is_down {
+        None
+    } else if join_first::retains_volume(&draft.state) {
+        Some(Cause::LastReplacement)
+    } else {
+        member_list::unsettled(draft)
+    };
+    let unsettled = unsettled.map(|why| WaitingReason::MembershipUnsettled { why });
     if let Some(reason) = obstacle(draft, pod).or(unsettled) {
         // Time spent waiting for other members does not count towards the search timeout. The timer
         // is reset only every half timeout, to limit writes to the state store.

@@ -36,13 +36,13 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         let needs_space = !releases.is_empty()
             && draft.state.cluster().is_formed()
             && spare_copy::needs_space(draft.model, pod);
+        let stage = if draft.state.cluster().is_formed() {
+            staging::job(draft, pod)
+        } else {
+            None
+        };
         let request = VolumeRequest {
-            stage: draft
-                .state
-                .cluster()
-                .is_formed()
-                .then(|| staging::job(draft, pod))
-                .flatten(),
+            stage,
             export: draft
                 .state
                 .reservation_of(pod)
@@ -69,15 +69,15 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
                 .state
                 .volume_of(pod)
                 .is_some_and(|volume| saving::awaits_report(&draft.state, volume));
-        let launch = draft
-            .slot(pod)
-            .running()
-            .filter(|it| is_needed && !it.paused);
-        let Some(launch) =
-            launch.filter(|_| draft.model.task(pod).is_some() && draft.is_reachable(pod))
-        else {
+        let Some(launch) = draft.slot(pod).running() else {
             continue;
         };
+        if !is_needed || launch.paused {
+            continue;
+        }
+        if draft.model.task(pod).is_none() || !draft.is_reachable(pod) {
+            continue;
+        }
         let effect = Effect::AskVolume {
             pod,
             agent_id: launch.agent_id.clone(),
@@ -140,7 +140,8 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
     // directory, so the list would be incomplete.
     let has_data_in_place = model.state.cluster().phase() == MembersPhase::Stopping
         || model.state.slots()[pod].is_being_compared();
-    if let Some(kept) = report.kept.as_ref().filter(|_| !has_data_in_place)
+    if !has_data_in_place
+        && let Some(kept) = report.kept.as_ref()
         && let Some(volume) = model.state.reservation_of(pod).cloned()
     {
         model

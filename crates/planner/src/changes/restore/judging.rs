@@ -121,9 +121,10 @@ pub(crate) fn validate_stop(
         CurrentData::AlreadySaved => Ok(()),
         // The operator has accepted that a reseed loses the writes that only other members have.
         // But if a member serves, the cluster may have accepted more writes since, so refuse.
-        CurrentData::Reseeded => {
-            who_serves(model).map_or(Ok(()), |_| Err(RestoreRefusal::HasQuorum))
-        }
+        CurrentData::Reseeded => match who_serves(model) {
+            Some(_) => Err(RestoreRefusal::HasQuorum),
+            None => Ok(()),
+        },
         CurrentData::Saved
             if preview::safety_backup(model, fenced) != SafetyBackup::Impossible =>
         {
@@ -158,7 +159,7 @@ fn validate_request(model: &Assessment<'_>) -> Result<(), RestoreRefusal> {
     {
         return Err(RestoreRefusal::NotFormed);
     }
-    if let Some(members) = members_serving_only_clients(model).filter(|_| is_formed) {
+    if is_formed && let Some(members) = members_serving_only_clients(model) {
         return Err(RestoreRefusal::Serves(members));
     }
     Ok(())
@@ -231,8 +232,10 @@ pub(crate) fn may_bring_quorum_back(
         let launch = state.slots()[**voter].running();
         launch.is_some_and(|it| now.since(it.issued) < MAX_ELECTION_TIME)
     };
-    let new = voters.iter().find(is_new).copied();
-    new.filter(|_| voters.len() >= majority)
+    if voters.len() < majority {
+        return None;
+    }
+    voters.iter().find(is_new).copied()
 }
 
 /// Returns the voters without usable data that were just launched to check their volumes again.
@@ -255,7 +258,10 @@ fn members_serving_only_clients(model: &Assessment<'_>) -> Option<String> {
     let reached = Reason::ServesScheduler;
     let mut voters = quorum::voters(&model.state).into_iter();
     let is_reached = voters.any(|voter| model.finding(voter).reason == reached);
-    who_serves(model).filter(|_| !is_reached)
+    if is_reached {
+        return None;
+    }
+    who_serves(model)
 }
 
 /// Whether the new members fail to start with the restored data. An operator may then request a

@@ -100,8 +100,12 @@ pub(crate) fn remarks(
     if !model.state.cluster().is_formed() {
         return None;
     }
-    let options = untested_change(model)
-        .filter(|_| launch_config::failed(model, &model.state).is_none());
+    let has_update_failed = launch_config::failed(model, &model.state).is_some();
+    let options = if has_update_failed {
+        None
+    } else {
+        untested_change(model)
+    };
     let options = options.map(|change| {
         format!("All members start with {change}, and none has served with that yet.")
     });

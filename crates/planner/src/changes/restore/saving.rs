@@ -57,11 +57,13 @@ pub(crate) fn of_current_cluster(
     let mut copies = copies(model, state, &model.state.fenced(), replaced_by.is_some());
     // `--without-saving-present-data` gives up only the copies whose last entry or damage `status`
     // could show to the operator. A copy that is discovered later must still be saved.
-    for (volume, origin) in copies.iter_mut().filter(|_| restore.without_saving) {
-        let end = state
-            .slot_with(volume)
-            .and_then(|pod| copies::last_entry(model, pod));
-        origin.is_expendable = end.is_some() || origin.reached == u64::MAX;
+    if restore.without_saving {
+        for (volume, origin) in &mut copies {
+            let end = state
+                .slot_with(volume)
+                .and_then(|pod| copies::last_entry(model, pod));
+            origin.is_expendable = end.is_some() || origin.reached == u64::MAX;
+        }
     }
     let replaced = ReplacedCluster {
         replaced_by,
@@ -184,10 +186,12 @@ pub(super) fn obstacle(model: &Assessment<'_>, fenced: &[SlotName]) -> Option<St
             && model.target.wants(*pod)
             && !state.slots()[*pod].is_held_paused()
     });
+    if read.len() >= to_read {
+        return None;
+    }
     let pod = unread
         .iter()
-        .find(|pod| state.volume_fault(**pod).is_none())
-        .filter(|_| read.len() < to_read)?;
+        .find(|pod| state.volume_fault(**pod).is_none())?;
     Some(format!(
         "the current data cannot be saved: {pod} is paused or leaving, and may have the newest writes. \
          Nothing has changed. Resume the pod or let it leave first. If the cluster is down and that data \
@@ -410,11 +414,10 @@ fn why_unsaved(state: &PersistedState) -> Option<String> {
     let copies = state.copies_of(data);
     let awaits_discard = copies.unsaved().any(|(_, copy)| copy.origin.is_expendable)
         && (failures as usize) < copies.volume_count();
-    let why = data
-        .failures
-        .last
-        .as_ref()
-        .filter(|_| failures >= MAX_SAVE_ATTEMPTS && !awaits_discard)?;
+    if failures < MAX_SAVE_ATTEMPTS || awaits_discard {
+        return None;
+    }
+    let why = data.failures.last.as_ref()?;
     Some(format!(
         "the current data cannot be saved before it is deleted: {why}"
     ))

@@ -117,11 +117,9 @@ fn observe_successor(draft: &mut Draft<'_>, pod: SlotName) {
     // an agent.
     let is_searching =
         placing::wants_place(draft, pod) && !draft.state.slots().has(pod.leaving());
-    let Some(updating) = slot
-        .updating()
-        .filter(|_| slot.is_moved_by_update() && is_searching)
-    else {
-        return reset_timeout(draft, pod);
+    let updating = match slot.updating() {
+        Some(updating) if slot.is_moved_by_update() && is_searching => updating,
+        _ => return reset_timeout(draft, pod),
     };
     if draft
         .now()

@@ -71,9 +71,17 @@ impl Procedure for Plan {
 
     fn held_back(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
         let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
-        why_stopped(draft)
-            .or_else(|| canary::obstacle(draft.model, &draft.state))
-            .or_else(|| resize::obstacle(draft, index).filter(|_| stays))
+        if let Some(reason) = why_stopped(draft) {
+            return Some(reason);
+        }
+        if let Some(reason) = canary::obstacle(draft.model, &draft.state) {
+            return Some(reason);
+        }
+        if stays {
+            resize::obstacle(draft, index)
+        } else {
+            None
+        }
     }
 
     /// Returns the approval that a canary update waits for, once the first updated member is

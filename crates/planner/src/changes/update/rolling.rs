@@ -143,10 +143,12 @@ fn restart(
         stopping::stop(draft, index, StopCause::Roll);
     }
     let slot = draft.slot(index);
-    let Some(launch_config) = launch_config.filter(|_| !slot.runs() || is_stopping(slot))
-    else {
+    let Some(launch_config) = launch_config else {
         return;
     };
+    if slot.runs() && !is_stopping(slot) {
+        return;
+    }
     let restart = UpdateRestart {
         at: draft.now(),
         launch_config: *launch_config,

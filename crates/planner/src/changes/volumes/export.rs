@@ -126,9 +126,13 @@ fn failure(draft: &Draft<'_>, export: Export<'_>) -> Option<String> {
         };
     }
     let reader = draft.model.inventory.readers.get(export.volume.id());
-    let Some(reader) = reader.filter(|_| export.volume.contents().is_being_saved())
-    else {
-        return Some("the task that uploaded it has ended or is unreachable".to_owned());
+    let reader = match reader {
+        Some(reader) if export.volume.contents().is_being_saved() => reader,
+        _ => {
+            return Some(
+                "the task that uploaded it has ended or is unreachable".to_owned(),
+            );
+        }
     };
     if error.is_some() || reader.is_running() {
         return error;

@@ -225,10 +225,9 @@ fn of_pod(
             if let Some(result) = superseded_restart(model, operation, slot, *member) {
                 return Break(result);
             }
-            let launch = slot
-                .running()
-                .filter(|_| slot.restart().is_none() && !slot.is_told_to_stop());
-            match launch {
+            let is_restart_pending = slot.restart().is_some() || slot.is_told_to_stop();
+            match slot.running() {
+                _ if is_restart_pending => false,
                 Some(launch) if Some(&launch.task_id) == old_task.as_ref() => {
                     return Break(Failed(format!("{pod} was not restarted")));
                 }

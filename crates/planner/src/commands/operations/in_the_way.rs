@@ -38,7 +38,10 @@ impl fmt::Display for RunningRestore {
 /// The restore that is running, if there is one.
 #[must_use]
 pub fn restore(state: &PersistedState) -> Option<RunningRestore> {
-    let restore = state.restore().filter(|_| state.is_restoring())?;
+    if !state.is_restoring() {
+        return None;
+    }
+    let restore = state.restore()?;
     Some(RunningRestore {
         what: restore.what.clone(),
         operation: restoring(state)
@@ -132,7 +135,11 @@ pub(crate) fn changing<'m>(
             || !slot.is_deployed()
             || !model.target.wants(pod.current())
     });
-    rollouts(state).next().filter(|_| is_in_rollout)
+    if is_in_rollout {
+        rollouts(state).next()
+    } else {
+        None
+    }
 }
 
 pub(crate) fn of_cause<'m>(
