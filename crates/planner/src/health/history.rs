@@ -1,6 +1,8 @@
-//! The only writer of each member's history, from events and after each pass.
+//! Updates each member's health history, on events and after each planner pass. No other module
+//! writes that history.
 //!
-//! It includes since when a member has answered, been silent, been healthy or been down. Only the last is persisted.
+//! The history includes since when a member has been answering, silent, healthy or down. Of these
+//! times, only the start of the downtime is persisted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,10 +22,11 @@ use crate::model::time::{Stopwatch, Timestamp};
 use crate::model::{Model, interruptions};
 use crate::turn::draft::Draft;
 
-/// Crashes belong to one series while they are less than this apart.
+/// Two crashes count as part of the same crash series if they are less than this far apart.
 pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
 
-/// Every member has seen the election that the scheduler has asked for within this time.
+/// How long it may take until every member has seen a leadership transfer that the scheduler
+/// requested. A new term within this time is not counted as an unplanned election.
 const LEADER_MOVES_WITHIN: Duration = Duration::from_secs(15);
 
 pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
@@ -48,7 +51,8 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     record_progress(model, pod, before.map(|answer| answer.raft_applied_index));
     let status = member_status::of(model, pod);
     record_status(model, pod, status, at);
-    // On a busy machine some answers come too late, which is no break.
+    // On a busy machine some answers arrive too late, so a briefly missed probe does not reset
+    // `healthy_since`.
     if status.gap() != Some(Gap::MissedProbe) {
         model.see(pod, |seen| {
             track(&mut seen.probes.healthy_since, status.is_serving(), at)
@@ -56,7 +60,10 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     }
 }
 
-/// The member may have hung, so its last answer proves nothing any more. It is unknown until its next probe.
+/// Records that a failed probe was discarded because the scheduler was overloaded.
+///
+/// The member may really have hung, so its previous answer is dropped too. Its health is unknown
+/// until the next probe.
 pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Timestamp) {
     let now = model.clock;
     if !model.runs(pod) {
@@ -72,12 +79,13 @@ pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Times
     });
 }
 
-/// Keeps the time since which something has held without a break.
+/// Updates `since`, the time since which a condition has held without interruption: sets it when
+/// the condition begins to hold, and clears it when `holds` is false.
 fn track(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
     *since = holds.then(|| since.unwrap_or(now));
 }
 
-/// The etcd process has ended, so its answers are outdated.
+/// Drops a member's probe results. They are outdated once its etcd process has ended.
 fn forget_answers(seen: &mut Seen) {
     let probes = &mut seen.probes;
     (probes.last, probes.answering_since, probes.healthy_since) = (None, None, None);
@@ -105,7 +113,8 @@ fn record_progress(model: &mut Model, pod: SlotName, applied_before: Option<u64>
         evidence.stalled_since.get_or_insert(now);
     } else {
         evidence.stalled_since = None;
-        // A voter that is not behind has nothing left to catch up on.
+        // Only a learner, or a voter that is still catching up, can make startup progress. A voter
+        // that is not behind has nothing left to catch up on.
         let has_served = evidence.unavailable_since.is_none();
         let catches_up = is_behind && applied_before.is_some();
         if term.is_some() && is_starting && !has_served && (catches_up || is_learner) {
@@ -123,7 +132,9 @@ pub(crate) fn record_client_check(
     let now = model.clock;
     if let Some(evidence) = model.history_mut(pod) {
         if let Err(ClientCheckError::Stalled(duration)) = result {
-            // Otherwise it has waited for a start, or for the end of a gap that is known.
+            // A slow read counts as an interruption only if the member was believed to serve all
+            // the while. Otherwise the read has only waited for the member to start, or for the end
+            // of an outage that is already known.
             let since = now.minus(duration);
             if evidence.served_in.is_some()
                 && evidence.unavailable_since.is_none()
@@ -140,7 +151,8 @@ pub(crate) fn record_client_check(
     }
 }
 
-/// The scheduler has not run `since` that time. As after its start, each member is unknown until its next probe.
+/// Records that the scheduler process itself did not run from `since` until now. As after a
+/// scheduler start, each member's health is unknown until its next probe.
 pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     let now = model.clock;
     let pauses = &mut model.observed.host.pauses;
@@ -155,7 +167,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
     }
 }
 
-/// An executor has reported another phase.
+/// Records that a pod's executor has reported a new phase, as either a crash or startup progress.
 pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     let now = model.clock;
     if let Phase::Crashed { exit, .. } = phase {
@@ -166,7 +178,8 @@ pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     }
 }
 
-/// An executor restarts its etcd on purpose. That counts as a restart, but belongs to no series of crashes.
+/// Records that an executor restarts its etcd on purpose, to keep it within the memory limit. This
+/// counts as a restart, but not towards a crash series.
 pub(crate) fn record_announced_restart(model: &mut Model, pod: SlotName) {
     let now = model.clock;
     let Some(history) = model.history_mut(pod) else {
@@ -186,7 +199,8 @@ pub(crate) fn record_announced_restart(model: &mut Model, pod: SlotName) {
         .clone_into(&mut restarts.last_reason);
 }
 
-/// The pod's task has ended, for this reason.
+/// Updates the member's history after the pod's task has ended. An end that the scheduler did not
+/// request counts as a crash, with `reason` as its cause.
 pub(crate) fn record_task_end(
     model: &mut Model,
     pod: SlotName,
@@ -199,7 +213,8 @@ pub(crate) fn record_task_end(
     if kind != EndKind::Asked && !slot.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);
     }
-    // Otherwise each restart would excuse a member that never comes up once more.
+    // Mark the pod as failed if its launch never served. Otherwise a member that never comes up
+    // would get a new startup grace period with every restart.
     if is_start_abandoned(model, pod) {
         model.observed.failed_pods.insert(pod);
     }
@@ -207,14 +222,16 @@ pub(crate) fn record_task_end(
         (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
         (evidence.client_check_error, evidence.term) = (None, None);
         evidence.agent_losses = Interruptions::default();
-        // A restart or an update was the operator's answer to the crashes.
+        // A requested stop ends the crash series, since the restart or update was the operator's
+        // response to the crashes.
         if kind == EndKind::Asked {
             evidence.restarts.in_series = 0;
         }
     }
 }
 
-/// Whether a voter's launch ends before it has served. Of an earlier scheduler's launch, that is not known.
+/// Whether a voter's latest launch has never served. Called when that launch is ending. Returns
+/// `false` for a launch by an earlier scheduler process, whose history is not known.
 fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
     let slot = model.state.slots().get(pod).filter(|slot| slot.votes());
     slot.and_then(|slot| slot.launch()).is_some_and(|launch| {
@@ -225,7 +242,7 @@ fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
 }
 
 fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
-    // etcd exits when its member is removed.
+    // etcd exits when its member is removed from the cluster, which is not a crash.
     if planned::is_being_removed(model, pod) {
         return;
     }
@@ -248,7 +265,8 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
     reason.clone_into(&mut restarts.last_reason);
 }
 
-/// Before the model takes over `next`: a voter that leaves without a request has failed, even if nobody saw that.
+/// Marks a pod as failed if its voter loses its member ID in `next` although no removal was
+/// requested, even if no probe saw the failure. Call this before `next` becomes the model's state.
 pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
     let is_replaced_in_next = |pod, slot: &Slot| {
         next.slots().get(pod).is_some_and(|new| {
@@ -270,7 +288,8 @@ pub(crate) fn record_lost_voters(model: &mut Model, next: &PersistedState) {
     model.observed.failed_pods.extend(lost);
 }
 
-/// Before the model takes over `next`.
+/// Records the current time if `next` has a different set of member IDs than the current state.
+/// Call this before `next` becomes the model's state.
 pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
     let member_ids = |state: &PersistedState| -> BTreeSet<MemberId> {
         let slots = state.slots().values();
@@ -283,15 +302,19 @@ pub(crate) fn record_member_list(model: &mut Model, next: &PersistedState) {
     }
 }
 
-/// After each pass. Only what a pass has seen counts as a failure, since the events before it come in any order.
+/// Updates every member's history after a planner pass.
+///
+/// A member is marked as failed by the status that a whole pass has seen, and not by single events,
+/// because the events before a pass arrive in any order.
 pub(crate) fn record_pass(model: &mut Model) {
     let state = &model.state;
     let is_formed = state.cluster().is_formed();
     if !is_formed {
-        // A restored cluster has the users of its backup.
+        // Forget the authentication state, since a restored cluster has the users of its backup.
         model.observed.authentication.state = None;
     }
-    // A stop is no outage, and what has failed before it starts afresh.
+    // An operator's stop of the cluster is not an outage, and pods that had failed before the stop
+    // are no longer marked as failed.
     let is_stopped = state.is_stopped();
     if is_stopped {
         model.observed.without_quorum_since = None;
@@ -316,8 +339,12 @@ pub(crate) fn record_pass(model: &mut Model) {
     }
 }
 
-/// Whether this moment counts towards `service.replace_after`. A scheduler that sees no majority may be the one that is
-/// cut off. If that time counted, the first member to answer after the cut would let it remove the others.
+/// Whether the member's downtime currently counts towards `service.replace_after`.
+///
+/// It counts only while a witness confirms that the member is down and the other voters form a
+/// serving majority. A scheduler that sees no majority may itself be the one that is cut off. If
+/// that time counted, the scheduler could remove all other members as soon as the first one
+/// answered again.
 pub(crate) fn counts_for_replacement(model: &Assessment<'_>, pod: SlotName) -> bool {
     model.is_witnessed_down(pod)
         && quorum::count_without(model, &model.state, pod).is_majority()
@@ -330,7 +357,8 @@ fn count_downtime(model: &mut Model, pod: SlotName, counts: bool) {
     let Some(history) = model.history_mut(pod) else {
         return;
     };
-    // After a new subscription, Mesos has yet to repeat what it knows.
+    // Right after a new subscription, Mesos has not reported the task's status yet, so the agent's
+    // reachability is unknown.
     if is_reported {
         history.agent_losses.record_agent_loss(is_unreachable, now);
     }
@@ -368,18 +396,21 @@ fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Tim
     if let MemberStatus::OutOfService { .. } = status {
         evidence.excused_at = Some(now);
     }
-    // Initial members wait for each other.
+    // During bootstrap the initial members wait for each other, so the wait counts as startup
+    // progress.
     if !is_formed {
         evidence.progress_at = Some(now);
     }
 }
 
-/// Persists since when each voter is down, unless that is wanted.
+/// Persists the time since which each voter has been down. Intended downtime, such as a restart, a
+/// pause or a defragmentation, does not count.
 pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
     let (model, now) = (draft.model, draft.now());
     for pod in draft.slot_names() {
         let slot = draft.slot(pod);
-        // On a lost agent, the task cannot be told to stop.
+        // A requested stop explains the downtime only if the agent is reachable, since a task on a
+        // lost agent cannot be stopped.
         let is_stopped = (slot.restart().is_some() || slot.is_told_to_stop())
             && draft.is_reachable(pod);
         let is_started = draft.state.cluster().shutdown().is_some()

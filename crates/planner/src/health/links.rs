@@ -1,6 +1,7 @@
-//! The links between members, as their executors report them.
+//! The state of the peer connections (links) between members, as their executors report it.
 //!
-//! Raft gets by with one direction between two members, so both can serve while the other one fails.
+//! Raft works as long as one of two members can dial the other, so both can serve while the link in
+//! the opposite direction is down.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -15,16 +16,19 @@ use crate::model::assessment::Assessment;
 use crate::model::time::Timestamp;
 use crate::waiting::{Cause, LinkFailure};
 
-/// etcd dials a missing peer continuously, but one attempt can take some seconds.
+/// How long a link to a member that has just started may stay down before it counts as failed. etcd
+/// dials a missing peer continuously, but one attempt can take some seconds.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
 
-/// The current report of a pod's executor, and when it came.
+/// Returns the latest health report of a pod's executor and its time of arrival, or `None` if there
+/// is no report or it has expired.
 pub(crate) fn report(model: &Model, pod: SlotName) -> Option<(Timestamp, &HealthReport)> {
     let (at, report) = model.seen(pod).health.as_ref()?;
     (!Source::HealthReport.has_expired(model.clock.since(*at))).then_some((*at, report))
 }
 
-/// Notes the links that this report shows as down, and the one before as up.
+/// Records the time of loss for each link from `from` that is down in the `new` report and was up
+/// in the previous report.
 pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport) {
     let down = new
         .links
@@ -46,7 +50,11 @@ pub(crate) fn note_losses(model: &mut Model, from: SlotName, new: &HealthReport)
         .extend(lost.into_iter().map(|to| ((from, to), now)));
 }
 
-/// The death of a host breaks its links first, while its last answers still look fresh.
+/// Whether `to` has shown a sign of life at least a second after the link from `from` went down.
+/// Also `true` if no recent loss of that link is recorded.
+///
+/// When a host dies, its links break first, while its last answers still look fresh. Without this
+/// check, a dead host would be reported as a link failure.
 fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
     let member_id = model
         .state
@@ -66,7 +74,8 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
     sign.is_some_and(|at| at.since(*lost) >= Duration::from_secs(1))
 }
 
-/// Whether a member's data would be gone with its process.
+/// Whether the executor reports that the data files of the running etcd were deleted, so that the
+/// data would be lost when the process exits.
 pub(crate) fn is_data_deleted(model: &Model, pod: SlotName) -> bool {
     model
         .seen(pod)
@@ -80,13 +89,14 @@ pub(crate) fn is_up(model: &Model, from: SlotName, to: MemberId) -> bool {
         .is_some_and(|(_, report)| report.links.outgoing.get(&to) == Some(&LinkState::Up))
 }
 
-/// Whether the requests of one pod's etcd to a member keep failing.
+/// Whether the executor of `from` reports that member `to` does not answer its etcd's heartbeats.
 pub(crate) fn is_silent(model: &Model, from: SlotName, to: MemberId) -> bool {
     report(model, from)
         .is_some_and(|(_, report)| report.diagnostics.silent_peers.contains(&to))
 }
 
-/// The state of a link, unless it was reported before `since`.
+/// Returns the state of the link from `from` to `to`, or `None` if it is unknown or was last
+/// reported before `since`.
 fn state(
     model: &Model,
     from: SlotName,
@@ -101,7 +111,8 @@ fn state(
 }
 
 fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
-    // Each start of etcd brings a task status.
+    // Each start of etcd causes a task status update, so the time of the last status stands in for
+    // etcd's start time.
     let started = model.seen(to).task.as_ref()?.at;
     match state(model, from, to, started.plus(RECONNECTS_WITHIN))? {
         LinkState::Up => None,
@@ -109,19 +120,20 @@ fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
     }
 }
 
-/// Whether both directions fail.
+/// Whether the links between two members are down in both directions.
 pub(crate) fn are_partitioned(model: &Model, one: SlotName, other: SlotName) -> bool {
     error(model, one, other).is_some() && error(model, other, one).is_some()
 }
 
-/// Whether the executor has sent its last periodic report.
+/// Whether the pod's executor is up to date with its periodic health reports.
 pub(crate) fn is_reporting(model: &Model, pod: SlotName) -> bool {
     report(model, pod).is_some_and(|(at, _)| {
         !Source::ExecutorHeartbeat.has_expired(model.clock.since(at))
     })
 }
 
-/// The period in which the member has served its executor without a gap, by a current report.
+/// Returns the period in which all of the executor's own reads from its member have succeeded.
+/// `None` if the executor has no current report, or reports no such period.
 pub(crate) fn served_executor_during(
     model: &Model,
     pod: SlotName,
@@ -145,8 +157,9 @@ fn failed_link(
         to,
         source_started.unwrap_or_default().plus(RECONNECTS_WITHIN),
     )?;
-    // A member that hangs, or still loads its data, neither answers nor complains. A learner
-    // cannot answer before it has got the data through this link.
+    // Blame the link only if the target member is known to be alive. A member that hangs, or is
+    // still loading its data, neither answers nor reports link errors of its own. A learner is a
+    // special case: it cannot answer until it has received its data through this very link.
     let awaits_data = model.state.slots().get(to)?.membership().is_learner()
         && model.state.slots()[from]
             .membership()
@@ -191,7 +204,9 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure
         .flat_map(move |from| pods().filter_map(move |to| failed_link(model, from, to)))
 }
 
-/// Why it is not proven that the other healthy voters have connected to this member since its launch.
+/// Checks that every other healthy voter has connected to member `to` since that member's launch.
+/// Returns the cause if a connection is not confirmed, or `None` if all are or the member is not
+/// running.
 pub(crate) fn unconfirmed(model: &Assessment<'_>, to: SlotName) -> Option<Cause> {
     let launched = model.running(to)?.issued;
     let mut others = model

@@ -1,7 +1,8 @@
-//! Each member's status: its finding, with regard to planned work.
+//! Derives each member's status from its health finding and from the planned work on it.
 //!
-//! A member serves only on fresh proof. Without that it has a fault, unless planned work on this very member
-//! explains it, or it has lasted only a moment. So a fault needs no check of its own to be noticed.
+//! A member counts as serving only if a fresh probe proves it. Any other member has a fault, unless
+//! planned work on this very member explains the outage, or the outage has been very brief. A new
+//! kind of fault is therefore noticed without a check of its own.
 
 use std::time::Duration;
 
@@ -16,19 +17,21 @@ use crate::model::observed::MemberAnswer;
 use crate::model::state::Slot;
 use crate::model::time::Timestamp;
 
-/// One lost answer means nothing.
+/// How long a member may fail to answer probes before that counts as a fault. A single lost answer
+/// means nothing.
 pub(super) const MISSED_PROBE: Duration = Duration::from_secs(5);
 
-/// With a split vote or two, and the probe that sees the result.
+/// How long a member may be without quorum before that counts as a fault. This allows for an
+/// election with one or two split votes, and for the probe that sees the result.
 const ELECTION: Duration = Duration::from_secs(8);
 
-/// Every member has been probed this long after a start or a pause of the scheduler. Nothing waits longer for that.
+/// The longest that the planner waits for a member's first probe after the scheduler has started or
+/// resumed. Every member has been probed by then.
 pub const FIRST_PROBE: Duration = Duration::from_secs(10);
 
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
 
-/// The status of a pod's member.
 #[must_use]
 pub fn of(model: &Model, pod: SlotName) -> MemberStatus {
     of_finding(model, pod, finding::derive(&WitnessTable::of(model, pod)))
@@ -58,15 +61,16 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
     }
 }
 
-/// Whether a running member has not been probed since the scheduler's start or pause. Whatever depends on its health
-/// waits meanwhile. A probe that fails ends the wait too.
+/// Whether a running member has not been probed since the scheduler started or resumed. Decisions
+/// that depend on the member's health wait until a probe has ended, successfully or not.
 #[must_use]
 pub fn awaits_first_probe(model: &Model, pod: SlotName) -> bool {
     let table = WitnessTable::of(model, pod);
     finding::awaits_first_probe(&table, finding::derive(&table))
 }
 
-/// `None` if the answer proves that the pod's member is a voter that takes part in Raft.
+/// Returns the symptom that a probe response shows, or `None` if the response proves that the pod's
+/// member is a voter that takes part in Raft.
 pub(super) fn symptom_of_answer(
     model: &Model,
     pod: SlotName,
@@ -77,7 +81,8 @@ pub(super) fn symptom_of_answer(
     });
     let stalled_since = model.history(pod).stalled_since;
     let stalled_for = stalled_since.map(|since| model.clock.since(since));
-    // Until an adopted cluster has a leader, the state has no IDs to compare with.
+    // Until an adopted cluster has a leader, the persisted state has no cluster and member IDs to
+    // compare the response with.
     if !is_ours && model.state.is_adopting() && answer.leader.is_none() {
         Some(Symptom::NoLeader)
     } else if !is_ours {
@@ -98,7 +103,8 @@ pub(super) fn symptom_of_answer(
     }
 }
 
-/// How many entries that are known to be committed a member has not applied. `None` if it does not answer.
+/// Returns how many committed Raft entries the member has not applied yet, based on the highest
+/// commit index that any member reports. `None` if the member does not answer.
 #[must_use]
 pub fn lag(model: &Model, pod: SlotName) -> Option<u64> {
     let own = answers::current(model, pod)?;
@@ -109,14 +115,16 @@ pub fn lag(model: &Model, pod: SlotName) -> Option<u64> {
     Some(committed.saturating_sub(own.raft_applied_index))
 }
 
-/// Work on a member that has a fault does not end the fault.
+/// Whether the member already had a fault before `operation` began. Planned work on a faulty
+/// member, such as a restart, must not hide the fault.
 fn has_failed_before(
     model: &Model,
     pod: SlotName,
     slot: &Slot,
     operation: Operation,
 ) -> bool {
-    // The state remembers this across a restart of the scheduler.
+    // Unlike `failed_pods`, the downtime is persisted, so this check also works after a scheduler
+    // restart.
     let was_down_at_launch = || {
         let launch = slot.running().zip(slot.down_since());
         launch.is_some_and(|(launch, since)| since <= launch.issued)
@@ -127,7 +135,8 @@ fn has_failed_before(
     is_relaunch || model.observed.failed_pods.contains(&pod)
 }
 
-/// What is known of a member that should serve.
+/// Returns the status of a member that should be serving but has no healthy probe, when no planned
+/// work explains that.
 fn unplanned(
     model: &Model,
     pod: SlotName,
@@ -181,7 +190,8 @@ fn unplanned(
     if !is_probed && is_within(FIRST_PROBE) {
         return unobserved(Gap::NotProbedYet);
     }
-    // A start that is overdue has had its time.
+    // Only a member that has answered before gets the grace period for a missed probe. A member
+    // whose start is overdue has already used up its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
         || evidence.served_in == Some(slot.generation());
     match finding.reason {

@@ -1,20 +1,22 @@
-//! Notices that the persisted state is older than its cluster's members, as after the scheduler's disk was restored from
-//! before a growth or a replacement.
+//! Detects that the persisted state is older than its cluster's membership, for example because the
+//! scheduler's disk was restored from before a scale-out or a replacement.
 //!
-//! Such a state would kill the newer voters as stray tasks, which costs the quorum, and then advise a reseed without their
-//! writes. So the scheduler changes nothing while there is evidence of them. The evidence is a *suspect*: a member's task
-//! that names the recorded cluster, and that the state has not launched.
+//! A scheduler with such a state would kill the newer voters as stray tasks, which loses the
+//! quorum, and would then advise a reseed without their writes. The scheduler therefore changes
+//! nothing while there is evidence of newer members. The evidence is a *suspect*: a member's task
+//! that is labelled with the persisted cluster ID, but that the persisted state has no launch for.
 //!
-//! | What is known of a suspect | The state is outdated |
+//! | What is known about a suspect | Is the state outdated? |
 //! |---|---|
-//! | The state says that the cluster is stopped, and the task began after that stop | yes |
-//! | A quorum lists its member, which the state has never had | yes |
-//! | A quorum lists no such member | no |
-//! | No quorum answers, and its own etcd or a recorded member lists such a member | yes |
-//! | No quorum answers, its etcd is silent, and the state has never had its volume | perhaps, which is treated as yes |
-//! | Anything else, such as a member that was only restarted, or has been removed | no |
+//! | The persisted state has the cluster as stopped, and the task started after that stop | yes |
+//! | A quorum lists the task's member, and the state has never had that member | yes |
+//! | A quorum answers, and lists no such unknown member | no |
+//! | No quorum answers, but the task's etcd or a known member lists the task's member, which the state has never had | yes |
+//! | No quorum answers, the task's etcd does not answer, and the state has never had the task's volume | possibly, which is treated as yes |
+//! | Any other case, such as a member that was only restarted, or has been removed | no |
 //!
-//! Readers and verifications are no members' tasks. A member that was added by hand has no task.
+//! Tasks that read a volume or verify a backup are not members' tasks, and a manually added member
+//! has no task, so neither can be a suspect.
 
 use etcd_launch::MemberId;
 
@@ -24,7 +26,8 @@ use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::state::PersistedState;
 use crate::model::task_list::LabelledTask;
 
-/// The tasks that show the state to be outdated. An uninstall gives up all data, so nothing holds it back.
+/// Returns the tasks that show the persisted state to be outdated. Returns none during an
+/// uninstall, which gives up all data anyway and must not be blocked.
 pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let listed = model.inventory.labels.tasks().iter();
     listed.filter(|task| {
@@ -34,7 +37,8 @@ pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     })
 }
 
-/// Whether a member list has a member that may turn out to be newer, once the master has listed the tasks.
+/// Whether the planner must wait for the master's task list, because etcd lists a member that the
+/// persisted state has never had. The task list may show that the state is outdated.
 pub(crate) fn awaits_tasks(model: &Model) -> bool {
     let state = &model.state;
     let is_unknown = |member: &MemberSeen| {
@@ -46,7 +50,8 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
         && answers::all(model).any(|(_, answer)| answer.members.iter().any(is_unknown))
 }
 
-/// Whether the scheduler should ask this task's etcd for its member list.
+/// Whether a task is labelled with the persisted cluster ID but was not launched by any slot of the
+/// persisted state. The scheduler asks the etcd of such a task for its member list.
 #[must_use]
 pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bool {
     let mut launches = state.slots().values().filter_map(|slot| slot.launch());
@@ -57,7 +62,8 @@ pub fn is_unknown_member_task(state: &PersistedState, task: &LabelledTask) -> bo
 fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
     let state = &model.state;
     let began_before = |time| task.started_ms < model.to_calendar(time).0;
-    // An adoption does not learn who the former members were, whose tasks may return with their hosts.
+    // A task from before an adoption is not suspect. An adoption does not learn the cluster's
+    // former members, whose tasks may reappear when their hosts return.
     let precedes_adoption = state.adopted().is_some_and(began_before);
     let was_left_behind = state.left_volumes().iter().any(|former| {
         former.placement().reservation_id == task.reservation_id
@@ -65,7 +71,8 @@ fn is_suspect(model: &Model, task: &LabelledTask) -> bool {
                 .departure()
                 .is_some_and(|left| began_before(left.since))
     });
-    // The list may be older than the release.
+    // A task on a reservation that this scheduler has released is not suspect, since the task list
+    // may predate the release.
     let is_released = !state.has_reservation(&task.reservation_id)
         && model
             .inventory
@@ -102,7 +109,7 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     lists.any(lists_it) || own.is_none() && !state.has_reservation(&task.reservation_id)
 }
 
-/// Whether the state names this member, as a current one or as a former one.
+/// Whether the persisted state knows this member ID, as a current or a former member.
 fn has_had(state: &PersistedState, member: MemberId) -> bool {
     let mut current = state.slots().values();
     let in_slots = state.slots().values().map(|slot| slot.superseded());

@@ -1,13 +1,17 @@
-//! Notices that the persisted state may be out of date, as after the scheduler's disk was restored from a snapshot.
+//! Detects that the persisted state may be about a cluster that has since been replaced, for
+//! example because the scheduler's disk was restored from a snapshot.
 //!
-//! Such a state knows nothing of a later restore or reseed. It would take the members that serve for stray tasks and kill
-//! them, and then start the replaced cluster on its retained volumes, without the writes since. Each member's task names
-//! its cluster in a label, which is the evidence against that. [`newer_members`] covers a state that is outdated within its cluster.
+//! Such a state knows nothing of a later restore or reseed. The scheduler would kill the serving
+//! members as stray tasks, and then start the replaced cluster on its retained volumes, losing all
+//! writes since. To prevent that, each member's task has its cluster ID in a label.
+//! [`newer_members`] covers a state that has the right cluster but outdated members.
 //!
-//! | While the recorded cluster is not seen to serve, a task of | is killed | holds back launches |
+//! While no member of the persisted cluster is seen to serve, stray tasks are treated as follows:
+//!
+//! | The task's label names | The task is killed | The task blocks launches |
 //! |---|---|---|
-//! | no named cluster, or one that the state knows | yes | no |
-//! | an unknown cluster that ran before the recorded one | no | no |
+//! | no cluster, or a cluster that the state knows | yes | no |
+//! | an unknown cluster that ran before the persisted cluster | no | no |
 //! | any other unknown cluster | no | yes |
 
 use std::time::Duration;
@@ -22,18 +26,20 @@ use crate::model::state::PersistedState;
 use crate::model::task_list::LabelledTask;
 use crate::model::time::Timestamp;
 
-/// A master that does not list its tasks within this time holds nothing back any longer.
+/// How long launches and kills wait for the Mesos master's task list. After this time they proceed
+/// without the list.
 const LISTED_WITHIN: Duration = Duration::from_secs(30);
 
 /// How often the master is asked again while it lists tasks of an unknown cluster.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Why no member is launched.
+/// Why member launches are blocked while the persisted state may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
-    /// The master has not said yet which clusters the tasks name.
+    /// The Mesos master has not listed the tasks yet, so their cluster ID labels are not known.
     AwaitingList,
-    /// This cluster has tasks, and may have replaced the recorded one.
+    /// A cluster with this unknown ID has tasks, and may have replaced the cluster in the persisted
+    /// state.
     LaterCluster(ClusterId),
 }
 
@@ -53,26 +59,31 @@ pub fn needs_task_list(model: &Model) -> bool {
             || (is_outdated || is_due) && !quorum::is_confirmed(model))
 }
 
-/// Whether the list of tasks is about to be renewed.
+/// Whether the task list is outdated, and the scheduler is still waiting for the master to send a
+/// new one.
 pub(crate) fn awaits_list(model: &Model) -> bool {
     let since = model.inventory.labels.outdated_since();
     since.is_some_and(|since| model.clock.since(since) < LISTED_WITHIN)
 }
 
-/// A recorded cluster that serves is the current one, and an uninstall gives up all of them.
+/// Whether the persisted state could be outdated in a way that matters. This is not the case if one
+/// of its members serves, which proves that its cluster is the current one, or during an uninstall,
+/// which gives up all clusters.
 fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
     model.state.uninstall().is_none()
         && !model.pods().any(|pod| model.is_seen_serving(pod))
 }
 
-/// The tasks that are not killed for now, because the state has never known their clusters.
+/// Returns the stray tasks that must not be killed for now, because they belong to clusters that
+/// the persisted state has never known, and that state may be outdated.
 pub(crate) fn spared<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m LabelledTask> {
     of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
 }
 
-/// Whether a task that is no pod's has to keep running. Until the master has listed it, it may be a newer voter's.
+/// Whether a task that belongs to no pod must not be killed. Until the master has listed the tasks,
+/// any stray task may be a voter that is newer than the persisted state.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
     awaits_list(model) && model.state.uninstall().is_none()
         || spared(model).any(|task| task.task_id == *task_id)
@@ -92,7 +103,9 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
         let mut former = state.left_volumes().iter();
         let is_on_former_volume =
             former.any(|former| former.placement().reservation_id == task.reservation_id);
-        // An adoption has ranked such a task. Otherwise its volume was given up knowingly, unless it has started since.
+        // A task on a volume that a pod has left is no evidence of an outdated state. During an
+        // adoption, its data has already been ranked with the other volumes. Otherwise the volume
+        // was given up knowingly, unless the task is reachable and has started since.
         let is_accounted_for = is_on_former_volume
             && (state.cluster().is_unknown()
                 || !task.is_reachable
@@ -101,7 +114,7 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     })
 }
 
-/// Whether the state names this cluster, as its current one or as one that it has replaced.
+/// Whether the persisted state knows this cluster ID, as its current cluster or as a former one.
 fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
     let is_current = state.cluster().id() == Some(cluster);
@@ -117,15 +130,18 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
     is_current || is_in_slot || is_on_former_volume || is_in_restore || is_replaced
 }
 
-/// Whether a task was launched after the recorded data was chosen. This compares the clocks of two hosts.
+/// Whether a task may have been launched after the cluster in the persisted state was chosen. This
+/// compares the clocks of two hosts.
 fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
     chosen_at(&model.state)
         .is_none_or(|chosen| task.started_ms >= model.to_calendar(chosen).0)
 }
 
-/// When the recorded cluster was founded or adopted, or its restore was requested.
+/// Returns when the cluster in the persisted state was bootstrapped or adopted. If it has not
+/// formed yet, returns when its restore was requested, if there is a restore.
 ///
-/// The IDs of a cluster that has not formed say nothing, since an outdated state would choose new ones now.
+/// The time at which an unformed cluster got its IDs is not used, because a scheduler with an
+/// outdated state would choose new IDs right now.
 fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
     if state.cluster().is_formed() {
         return state.cluster().since();
@@ -133,7 +149,8 @@ fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
     Some(state.restore()?.since)
 }
 
-/// Whether tasks run that the state has never known: those of a later cluster, or further members of its own.
+/// Whether tasks exist that the persisted state has never known: tasks of a later cluster, or
+/// additional members of its own cluster.
 pub(crate) fn is_state_outdated(model: &Assessment<'_>) -> bool {
     matches!(hold(model), Some(Hold::LaterCluster(_)))
         || super::newer_members::tasks(model).next().is_some()

@@ -1,6 +1,8 @@
-//! Which planned work explains that a member does not serve.
+//! Determines whether planned work, such as a restart or a removal, explains why a member does not
+//! serve.
 //!
-//! Work explains only the member that it has taken out, for a limited time, and until that has served again.
+//! Planned work explains only the outage of the member that it has taken out of service, only for a
+//! limited time, and only until that member has served again.
 
 use std::time::Duration;
 
@@ -15,26 +17,30 @@ use crate::model::state::{
 };
 use crate::model::time::Timestamp;
 
-/// An agent has fetched the binaries, and the executor has checked the volume, within this time.
+/// How long an agent may take to fetch the binaries, and the executor to check the volume, before a
+/// start is overdue.
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(120);
 
-/// A stopped member is launched again within this time.
+/// How long a stopped member may wait to be launched again before that counts as a fault.
 const LAUNCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// A starting etcd shows progress within this time. Its executor reports the size of its files every 10 s.
+/// How long a starting etcd may show no progress before that counts as a fault. Its executor
+/// reports the size of its files every 10 s.
 const PROGRESSES_WITHIN: Duration = Duration::from_secs(20);
 
-/// etcd shows no progress while it loads its database. A slow disk takes this long.
+/// The extra startup time for each GiB of database, sized for a slow disk. etcd shows no progress
+/// while it loads its database.
 const LOAD_SECONDS_PER_GIB: u64 = 60;
 
-/// Mesos has passed on a subscription, a kill or the end of a task within this time.
+/// How long Mesos may take to process a subscription, deliver a kill, or report the end of a task.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
-/// The first attempts to subscribe fail while the leading master is still looked up in ZooKeeper.
+/// For how long after the scheduler's start failed subscription attempts are expected. The first
+/// attempts fail while the leading master is still being looked up in ZooKeeper.
 const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
 
-/// Whether the scheduler is removing this pod's member on request. Its peers then hang up,
-/// and its etcd exits.
+/// Whether the scheduler is removing this pod's member on request, and not because it has failed.
+/// During a removal, the member's peers disconnect and its etcd exits.
 #[must_use]
 pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
     let slots = model.state.slots();
@@ -55,14 +61,15 @@ pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
         || !model.target.wants(pod)
 }
 
-/// Whether the pod's launch got lost with a scheduler that ended. That counts as no failure.
+/// Whether the pod's last launch never reached the agent, because the scheduler ended between
+/// persisting and sending it. Such a launch does not count as a failure.
 pub(crate) fn was_never_sent(slot: &Slot) -> bool {
     let unseen = slot.launch().filter(|launch| !launch.seen);
     let end = unseen.and_then(|launch| launch.end.as_ref());
     end.is_some_and(|end| end.kind == EndKind::Gone) && slot.failures().in_a_row == 0
 }
 
-/// Whether the scheduler has just started, and has not had the time to subscribe.
+/// Whether the scheduler has only just started, and has not had time to subscribe to Mesos.
 pub(crate) fn is_subscribing(model: &Model) -> bool {
     let has_tried = model.observed.mesos != MesosLink::default();
     let limit = if has_tried {
@@ -74,13 +81,14 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
         && model.started.is_none_or(|at| is_recent(model, at, limit))
 }
 
-/// Whether the cluster has just been bootstrapped or restored. Its members were down from its beginning.
+/// Whether the cluster has just been bootstrapped or restored. The members of such a cluster have
+/// been down from its beginning, without having failed.
 pub(super) fn is_new_cluster(model: &Model) -> bool {
     let since = model.state.cluster().since();
     since.is_some_and(|since| is_recent(model, since, STARTS_WITHIN))
 }
 
-/// Whether the member has not served yet in a launch that is recent.
+/// Whether the member was launched recently, and has not served since that launch.
 pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
     let launch = model.running(pod);
     launch.is_some_and(|launch| {
@@ -89,7 +97,8 @@ pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
     })
 }
 
-/// The work that explains why this member does not serve.
+/// Returns the planned work that explains why this member does not serve, or `None` if the outage
+/// is unplanned.
 pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Operation> {
     let state = &model.state;
     if !state.cluster().is_formed() {
@@ -110,7 +119,8 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     let has_just_left =
         |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
     if slot.membership().is_lost() {
-        // An initial member whose reservation was never made had no data to lose.
+        // Giving up an initial member whose reservation was never made counts as planned, since it
+        // had no data to lose.
         let is_planned = is_being_removed(model, pod)
             || !slot.is_deployed() && slot.failures().in_a_row == 0;
         return is_planned.then_some(Operation::Removal);
@@ -129,7 +139,8 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
     if launch.stop_asked.is_some() {
         return (!is_stop_overdue(model, pod)).then_some(Operation::Stop);
     }
-    // Without a member, the task is that of a former one, and is about to be stopped.
+    // If the slot has no member, the running task belongs to a former member and is about to be
+    // stopped.
     let is_expected = slot.membership().enrolled().is_none()
         || is_starting(model, pod, launch)
         || is_restarted_by_executor(model, pod);
@@ -163,7 +174,7 @@ pub(crate) fn is_restarting(slot: &Slot, status: MemberStatus) -> bool {
     }
 }
 
-/// Whether the pod's task has outlasted the grace period of its stop.
+/// Whether the pod's task is still running although the grace period of its stop has passed.
 pub(crate) fn is_stop_overdue(model: &Model, pod: SlotName) -> bool {
     let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
     let since = model.history(pod).stopping_since;
@@ -186,7 +197,8 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     };
     let is_expected = end.kind == EndKind::Asked
         || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since().is_none());
-    // A resize takes several rounds of offers.
+    // Allow more time during an update, since resizing the reservation takes several rounds of
+    // offers.
     let limit = if slot.updating().is_some() {
         STARTS_WITHIN
     } else {
@@ -195,7 +207,8 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     is_expected && is_recent(model, end.at, limit)
 }
 
-/// Whether the member has not served since this launch, and its start makes progress.
+/// Whether the member is still starting: it has not served since `launch`, and has shown progress
+/// recently enough.
 fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     let (seen, evidence) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_none_or(|started| launch.issued < started);
@@ -225,9 +238,10 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     match model.phase(pod) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
         Some(Phase::EtcdStarted) => is_within(PROGRESSES_WITHIN),
-        // A learner answers nothing while it loads a snapshot.
+        // A learner that has answered before stops answering while it loads a snapshot.
         Some(Phase::Answering { .. }) => is_learner && is_within(PROGRESSES_WITHIN),
-        // Mesos repeats no report to a new scheduler.
+        // The phase is unknown after a scheduler restart, because Mesos does not resend the
+        // executor's last report.
         None if task.is_some_and(|task| task.state == TaskState::Running)
             || runs_etcd =>
         {
@@ -237,16 +251,16 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     }
 }
 
-/// How long a member may take to load the largest database that is known.
+/// Returns how long a member may take to load the largest database of any member.
 fn load_time(model: &Model) -> Duration {
     Duration::from_secs(database_bytes(model).saturating_mul(LOAD_SECONDS_PER_GIB) >> 30)
 }
 
-/// The size of the largest database that is known.
+/// Returns the size of the largest database of any member, or 0 if no size is known.
 pub(crate) fn database_bytes(model: &Model) -> u64 {
     let seen = || model.observed.slots.values();
     let in_use = seen().filter_map(|seen| Some(seen.in_use?.0)).max();
-    // That includes the WAL, which is allocated in advance.
+    // The size on disk is only a fallback, since it includes the preallocated WAL.
     let on_disk = || {
         seen()
             .filter_map(|seen| Some(seen.disk_room?.data_bytes))

@@ -1,7 +1,9 @@
-//! What procedures may know of a member's answer to a probe: its identity, version, size, position and alarms.
+//! The part of a member's probe response that procedures may use: its identity, version, database
+//! size, Raft position and alarms.
 //!
-//! Whether the member has a leader or confirms reads is left out on purpose. That is one witness' word on whether it
-//! serves, and `finding.rs` alone weighs those.
+//! Whether the member has a leader or serves linearizable reads is left out on purpose. The probe
+//! is only one of several sources on whether a member serves, and only `finding.rs` may weigh those
+//! sources against each other.
 
 use etcd_launch::{ClusterId, EtcdVersion, LogPosition, MemberId, SlotName};
 
@@ -10,7 +12,7 @@ use crate::model::Model;
 use crate::model::observed::MemberAnswer;
 use crate::model::time::Timestamp;
 
-/// The readings of a probe that has not expired.
+/// The values that a member has reported in its latest probe, which has not expired.
 #[derive(Clone, Copy)]
 pub(crate) struct Readings<'m> {
     /// When the probe began.
@@ -19,19 +21,21 @@ pub(crate) struct Readings<'m> {
 }
 
 impl Model {
-    /// `None` if the member does not respond to the scheduler.
+    /// Returns the values from the member's latest probe, or `None` if the member does not respond
+    /// to the scheduler.
     pub(crate) fn readings(&self, pod: SlotName) -> Option<Readings<'_>> {
         let (at, answer) = answers::current_with_time(self, pod)?;
         Some(Readings { at, answer })
     }
 
-    /// Those of all members that respond.
+    /// Returns the latest probe values of every member that responds to the scheduler.
     pub(crate) fn all_readings(&self) -> impl Iterator<Item = (SlotName, Readings<'_>)> {
         self.pods()
             .filter_map(|pod| Some((pod, self.readings(pod)?)))
     }
 
-    /// Whether the member's etcd responds to the scheduler. It need not serve for that.
+    /// Whether the member's etcd responds to the scheduler's probes. A member can respond without
+    /// serving clients.
     pub(crate) fn responds(&self, pod: SlotName) -> bool {
         self.readings(pod).is_some()
     }
@@ -54,7 +58,8 @@ impl<'m> Readings<'m> {
         &self.answer.version
     }
 
-    /// The oldest minor version that could read its data. etcd reports it from 3.6 on.
+    /// The oldest etcd minor version that can read the member's data. etcd reports this from 3.6
+    /// on.
     pub(crate) fn storage_version(self) -> Option<EtcdVersion> {
         self.answer.storage_version
     }
@@ -72,7 +77,7 @@ impl<'m> Readings<'m> {
         self.answer.db_size_in_use_bytes
     }
 
-    /// The last entry that it knows to be committed.
+    /// The position of the last Raft entry that the member knows to be committed.
     pub(crate) fn committed(self) -> LogPosition {
         LogPosition {
             term: self.answer.raft_term,
@@ -84,7 +89,7 @@ impl<'m> Readings<'m> {
         self.answer.raft_applied_index
     }
 
-    /// Whether etcd has raised the alarm CORRUPT for it.
+    /// Whether etcd has raised the CORRUPT alarm for this member.
     pub(crate) fn is_corrupt(self) -> bool {
         alarms::is_corrupt(self.answer)
     }

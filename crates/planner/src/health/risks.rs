@@ -8,7 +8,8 @@ use crate::model::assessment::Assessment;
 use crate::model::state::{MembersPhase, UnmanagedMember};
 use crate::waiting::ServiceFault;
 
-/// The most urgent of these faults.
+/// Returns the most urgent fault that needs an operator even if all members answer: an unmanaged
+/// member that is down, a failed peer link, or deleted data files.
 pub(crate) fn first(model: &Assessment<'_>) -> Option<ServiceFault> {
     if !has_members(model) {
         None
@@ -23,7 +24,8 @@ pub(crate) fn first(model: &Assessment<'_>) -> Option<ServiceFault> {
     }
 }
 
-/// Whether members are meant to run. While they all stop, none of these faults matters.
+/// Whether members are meant to be running, because the cluster is forming or has formed. Otherwise
+/// the faults of this module do not matter.
 pub(crate) fn has_members(model: &Model) -> bool {
     matches!(
         model.state.cluster().phase(),
@@ -31,7 +33,8 @@ pub(crate) fn has_members(model: &Model) -> bool {
     )
 }
 
-/// The members that were added manually, and to which the others have no connection.
+/// Returns the members that were added to etcd manually, and to which not all healthy voters are
+/// connected.
 pub(crate) fn unmanaged_down<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m UnmanagedMember> {
@@ -41,14 +44,16 @@ pub(crate) fn unmanaged_down<'m>(
     })
 }
 
-/// The pods whose data would be gone with their etcd's process.
+/// Returns the pods whose etcd runs on deleted data files, and would lose its data when it exits.
 pub(crate) fn on_deleted_files(model: &Model) -> impl Iterator<Item = SlotName> {
     model
         .pods()
         .filter(|pod| links::is_data_deleted(model, *pod))
 }
 
-/// A learner of the manual repair. It becomes the pod's member with the next member list.
+/// Whether an unmanaged member is a learner with the peer address of a paused pod. An operator adds
+/// such a learner during a manual repair, and it becomes the pod's member when the member list is
+/// next read.
 fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
     let paused = model
         .state

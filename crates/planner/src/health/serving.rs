@@ -1,4 +1,5 @@
-//! Whether clients are served, for the API. The planner itself reads its assessment.
+//! Tells the API whether a member serves clients. The planner's own decisions use the `Assessment`
+//! instead.
 
 use etcd_launch::SlotName;
 use etcd_launch::health::ProcessState;
@@ -12,22 +13,22 @@ use crate::model::observed::TaskState;
 /// Whether a member serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Serving {
-    /// A quorum has just confirmed a read there.
+    /// The member has just served a read that a quorum confirmed.
     Seen(Witness),
-    /// Something was seen that rules it out, in words for operators.
+    /// The member was observed not to serve. The text gives operators the reason.
     Absent(String),
-    /// It may serve. Why that is not known, in words for operators.
+    /// The member may or may not serve. The text tells operators why this is unknown.
     NotKnown(String),
 }
 
 /// Who has seen that a member serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Witness {
-    /// The scheduler, which knows all about the member.
+    /// The scheduler, whose probe has returned the member's full status.
     Scheduler,
-    /// The scheduler, though etcd asked it for a user.
+    /// The scheduler, although etcd then rejected its read for lack of authentication.
     Refused,
-    /// The member's executor. The scheduler gets no answer.
+    /// Only the member's executor. The scheduler's own probes get no answer.
     Executor,
 }
 
@@ -43,7 +44,7 @@ pub fn of_member(model: &Model, index: SlotName) -> Serving {
     }
 }
 
-/// Why the scheduler does not see the member serve, for operators.
+/// Returns a text for operators that explains why the scheduler does not see the member serve.
 pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String {
     let state = model.task(pod).map(|task| task.state);
     match finding.reason {
@@ -74,7 +75,7 @@ pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String
     }
 }
 
-/// Why the kernel keeps the member's etcd from running, if it does.
+/// Returns a text for operators if the member's etcd process is suspended or blocked on disk I/O.
 pub(crate) fn process_state(model: &Model, pod: SlotName) -> Option<&'static str> {
     match links::report(model, pod)?.1.diagnostics.process? {
         ProcessState::BlockedOnIo => Some("etcd is blocked on disk I/O"),
@@ -83,7 +84,7 @@ pub(crate) fn process_state(model: &Model, pod: SlotName) -> Option<&'static str
     }
 }
 
-/// How the last probe has failed, for operators.
+/// Returns the error message of the member's last probe, if that probe failed.
 pub(crate) fn probe_error(model: &Model, pod: SlotName) -> Option<&str> {
     let error = model.seen(pod).last_probe()?.answer.as_ref().err()?;
     Some(&error.why)

@@ -1,4 +1,5 @@
-//! How many more voters may fail, counted over etcd's member list and the links between its members.
+//! Computes how many more voter failures the cluster tolerates, from etcd's member list and the
+//! peer links between the members.
 
 use etcd_launch::SlotName;
 
@@ -13,7 +14,8 @@ fn healthy_voters(model: &Assessment<'_>) -> Vec<SlotName> {
     voters
 }
 
-/// Whether all healthy voters have a Raft stream from this member. The scheduler does not probe it.
+/// Whether all healthy voters have a Raft stream from this unmanaged member. This is the only
+/// evidence of its health, since the scheduler does not probe unmanaged members.
 pub fn is_connected(model: &Model, member: &UnmanagedMember) -> bool {
     is_linked(&assess(model), member)
 }
@@ -26,7 +28,8 @@ pub(crate) fn is_linked(model: &Assessment<'_>, member: &UnmanagedMember) -> boo
             .all(|pod| links::is_up(model, *pod, member.member_id))
 }
 
-/// How many voters reach each other, at most, among these pods and the unmanaged members.
+/// Returns the size of the largest group of voters that can all reach each other, among `pods` and
+/// the connected unmanaged voters.
 pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usize {
     let Some((first, rest)) = pods.split_first() else {
         return model
@@ -48,11 +51,12 @@ pub(crate) fn connected_voters(model: &Assessment<'_>, pods: &[SlotName]) -> usi
     }
 }
 
-/// Any so many voters may fail, and a majority still reaches each other.
+/// Returns how many more voters may fail while a majority of the voters can still reach each other.
 pub fn tolerated_failures(model: &Model) -> usize {
     let model = &assess(model);
     let needed = quorum::majority(quorum::voter_count(&model.state));
-    // The last answer of a member that is being defragmented is from before.
+    // A member that is being defragmented does not count, since its last answer predates the
+    // defragmentation.
     let busy = defragmenting::busy(model, &model.state, model.clock);
     let mut voters = healthy_voters(model);
     voters.retain(|pod| Some(*pod) != busy);

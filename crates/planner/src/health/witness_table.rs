@@ -1,5 +1,6 @@
-//! What each witness has last said about one member, and how long ago: the scheduler's probe, the member's executor,
-//! its peers, and Mesos. Nothing here weighs one answer against another.
+//! Collects the latest evidence on one member's health, with its age, from four sources called
+//! witnesses: the scheduler's probe, the member's executor, its peers, and Mesos. Weighing the
+//! witnesses against each other is left to `finding.rs`.
 
 use std::time::Duration;
 
@@ -24,15 +25,17 @@ pub(super) struct Statement<T> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WitnessTable {
     pub(super) probe: Option<Statement<ProbeAnswer>>,
-    /// The executor's last read.
+    /// The result of the executor's last read from its member.
     pub(super) executor: Option<Statement<ExecutorAnswer>>,
-    /// The age of the executor's health report, if that says that all its recent reads have succeeded.
+    /// The age of the executor's health report, if that report shows that all of the executor's
+    /// recent reads have succeeded.
     pub(super) served_without_gap: Option<Duration>,
     pub(super) peers: Option<Statement<PeersAnswer>>,
     pub(super) mesos: Option<Statement<MesosAnswer>>,
-    /// How long ago Mesos has last missed an agent that it reaches now.
+    /// How long ago the member's agent was last unreachable. `None` if it never was, or still is.
     pub(super) agent_returned_ago: Option<Duration>,
-    /// The age of the master's list, if by that the agent has not registered since the master's election.
+    /// The age of the master's agent list, if that list shows that the member's agent has not
+    /// registered since the master's election.
     pub(super) agent_unregistered: Option<Duration>,
     /// Since when this scheduler has not seen the member as a healthy voter.
     pub(super) since: Timestamp,
@@ -42,33 +45,38 @@ pub(super) struct WitnessTable {
 pub(super) enum ProbeAnswer {
     Response {
         has_quorum: bool,
-        /// `None` for a healthy voter.
+        /// `None` if the response is that of a healthy voter.
         symptom: Option<Symptom>,
     },
-    /// Another member of the cluster has answered, which says nothing about this one.
+    /// A different member of the same cluster has answered, which proves nothing about the probed
+    /// member.
     OtherMember,
-    /// etcd asks for a user that the scheduler is not.
+    /// etcd has rejected the scheduler's credentials.
     Rejected,
     Failed,
-    /// The scheduler has just started or resumed, and its first probe has not ended.
+    /// The scheduler has just started or resumed, and its first probe of the member has not ended
+    /// yet.
     Due,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExecutorAnswer {
     Served,
-    /// The member may only be slow.
+    /// The executor's read has failed, but the member may only be slow.
     Failed,
-    /// The WAL does not grow either. A member without a quorum writes nothing, and a slow one does.
+    /// The executor's read has failed, and the member's WAL does not grow. A member without quorum
+    /// writes nothing, whereas a member that is only slow keeps writing.
     FailedAndIdle,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeersAnswer {
-    /// A follower serves a linearizable read only after its leader has confirmed it.
+    /// The member is the leader of a serving follower. This proves that it works, because a
+    /// follower serves a linearizable read only after its leader has confirmed the read.
     FollowIt,
     Connected,
-    /// Their links are open, but the leader's executor may be too old to report a peer that is frozen.
+    /// The peers' links to the member are open, but the member could still be frozen: the leader's
+    /// executor may be too old to report that.
     LinksOpen,
     MissIt,
 }
@@ -77,10 +85,12 @@ pub(super) enum PeersAnswer {
 pub(super) enum MesosAnswer {
     Stopped(StopReason),
     Unreachable {
-        /// Whether the master's word may stand in for that of the peers.
+        /// Whether the master's report that the agent is unreachable can be trusted when no peer
+        /// reports on the member.
         is_credible: bool,
     },
-    /// The executor prepares etcd, or etcd has crashed.
+    /// The task runs but etcd does not: the executor is still preparing the start, or etcd has
+    /// crashed.
     WithoutEtcd,
     /// etcd runs, and has not answered its executor yet.
     EtcdStarted,
@@ -103,7 +113,9 @@ impl WitnessTable {
             agent_unregistered: agent_unregistered(model, pod),
             since,
         };
-        // The executor's connection may be led to another member, but it knows its own process.
+        // Ignore the executor's successful reads if it reports that its etcd process is suspended.
+        // Its connection may have been routed to another member, whereas the process state is
+        // certain.
         if links::report(model, pod).is_some_and(|(_, report)| {
             report.diagnostics.process == Some(ProcessState::Suspended)
         }) {
@@ -112,7 +124,8 @@ impl WitnessTable {
                 .take_if(|said| said.answer == ExecutorAnswer::Served);
             table.served_without_gap = None;
         }
-        // Asking the peers costs a look at every member, and cannot add to a probe that has succeeded.
+        // Skip the peers after a successful probe. Their evidence requires a scan of all members,
+        // and could add nothing.
         if !matches!(
             table.probe(),
             Some(ProbeAnswer::Response {
@@ -166,7 +179,8 @@ impl WitnessTable {
     }
 }
 
-/// Since when this scheduler has not seen the member as a healthy voter.
+/// Returns the time since which this scheduler has not seen the member as a healthy voter, or the
+/// current time if no outage is recorded.
 pub(super) fn unavailable_since(model: &Model, pod: SlotName) -> Timestamp {
     let known = [
         model.history(pod).unavailable_since(),
@@ -223,7 +237,8 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     let seen = model.seen(pod);
     let report = seen.disk_room?;
     if report.etcd?.serves {
-        // A report from before the silence may be the last one of a host that has died.
+        // Ignore a report from before the probes began to fail, since it may be the last one from a
+        // host that has died.
         let is_since_silence = seen.silent_since() <= Some(report.at);
         return is_since_silence
             .then(|| said_at(model, report.at, ExecutorAnswer::Served));
@@ -231,10 +246,12 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     if model.running(pod).is_some_and(|launch| launch.paused) {
         return None;
     }
-    // After a later task status, the member may answer again.
+    // A report counts as idle only if no task status is newer, since the member may be answering
+    // again after that status.
     let is_idle = report.log_end.is_some()
         && model.task(pod).is_none_or(|task| task.at <= report.at)
-        // Such files exclude the executor too, but no client that is connected.
+        // Unusable certificate files lock out the executor too, but not the clients that are
+        // already connected.
         && certificates::file_error(model, pod).is_none();
     let answer = if is_idle {
         ExecutorAnswer::FailedAndIdle
@@ -251,11 +268,13 @@ fn served_without_gap(
 ) -> Option<Duration> {
     let (at, report) = model.seen(pod).health.as_ref()?;
     report.diagnostics.serving_for_ms?;
-    // A report from before the silence may be the last one of a host that has died.
+    // Ignore a report from before the outage began, since it may be the last one from a host that
+    // has died.
     (*at > since).then(|| model.clock.since(*at))
 }
 
-/// Only peers that serve are asked. The age is that of the oldest report that the answer rests on.
+/// Returns what the serving peers report about the member, or `None` if none of them has a current
+/// report. The age is that of the oldest report used.
 fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     let Some(member_id) = model.state.slots().get(pod)?.membership().member_id() else {
         return Some(said_at(model, model.clock, PeersAnswer::MissIt));
@@ -279,7 +298,8 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         oldest = Some(oldest.map_or(at, |oldest| at.min(oldest)));
         if links::is_up(model, peer, member_id) {
             is_connected = true;
-            // The kernel of a frozen host keeps its connections open.
+            // An open link is not enough, since the kernel of a frozen host keeps its connections
+            // open.
             is_frozen |= links::is_silent(model, peer, member_id);
         }
     }
@@ -308,7 +328,8 @@ fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
     let task = model.task(pod)?;
     let answer = match model.phase(pod) {
         _ if model.is_unreachable(pod) => MesosAnswer::Unreachable {
-            // An agent that is lost again and again has only lost its connection each time.
+            // An agent that repeatedly becomes unreachable and returns has a connection problem,
+            // and its host is probably still up.
             is_credible: is_master_credible(model)
                 && model
                     .history(pod)
@@ -352,9 +373,10 @@ fn is_master_credible(model: &Model) -> bool {
     let Some(session) = model.session() else {
         return false;
     };
-    // Executors need a moment to report to a scheduler that has just subscribed or resumed.
+    // Executors need some time to report to a scheduler that has just subscribed or resumed.
     let listening_since = session.since.max(model.observed.host.resumed_at());
-    // A master that misses a member which responds is itself cut off.
+    // If the master cannot reach the agent of a member that answers the scheduler, the master
+    // itself is cut off.
     let is_cut_off = model
         .pods()
         .any(|peer| model.responds(peer) && model.is_unreachable(peer));

@@ -1,5 +1,5 @@
-//! What the end of a launch means: launch again in the same place, or give up the place, the member
-//! or both.
+//! Decides what follows when a member's task has ended: launch it again on the same reservation, or
+//! give up the reservation, the member, or both.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use crate::model::state::{EndKind, PlacementStage};
 use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 
-/// After a member has been healthy for this long, its failures are forgotten.
+/// After a member has been healthy for this long, its count of failed launches is reset.
 pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
 
-/// Decides what to do about launches that have ended and places that are gone.
+/// Handles each slot whose task has ended or whose agent was marked as gone, and gives up its
+/// reservation or its member where necessary.
 pub(crate) fn settle(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         let slot = draft.slot_mut(index);
@@ -53,7 +54,9 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     }
 }
 
-/// The member is removed if the others have a quorum, and returns if they lose it before that.
+/// Gives up a member whose executor has found no data, unless the other voters lack a quorum and
+/// that data may still be needed. The member is reinstated if the others lose their quorum before
+/// it is removed from etcd.
 fn give_up_missing_data(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     if is_data_needed(draft, index) {
         return;
@@ -64,7 +67,8 @@ fn give_up_missing_data(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     super::giving_up::lose_member_revocably(draft, index, why);
 }
 
-/// Leaves a place where nothing was started. The pod tries other agents first.
+/// Abandons a reservation whose volume is unusable and on which etcd was never started. The
+/// scheduler prefers other agents for the pod's next reservation.
 fn leave_unusable_place(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     let slot = draft.slot_mut(index);
     slot.forget_launch();
@@ -76,8 +80,8 @@ fn leave_unusable_place(draft: &mut Draft<'_>, index: SlotName, why: &str) {
     lose_member(draft, index, why);
 }
 
-/// Notes healthy pods. The first time completes their deployment. After some time their
-/// failures are forgotten.
+/// Marks each pod whose member serves as deployed, and resets its launch failures once the member
+/// has answered for `STEADY_AFTER`.
 pub(crate) fn note_healthy_pods(draft: &mut Draft<'_>) {
     for index in draft.slot_names() {
         if !draft.status(index).is_serving() {

@@ -1,18 +1,20 @@
-//! The one function that says which launch configuration a member is launched with, whatever the reason for the launch.
+//! Chooses the launch configuration of a member. Every launch uses this one function, whatever its
+//! reason.
 //!
 //! The first row that applies decides.
 //!
 //! | The member | Gets |
 //! |---|---|
-//! | has run | its own. Only an update gives it another, when it stops the member |
-//! | begins with restored data, while the update has failed | that of the first member that has proved one, like all others of the restore |
-//! | is new, while the update has failed | the one to which the failed member has returned, or else its own |
-//! | begins with restored data, while the update lacks approval | that of a member which is not updated yet, like all others of the restore |
-//! | has fewer resources than the target wants | that of a voter with the same resources |
-//! | is new, while a canary awaits approval | that of a voter which is not updated yet |
-//! | is any other new one | the target's, or that of the other voters until one of them has the target's etcd |
+//! | has run before | its own configuration. Only an update changes that, when it stops the member |
+//! | starts with restored data, and the update has failed | the first configuration with which a member has served, like all members of the restore |
+//! | is new, and the update has failed | the configuration to which the failed member was rolled back, or else its own |
+//! | starts with restored data, and the update lacks approval | the configuration of a member that is not updated yet, like all members of the restore |
+//! | has fewer resources than the target asks for | the configuration of a voter with the same resources |
+//! | is new, and a canary awaits approval | the configuration of a voter that is not updated yet |
+//! | is new, in any other case | the target's configuration, or the other voters' until one of them has the target's etcd version |
 //!
-//! A new member's etcd is never older than that of all other voters, and its TLS stage fits its peer URL.
+//! A new member's etcd is never older than that of all other voters, and its TLS stage matches the
+//! scheme of its peer URL.
 
 use etcd_launch::SlotName;
 
@@ -47,7 +49,8 @@ pub(crate) fn choose(
     chosen
 }
 
-/// A target that has failed on one member is not tried on new ones.
+/// Chooses the launch configuration of a new member while an update has failed, so that the failed
+/// target is not tried on new members. `None` if no update has failed or the member has run before.
 fn while_update_has_failed(
     model: &Model,
     state: &PersistedState,
@@ -59,7 +62,7 @@ fn while_update_has_failed(
         return None;
     }
     if state.restore_source().is_some() {
-        // Members that restore the same backup must not differ.
+        // All members that restore the same backup must get the same launch configuration.
         let slots = || state.slots().values();
         return slots()
             .find_map(proven)
@@ -75,8 +78,11 @@ fn while_update_has_failed(
     slot.launch_config().cloned()
 }
 
-/// A restore gives every pod a new member at once, so the target's options would reach all of them unapproved. The
-/// update chooses its canary again afterwards.
+/// Returns the previous launch configuration for the members of a restore, while a canary update
+/// still lacks approval.
+///
+/// A restore gives every pod a new member at once, so the target's options would otherwise reach
+/// all members without approval. The update chooses a new canary after the restore.
 fn restoring_before_approval(
     model: &Model,
     state: &PersistedState,
@@ -111,14 +117,18 @@ fn of_same_size(
     Some(for_new_member(model, state, proven(voter)?))
 }
 
-/// Without a canary, the new member becomes it, since the previous options may be why it has not started so far. If
-/// several members have the target's options, an operator has approved those before.
+/// Returns the previous launch configuration for a new member, while exactly one other member, the
+/// canary, has the target's configuration and awaits approval.
+///
+/// If there is no canary yet, this returns `None` and the new member becomes the canary, since the
+/// previous options may be the reason why it has not started so far. If several members have the
+/// target's options, an operator has already approved them.
 fn before_approval(
     model: &Model,
     state: &PersistedState,
     slot: &Slot,
 ) -> Option<LaunchConfig> {
-    // A member that the update moves may be the canary.
+    // A member that the update is moving to another reservation may itself be the canary.
     if slot.updating().is_some()
         || !lacks_approval(model, state)
         || !state.cluster().is_formed()
@@ -140,7 +150,8 @@ fn before_approval(
     Some(for_new_member(model, state, previous))
 }
 
-/// Another member's launch configuration, in the TLS stage with which new members join.
+/// Returns a copy of another member's launch configuration, with the TLS stage in which new members
+/// join.
 fn for_new_member(
     model: &Model,
     state: &PersistedState,

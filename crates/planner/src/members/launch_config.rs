@@ -1,4 +1,5 @@
-//! The launch configurations that members are launched with.
+//! Queries about the members' launch configurations: which have served or failed, and which one a
+//! new member gets.
 
 use etcd_launch::{Phase, SlotName, TlsStage};
 
@@ -10,10 +11,12 @@ use crate::model::target::LaunchConfig;
 use crate::turn::draft::Draft;
 use crate::waiting::Cause;
 
-/// After this many failed starts in a row a launch configuration counts as failed, before its time limit.
+/// After this many failed starts in a row, a launch configuration counts as failed without waiting
+/// for the timeout.
 pub(crate) const FAILED_STARTS: u32 = 3;
 
-/// Why a pod does not get the present target, because an update to it has failed there.
+/// Returns the failure of this slot's update to the current target, or `None` if that update has
+/// not failed on this slot.
 pub(crate) fn update_failure<'r>(
     model: &Model,
     slot: &'r Slot,
@@ -22,14 +25,16 @@ pub(crate) fn update_failure<'r>(
     (kept.target == model.target_id).then_some(kept)
 }
 
-/// Why a member cannot run with its launch configuration, if that shows before the time limit.
+/// Returns why a member cannot run with its launch configuration, if repeated crashes or failed
+/// launches show that before the timeout.
 pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     let slot = draft.slot(index);
     let report = draft
         .model
         .task(index)
         .and_then(|seen| seen.report.as_ref());
-    // A task that Mesos lost does not speak against the launch configuration. The time limit still holds.
+    // A task that Mesos has lost is no evidence against the launch configuration. The timeout still
+    // applies.
     let has_failed = slot.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
         Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
@@ -52,14 +57,15 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     }
 }
 
-/// Whether a pod is being restarted to switch TLS, and not for other options.
+/// Whether the slot's update in progress changes its TLS stage.
 pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
     let from = slot.updating().and_then(|it| it.previous_config.as_ref());
     let stages = from.zip(slot.launch_config());
     stages.is_some_and(|(from, own)| from.tls != own.tls)
 }
 
-/// The newest launch configuration with which a member has served, if that is known.
+/// Returns the newest launch configuration with which the slot's member has served, or `None` if
+/// none is known.
 pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
     let has_failed = slot
         .update_failure()
@@ -70,7 +76,8 @@ pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
     }
 }
 
-/// What etcd gets with a new launch configuration, for a message. `None` if that stays the same.
+/// Describes for a message what changes for etcd between two launch configurations. `None` if the
+/// etcd binary and its options stay the same.
 pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<String> {
     let mut flags = new.tuning.extra_flags.clone();
     flags.retain(|flag| !old.tuning.extra_flags.contains(flag));
@@ -83,14 +90,15 @@ pub(crate) fn describe_change(old: &LaunchConfig, new: &LaunchConfig) -> Option<
     }
 }
 
-/// Whether the update has a canary strategy, is no rollback, and no operator has approved the current target.
+/// Whether the update still needs an operator's approval: it has a canary strategy, is not a
+/// rollback, and the current target has not been approved.
 pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
     model.target.update_strategy.has_canary()
         && !state.previous_targets().is_rollback
         && state.overrides().update_approved.as_ref() != Some(&model.target_id)
 }
 
-/// The pod on which the update has failed, and why.
+/// Returns the pod on which the update to the current target has failed, and the reason.
 pub(crate) fn failed<'r>(
     model: &Model,
     state: &'r PersistedState,
@@ -105,13 +113,13 @@ pub fn has_failed_update(model: &Model) -> bool {
     failed(model, &model.state).is_some()
 }
 
-/// Whether a voter has this etcd already.
+/// Whether the launch configuration of any voter already has the etcd binary of `etcd`.
 pub(crate) fn has_begun(state: &PersistedState, etcd: &Programs) -> bool {
     with_launch_configs(state)
         .any(|(_, launch_config)| launch_config.program.has_same_etcd(etcd))
 }
 
-/// The voters with known launch configurations.
+/// Returns each voter whose launch configuration is known, with that configuration.
 pub(crate) fn with_launch_configs(
     state: &PersistedState,
 ) -> impl Iterator<Item = (SlotName, &LaunchConfig)> {
@@ -119,10 +127,12 @@ pub(crate) fn with_launch_configs(
     voters.filter_map(|(index, slot)| Some((index, slot.launch_config()?)))
 }
 
-/// The launch configuration for a member that has never run. Its etcd's minor version must not be older
-/// than that of all other voters. The cluster may have switched to the newer version when
-/// its last older member left. If it is older, the member gets the launch configuration of another
-/// voter.
+/// Returns `launch_config` for a member that has never run, unless its etcd minor version is older
+/// than that of all other voters. In that case, returns the configuration of the voter with the
+/// oldest version.
+///
+/// The cluster version may have been raised when the last older member left, and an older etcd
+/// could not join.
 pub(crate) fn not_older_than_others(
     state: &PersistedState,
     index: SlotName,
@@ -146,8 +156,8 @@ pub(crate) fn not_older_than_others(
     }
 }
 
-/// The stage of TLS that the foremost voter has reached, on the way to the target's. All
-/// voters have this stage or the one before it, and new members join with it.
+/// Returns the TLS stage with which new members join: that of the voter which is furthest on the
+/// way to the target's stage. Every voter is in this stage or the one before it.
 pub(crate) fn tls_of_new_members(model: &Model, state: &PersistedState) -> TlsStage {
     let goal = model.target.tls;
     let stages = with_launch_configs(state).map(|(_, launch_config)| launch_config.tls);
@@ -158,8 +168,9 @@ pub(crate) fn tls_of_new_members(model: &Model, state: &PersistedState) -> TlsSt
     foremost.unwrap_or(goal)
 }
 
-/// The launch configuration for members that have never run: the target's, or the others' launch configuration as
-/// long as no voter has the target's etcd.
+/// Returns the launch configuration for members that have never run. This is the target's, except
+/// in a formed cluster where no voter has the target's etcd binary yet: there it is that of the
+/// voter with the oldest etcd.
 pub(crate) fn launch_config_of_new_members(
     model: &Model,
     state: &PersistedState,

@@ -4,10 +4,13 @@ use std::net::IpAddr;
 
 use crate::model::offer::Attributes;
 
-/// The attribute with which an agent names another address than its own. Mesos itself uses only IPv4.
+/// The agent attribute that sets the members' address, in place of the agent's own. Mesos itself
+/// supports only IPv4.
 pub const ADDRESS_ATTRIBUTE: &str = "etcd_address";
 
-/// The attribute's address. Link-local ones would need an interface, which differs between hosts.
+/// Parses the address in the agent's `etcd_address` attribute. Returns `None` without the
+/// attribute, and its text as the error if it is not a usable IP address. Link-local addresses are
+/// rejected because they need an interface name, which differs between hosts.
 pub(crate) fn configured(attributes: &Attributes) -> Option<Result<IpAddr, &str>> {
     let text = attributes.get(ADDRESS_ATTRIBUTE)?.first()?;
     let is_usable = |address: &IpAddr| {

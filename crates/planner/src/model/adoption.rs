@@ -1,4 +1,5 @@
-//! What Mesos and etcd know of a service whose record is lost.
+//! What Mesos and etcd report about an existing service whose persisted state is lost, so that a
+//! new scheduler can adopt it.
 
 use etcd_launch::PodIndex;
 
@@ -11,35 +12,37 @@ use crate::model::state::Placement;
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
 
-/// A service that was found.
+/// An existing service that a scheduler without persisted state has found on Mesos.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Its framework, which has no scheduler. If that was removed, the one of this scheduler.
+    /// The service's framework, to which no scheduler is connected. If Mesos has removed that
+    /// framework, this is the new scheduler's own.
     pub framework_id: FrameworkId,
-    /// The framework that its reservations name.
+    /// The framework ID in the labels of the service's reservations.
     pub reserved_as: Option<FrameworkId>,
-    /// The framework's user.
     pub framework_user: String,
-    /// Its reservations.
     pub places: Vec<PlaceFound>,
-    /// Its tasks that have not ended.
+    /// The service's tasks that have not ended.
     pub tasks: Vec<TaskFound>,
-    /// What its members answer.
+    /// The probe responses of the service's members.
     pub answers: Vec<MemberAnswer>,
 }
 
-/// A reservation with the labels of the service.
+/// A reservation that was found on an agent with this service's labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlaceFound {
-    /// The pod that it was made for.
+    /// The pod for which the reservation was made.
     pub pod: PodIndex,
-    /// The place. Of an agent that Mesos does not reach, address, host name and volume are
-    /// empty.
+    /// The reservation and its volume. If Mesos cannot reach the agent, the address, host name and
+    /// volume are empty.
     pub placement: Placement,
 }
 
-/// The amounts of a place of which this is reserved beside the volume. How much of it the executor
-/// gets, only the options say.
+/// Reconstructs the resource needs of a reservation that was found during an adoption, from the
+/// `reserved` resources and the size of the `volume`.
+///
+/// Mesos does not show how the reservation is split between etcd and the executor, so the
+/// executor's share is taken from `wanted`.
 pub fn needs_found(reserved: &Bundle, volume: Megabytes, wanted: &Needs) -> Needs {
     let executor_cpus = MilliCpus(wanted.executor_cpus.0.min(reserved.cpus.0));
     let executor_mem = Megabytes(wanted.executor_mem.0.min(reserved.mem.0));
@@ -66,24 +69,20 @@ pub fn needs_found(reserved: &Bundle, volume: Megabytes, wanted: &Needs) -> Need
     }
 }
 
-/// A task that has not ended.
+/// A task of the service that was found during an adoption, and has not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFound {
-    /// The reservation that it uses.
     pub reservation_id: ReservationId,
-    /// The task.
     pub task_id: TaskId,
-    /// Its executor.
     pub executor_id: ExecutorId,
-    /// Its agent.
     pub agent_id: AgentId,
-    /// Since when Mesos knows it.
+    /// Since when Mesos has known the task.
     pub since: Timestamp,
-    /// Whether its etcd has answered since it was launched.
+    /// Whether the task's etcd has answered since its launch.
     pub has_answered: bool,
 }
 
-/// Why a service that was found is not taken over.
+/// Why the scheduler does not adopt an existing service that it has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     missing_docs,
@@ -95,11 +94,11 @@ pub enum NotAdopted {
     AgentsAway(String),
     VolumesMissing {
         volumes: String,
-        /// The framework of members that still run.
+        /// The service's framework, if some of its members are still running.
         running: Option<FrameworkId>,
     },
     Hidden {
-        /// Frameworks, for example.
+        /// What the Mesos master hides from the principal, for example "frameworks".
         what: &'static str,
         principal: String,
     },
@@ -111,14 +110,15 @@ pub enum NotAdopted {
         running: EtcdVersion,
         ours: EtcdVersion,
     },
-    /// The backup store has a copy of a lost state.
+    /// The backup store has a copy of the lost persisted state.
     StateCopyFound,
-    /// With the reason.
+    /// The copies of the persisted state in the backup store cannot be read, for this reason.
     StateCopiesUnreadable(String),
 }
 
 impl NotAdopted {
-    /// Whether the scheduler waits for a decision about a copy of the lost state.
+    /// Whether the adoption is blocked because the backup store has, or may have, a copy of the
+    /// lost persisted state.
     #[must_use]
     pub fn is_about_state_copy(&self) -> bool {
         matches!(

@@ -1,4 +1,5 @@
-//! The health of all members at one moment. `health::assess` derives it once in a pass, and decisions read it.
+//! A snapshot of the health of all members. `health::assess` derives it once for each planner pass,
+//! and the decisions of that pass read it.
 
 use std::ops::Deref;
 
@@ -11,15 +12,17 @@ use crate::model::member_status::MemberStatus;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberHealth {
     pub(crate) finding: Finding,
-    /// The finding, with regard to planned work.
+    /// The member's status, which combines `finding` with the planned work on the member.
     pub(crate) status: MemberStatus,
-    /// Whether a replacement or removal need not wait for it to return. This is no proof that it has stopped.
+    /// Whether a replacement or removal may proceed without waiting for the member to return. This
+    /// does not prove that its etcd has stopped.
     pub(crate) is_down: bool,
-    /// Whether its task outlasts its kill, although its agent is reachable.
+    /// Whether the member's task keeps running after a kill, although its agent is reachable.
     pub(crate) ignores_kill: bool,
 }
 
-/// A model with its members' health. It borrows the model, so it cannot become outdated.
+/// A model together with the health of its members. It borrows the model, so the health cannot
+/// become outdated.
 pub struct Assessment<'m> {
     pub(crate) model: &'m Model,
     pub(crate) members: Vec<(SlotName, MemberHealth)>,
@@ -45,12 +48,14 @@ impl Assessment<'_> {
         self.health(pod).finding
     }
 
-    /// Whether any source sees it serve. Only its status decides whether it counts for the quorum.
+    /// Whether the scheduler or the member's executor sees the member serve. Use `status` instead
+    /// to decide whether the member counts for the quorum.
     pub(crate) fn is_seen_serving(&self, pod: SlotName) -> bool {
         self.finding(pod).serves()
     }
 
-    /// Whether the member may be treated as down without an operator's request.
+    /// Whether evidence other than a failed probe confirms that the member is down, so that the
+    /// scheduler may treat it as down without an operator's request.
     pub(crate) fn is_witnessed_down(&self, pod: SlotName) -> bool {
         self.finding(pod).down_since().is_some()
     }

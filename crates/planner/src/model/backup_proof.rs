@@ -1,8 +1,9 @@
-//! What is known of the backups on which the custody of a copy relies. None of it is in the state.
+//! What the scheduler knows about the backups that make a copy of etcd's data on a volume safe to
+//! delete. None of this is persisted.
 //!
-//! A store can be lost at any time, and a listing shows only the past. So a [`BackupCheck`], which may come from an old
-//! listing, can only keep data. A deletion needs a [`BackupProof`] from a listing that began after that deletion had become
-//! possible.
+//! A backup store can be lost at any time, and a listing shows only the past. A [`BackupCheck`] may
+//! come from an old listing, so it can only justify keeping data. Deleting data needs a
+//! [`BackupProof`] from a listing that began after the deletion had become possible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,45 +11,48 @@ use std::time::Duration;
 use super::offer::ReservationId;
 use super::time::Timestamp;
 
-/// A proof expires this long after the start of its listing.
+/// How long a [`BackupProof`] is valid, counted from the start of its listing of the backup store.
 pub const PROOF_LIFETIME: Duration = Duration::from_secs(60);
 
-/// A listing that takes longer may expire before Mesos offers a declined volume again.
+/// A listing of the backup store that takes longer than this counts as slow. Its proof may expire
+/// before Mesos offers a declined volume again.
 pub const SLOW_LISTING: Duration = Duration::from_secs(50);
 
-/// A proof that is still needed is renewed at this age.
+/// The age at which a backup proof that is still needed is renewed by a new listing.
 const RENEW_AFTER: Duration = Duration::from_secs(30);
 
-/// What the catalog says of each backup, by its ID.
+/// The state of each backup according to the backup catalog, by backup ID.
 pub type BackupChecks = BTreeMap<String, BackupCheck>;
 
-/// What the catalog says of one backup.
+/// The state of one backup according to the backup catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupCheck {
-    /// The last listing has shown it, and it can be restored.
+    /// The backup was in the last listing of the store, and can be restored.
     Restorable(Storage),
-    /// Why it is not known whether the backup still exists, for example because the store cannot be listed.
+    /// It is not known whether the backup still exists, for example because the store cannot be
+    /// listed. The text gives the reason.
     Unconfirmed(String),
-    /// Why the backup cannot be restored: it is missing or damaged.
+    /// The backup is missing or damaged, and cannot be restored. The text gives the reason.
     Lost(String),
-    /// This scheduler has deleted it, for an operator or after the end of its pins.
+    /// This scheduler has deleted the backup, on an operator's request or after its pins had ended.
     Deleted,
 }
 
 /// Where a backup is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Storage {
-    /// The store outlasts the scheduler's task.
+    /// The backup store outlives the scheduler's task.
     Durable,
-    /// The store is in a Mesos sandbox, which the agent may collect a minute after the scheduler's task has ended.
+    /// The backup store is in a Mesos sandbox, which the agent may garbage-collect a minute after
+    /// the scheduler's task has ended.
     Sandbox {
-        /// Whether the backup still has the pin of a safety backup.
+        /// Whether the backup is still pinned as a safety backup, which exempts it from retention.
         is_pinned: bool,
     },
 }
 
 impl BackupCheck {
-    /// Why nobody can count on the backup now.
+    /// Returns why the backup cannot be relied on, or `None` if it is restorable.
     pub(crate) fn defect(&self) -> Option<&str> {
         match self {
             BackupCheck::Restorable(_) => None,
@@ -87,32 +91,38 @@ impl BackupProof {
     }
 }
 
-/// A deletion that lacks nothing but a proof.
+/// A request for a fresh listing of the backup store, made for a deletion that needs nothing else
+/// to proceed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProofRequest {
-    /// When the agent first offered the volume, or its executor had reported the copy. Later offers and reports do not
-    /// move this time, since a slow listing would never catch up with them.
+    /// When the agent first offered the volume, or its executor first reported the copy. Only a
+    /// listing that began later proves the backup. Later offers and reports do not move this time,
+    /// since a slow listing would never catch up with them.
     pub(crate) since: Timestamp,
-    /// When the data was last seen to be within reach.
+    /// When the volume was last offered, or the copy last reported, so that it could have been
+    /// deleted.
     pub(crate) renewed_at: Timestamp,
 }
 
-/// The catalog's answers, the newest proof, and the deletions that wait for one.
+/// The known state of the backups, the newest successful listing of the store, and the deletions
+/// that wait for a fresh listing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownBackups {
     checks: BackupChecks,
     proof: Option<BackupProof>,
-    /// The requests by volume and backup ID.
+    /// The deletions that wait for a fresh listing, by volume and backup ID.
     pub(crate) requests: BTreeMap<(ReservationId, String), ProofRequest>,
 }
 
 impl KnownBackups {
-    /// `None` until the catalog has answered for this backup.
+    /// Returns the last known state of a backup, or `None` if the catalog has not reported on it
+    /// yet.
     pub(crate) fn check(&self, id: &str) -> Option<&BackupCheck> {
         self.checks.get(id)
     }
 
-    /// Takes in answers that no successful listing supports, and so ends the proof.
+    /// Records backup states that do not come from a successful listing, and invalidates the
+    /// current proof.
     pub(crate) fn record_checks(&mut self, checks: BackupChecks) {
         self.checks.extend(checks);
         self.proof = None;
@@ -123,7 +133,9 @@ impl KnownBackups {
         self.proof = Some(proof);
     }
 
-    /// Notes a backup that has just been read back. The proof that a deletion needs also tells where it is stored.
+    /// Records a backup that has just been uploaded and read back as restorable. Its storage is
+    /// assumed to be durable, which is safe because a deletion still needs a proof, and the proof
+    /// has the real storage.
     pub(crate) fn record_upload(&mut self, id: &str) {
         let check = BackupCheck::Restorable(Storage::Durable);
         self.checks.insert(id.to_owned(), check);
@@ -133,7 +145,8 @@ impl KnownBackups {
         self.checks.retain(|id, _| is_needed(id));
     }
 
-    /// Whether an unexpired listing has shown the backup, and began after the volume's request for it.
+    /// Whether a listing of the store has shown backup `id` as restorable, began after the proof
+    /// was requested for `volume`, and has not expired.
     pub(crate) fn is_proved(
         &self,
         volume: &ReservationId,
@@ -158,8 +171,8 @@ impl KnownBackups {
 }
 
 impl super::Model {
-    /// The time on the monotonic clock after which a listing of the backup store has to begin. `None` while no deletion
-    /// waits for a proof.
+    /// Returns the monotonic time after which the next listing of the backup store has to begin, or
+    /// `None` if no deletion waits for a proof.
     #[must_use]
     pub fn needs_listing_after(&self) -> Option<Timestamp> {
         let requests = self.inventory.known_backups.requests.values();
@@ -170,7 +183,8 @@ impl super::Model {
 
 #[cfg(test)]
 impl KnownBackups {
-    /// A listing at 2 ms with these results, for which each of the volumes has asked at 1 ms.
+    /// Builds a state for tests in which each of `volumes` has requested a proof at 1 ms, and a
+    /// listing at 2 ms has returned `checks`.
     pub(crate) fn proved(volumes: &[ReservationId], checks: BackupChecks) -> Self {
         let mut known = KnownBackups::default();
         let request = ProofRequest {

@@ -1,8 +1,10 @@
-//! The planner's time is monotonic, and starts at the calendar's. If the clock of the scheduler's host steps, only
-//! the offset between the two changes, so no duration is affected.
+//! Converts between the planner's monotonic time and calendar (wall-clock) time.
 //!
-//! The calendar is needed where a time is stored or shown, or compared with one from elsewhere: the expiry of a
-//! certificate, a schedule, a maintenance window, the clock of another host.
+//! The monotonic time starts out equal to the calendar time. If the clock of the scheduler's host
+//! steps, only the offset between the two changes, so no duration is affected.
+//!
+//! Calendar time is needed where a time is stored or shown, or compared with an external time: the
+//! expiry of a certificate, a schedule, a maintenance window, or the clock of another host.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,11 +13,12 @@ use super::Model;
 use super::state::PersistedState;
 use super::time::Timestamp;
 
-/// Two clocks cannot be read at the same instant, so a smaller change of their offset is no step.
+/// The smallest change of the offset between the monotonic and the wall clock that counts as a
+/// clock step. Smaller changes are noise, since the two clocks cannot be read at the same instant.
 const SMALLEST_STEP_MS: u64 = 1000;
 
 impl Model {
-    /// Tells the model what the calendar shows at the monotonic time `now`.
+    /// Records that the wall clock shows `calendar` at the monotonic time `now`.
     pub fn set_calendar(&mut self, now: Timestamp, calendar: Timestamp) {
         let offset = calendar.0.checked_signed_diff(now.0).unwrap_or_default();
         if offset.abs_diff(self.calendar_offset_ms) >= SMALLEST_STEP_MS {
@@ -23,8 +26,10 @@ impl Model {
         }
     }
 
-    /// A time of the planner by today's calendar. Times from before the scheduler's start were stored as such, and
-    /// change only as far as their order requires.
+    /// Converts a monotonic time of the planner to wall-clock time, using the current offset.
+    ///
+    /// Times from before the scheduler's start were persisted as wall-clock times already. They are
+    /// changed only as far as needed to keep them before the start.
     #[must_use]
     pub fn to_calendar(&self, time: Timestamp) -> Timestamp {
         let shifted = |time: Timestamp| {
@@ -38,7 +43,8 @@ impl Model {
         }
     }
 
-    /// The state as it is stored and shown.
+    /// Returns `state` with all its times converted to wall-clock time, which is how it is stored
+    /// and shown.
     #[must_use]
     pub fn in_calendar_time<'r>(
         &self,
@@ -53,8 +59,9 @@ impl Model {
         state
     }
 
-    /// The part of a period that this scheduler has measured itself. The clock may have stepped since an earlier
-    /// one has stored its beginning.
+    /// Returns the later of `since` and this scheduler's start, so that a duration covers only the
+    /// time that this scheduler has measured itself. The wall clock may have stepped since an
+    /// earlier scheduler persisted `since`.
     pub(crate) fn measured_since(&self, since: Timestamp) -> Timestamp {
         since.max(self.started.unwrap_or_default())
     }

@@ -3,33 +3,37 @@
 use crate::model::member_status::Symptom;
 use crate::model::time::Timestamp;
 
-/// What the witnesses of one member establish together.
+/// The conclusion about one member's health, combined from all sources of evidence (witnesses): the
+/// scheduler's probe, the executor, the peers and Mesos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) reason: Reason,
     pub(crate) standing: Standing,
     pub(crate) probe: ProbeResult,
-    /// Whether its own executor's last read has failed.
+    /// Whether the last read by the member's own executor has failed.
     pub(crate) fails_executor: bool,
-    /// Since when the scheduler has not seen it as a healthy voter.
+    /// Since when the scheduler has not seen the member as a healthy voter.
     pub(crate) since: Timestamp,
 }
 
-/// The strongest direct evidence on the member.
+/// The strongest direct evidence on whether a member serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
     ServesScheduler,
-    /// A quorum has confirmed the read, and then authentication has rejected it.
+    /// A quorum has confirmed the scheduler's read, and etcd's authentication has then rejected it.
+    /// This still shows that the member serves.
     RejectsScheduler,
     ServesExecutor,
-    /// By what Mesos or an operator has said.
+    /// The member's etcd does not run, according to Mesos or an operator.
     Stopped(StopReason),
     NotStarted,
     AnswersWithoutQuorum,
-    /// Its executor gets no answer either, and its WAL does not grow.
+    /// Neither the scheduler nor the executor gets an answer from the member, and its WAL does not
+    /// grow.
     Unresponsive,
     AgentUnreachable,
-    /// A firewall, a certificate or a password may exclude the scheduler alone.
+    /// The member does not answer the scheduler, and nothing else is known. It may still serve,
+    /// since a firewall, a certificate or a password may lock out only the scheduler.
     Silent,
 }
 
@@ -43,14 +47,16 @@ pub(crate) enum StopReason {
     Paused,
 }
 
-/// Whether the member may be treated as down without an operator's request.
+/// Whether a member is confirmed to be up, confirmed to be down, or neither. Without an operator's
+/// request, the scheduler treats a member as down only if that is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// This witness has current proof that it serves clients, or leads members that do.
+    /// This witness has current proof that the member serves clients, or is the leader of members
+    /// that do.
     Up(Witness),
-    /// This witness misses it, and none sees it serve.
+    /// This witness reports the member as down, and no witness sees it serve.
     Down(Witness),
-    /// The scheduler does not see it serve, but no other witness confirms that it is down.
+    /// The scheduler does not see the member serve, but no other witness confirms that it is down.
     Unconfirmed(Doubt),
 }
 
@@ -64,26 +70,27 @@ pub(crate) enum Witness {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// The scheduler has just started, or was paused.
+    /// The scheduler has just started or resumed, and has not probed the member yet.
     NotProbedYet,
-    /// Mesos has just reached its agent again.
+    /// The member's agent has only just become reachable again.
     AgentReturned,
-    /// A new master still waits for its agent, so the host may only be late.
+    /// A newly elected Mesos master is still waiting for the member's agent to register, so the
+    /// host may only be late.
     AgentUnregistered,
-    /// Its peers have working connections to it. That does not prove that it serves.
+    /// The member's peers have working connections to it, which does not prove that it serves.
     PeersConnected,
     NoWitness,
 }
 
-/// What the scheduler's own probe has come to.
+/// The outcome of the scheduler's own probe of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeResult {
-    /// It is a voter that takes part in Raft.
+    /// The member is a voter that takes part in Raft.
     Healthy,
     Faulty(Symptom),
     /// The probe has failed, or its answer has expired.
     NoAnswer,
-    /// No probe has ended since its launch, or since the scheduler's start or pause.
+    /// No probe has ended since the member's launch, or since the scheduler started or resumed.
     NotProbed,
 }
 
@@ -96,7 +103,8 @@ impl Finding {
         since: Timestamp(0),
     };
 
-    /// Whether it was seen to serve a read. Only a healthy probe makes it count for the quorum.
+    /// Whether the member was seen to serve a read, by the scheduler or by its executor. Counting
+    /// for the quorum takes more: a healthy probe.
     pub(crate) fn serves(self) -> bool {
         matches!(
             self.reason,
@@ -104,17 +112,19 @@ impl Finding {
         )
     }
 
-    /// Whether something was seen that rules out that it serves. That its peers miss it does not.
+    /// Whether direct evidence shows that the member does not serve. A report that its peers cannot
+    /// reach it is not enough.
     pub(crate) fn is_ruled_out(self) -> bool {
         self.is_inactive() || self.reason == Reason::AnswersWithoutQuorum
     }
 
-    /// Neither seen to serve, nor ruled out.
+    /// Whether there is no direct evidence either that the member serves or that it does not.
     pub(crate) fn is_unknown(self) -> bool {
         !self.serves() && !self.is_ruled_out()
     }
 
-    /// Seen not to serve, and without an answer.
+    /// Whether the member is known to be stopped, not started or unresponsive. A member that
+    /// answers without quorum is not inactive.
     pub(crate) fn is_inactive(self) -> bool {
         matches!(
             self.reason,
@@ -126,8 +136,8 @@ impl Finding {
         matches!(self.standing, Standing::Up(_))
     }
 
-    /// Whether the only known fault is that the scheduler or Mesos does not get through to it. A restart or a new member
-    /// would not help then.
+    /// Whether the only known problem is that the scheduler or Mesos cannot reach the member, while
+    /// others can. Restarting or replacing the member would not help in that case.
     pub(crate) fn is_only_cut_off(self) -> bool {
         let has_own_fault = matches!(self.probe, ProbeResult::Faulty(symptom) if symptom != Symptom::WrongIdentity);
         let is_reached_by_others = matches!(
@@ -140,7 +150,8 @@ impl Finding {
             && !self.is_ruled_out()
     }
 
-    /// `None` unless a witness confirms that it is down.
+    /// Returns since when the member has been down, or `None` unless a witness confirms that it is
+    /// down.
     pub(crate) fn down_since(self) -> Option<Timestamp> {
         matches!(self.standing, Standing::Down(_)).then_some(self.since)
     }

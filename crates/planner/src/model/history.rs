@@ -1,4 +1,4 @@
-//! What the model remembers of each member. Only `health/history.rs` writes it.
+//! The in-memory health history of each member. Only `health/history.rs` writes it.
 
 #[cfg(feature = "test-support")]
 mod test_support;
@@ -14,7 +14,8 @@ use crate::model::observed::{MemberAnswer, Probe};
 use crate::model::seen::{Restarts, Seen};
 use crate::model::time::{Stopwatch, Timestamp};
 
-/// What the probes of one reservation have shown.
+/// The latest probe of the member on one reservation, and since when that member has been
+/// answering, healthy or silent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProbeHistory {
     pub(crate) last: Option<Probe>,
@@ -24,79 +25,88 @@ pub(crate) struct ProbeHistory {
 }
 
 impl Seen {
-    /// The newest answer, or silence, of its etcd. One witness does not say whether a member serves, so layers other than
-    /// `health/` use `Assessment::finding` or `Model::readings`.
+    /// Returns the latest probe of the slot's etcd, whether it succeeded or failed.
+    ///
+    /// A probe alone does not establish whether a member serves, so layers other than `health/` use
+    /// `Assessment::finding` or `Model::readings`.
     pub(crate) fn last_probe(&self) -> Option<&Probe> {
         self.probes.last.as_ref()
     }
 
-    /// Since when etcd has answered without a break.
+    /// Since when etcd has answered every probe.
     pub fn answering_since(&self) -> Option<Timestamp> {
         self.probes.answering_since
     }
 
-    /// Since when the member has been a healthy voter. On a busy machine some answers come too late, which is no break.
+    /// Since when the member has been a healthy voter. A briefly missed probe does not reset this
+    /// time, since some answers arrive too late on a busy machine.
     pub fn healthy_since(&self) -> Option<Timestamp> {
         self.probes.healthy_since
     }
 
-    /// Since when etcd has not answered.
+    /// Since when etcd has not answered any probe.
     pub fn silent_since(&self) -> Option<Timestamp> {
         self.probes.silent_since
     }
 }
 
-/// What is known of one member beyond its newest observations.
+/// The health history of one member: what the scheduler remembers in addition to the latest
+/// observations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberHistory {
-    /// The member that this is about.
+    /// The member that this history belongs to.
     pub(crate) member_id: Option<MemberId>,
     pub(crate) unavailable_since: Option<Timestamp>,
-    /// When planned work last explained that.
+    /// When the member's unavailability was last explained by planned work, or by a pause of the
+    /// scheduler.
     pub(crate) excused_at: Option<Timestamp>,
-    /// The last launch in which it has served.
+    /// The generation of the last launch in which the member has served.
     pub(crate) served_in: Option<PodGeneration>,
-    /// When its start last made progress.
+    /// When the member last made progress while starting.
     pub(crate) progress_at: Option<Timestamp>,
-    /// Since when its task is told to stop.
+    /// Since when the scheduler has been stopping the member's task.
     pub(crate) stopping_since: Option<Timestamp>,
-    /// Since when it is behind, and has applied nothing.
+    /// Since when the member has been behind without applying any Raft entry.
     pub(crate) stalled_since: Option<Timestamp>,
     pub(crate) client_check_passed_at: Option<Timestamp>,
-    /// Of the newest check.
+    /// The error of the latest client check. `None` if that check passed, or there was none.
     pub(crate) client_check_error: Option<ClientCheckError>,
     pub(crate) restarts: Restarts,
-    /// When its executor last announced a restart of etcd. A crash since then clears it.
+    /// When the member's executor last announced a deliberate restart of etcd. A later crash clears
+    /// this.
     pub(crate) restart_announced_at: Option<Timestamp>,
     pub(crate) interruptions: Interruptions,
-    /// The last term in which its current task had a leader.
+    /// The last Raft term in which the member, in its current task, knew a leader.
     pub(crate) term: Option<u64>,
-    /// Whether the newest probe has reached another cluster.
+    /// Whether the latest probe was answered by a member of another cluster.
     pub(crate) other_cluster_answers: bool,
-    /// Whether the member list in its newest answer differs from that in the one before.
+    /// Whether the member list in the member's latest answer differs from the list in its previous
+    /// answer.
     pub(crate) has_new_list: bool,
-    /// The last pass in which Mesos did not reach its agent.
+    /// The time of the last planner pass in which Mesos reported the member's agent as unreachable.
     pub(crate) unreachable_at: Option<Timestamp>,
-    /// The times in which Mesos did not reach the agent of its current task.
+    /// The periods in which Mesos could not reach the agent of the member's current task.
     pub(crate) agent_losses: Interruptions,
-    /// The part of its downtime that counts for `service.replace_after`.
+    /// The part of the member's downtime that counts towards `service.replace_after`.
     pub(crate) counted_downtime: Stopwatch,
 }
 
 impl MemberHistory {
-    /// Since when it has not been seen to serve.
+    /// Since when the member has not been seen to serve.
     pub(crate) fn unavailable_since(&self) -> Option<Timestamp> {
         self.unavailable_since
     }
 }
 
 impl Model {
-    /// Each pod's newest probe, for the published state. No decision may rest on it.
+    /// Returns each pod's latest probe, for the state that is published to the API. No decision may
+    /// be based on these probes.
     pub fn probes_to_publish(&self) -> BTreeMap<SlotName, Probe> {
         self.seen_of_all(|seen| seen.last_probe().cloned())
     }
 
-    /// Each member's answer to its newest probe, whatever its age. Only warnings may rest on it, and no decision.
+    /// Returns each member's response to its latest probe, however old. Use these only for
+    /// warnings, never for a decision.
     pub(crate) fn last_answers(&self) -> impl Iterator<Item = (SlotName, &MemberAnswer)> {
         self.pods().filter_map(|pod| {
             Some((pod, self.seen(pod).last_probe()?.answer.as_ref().ok()?))
@@ -107,11 +117,13 @@ impl Model {
         &self.seen(pod).history
     }
 
+    /// Returns the history of the pod's member, after resetting it if the slot has a new member.
     /// `None` for a pod without a reservation.
     pub(crate) fn history_mut(&mut self, pod: SlotName) -> Option<&mut MemberHistory> {
         let member_id = self.state.slots().get(pod)?.membership().member_id();
         let history = &mut self.seen_mut(pod)?.history;
-        // A member that has left is stopped before its successor is added.
+        // A former member is stopped before its successor is added, so everything recorded from
+        // here on is about the new member.
         if member_id.is_some() && history.member_id != member_id {
             *history = MemberHistory {
                 member_id,

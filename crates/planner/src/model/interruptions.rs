@@ -6,14 +6,17 @@ use std::time::Duration;
 use super::time::Timestamp;
 
 pub(crate) const WINDOW: Duration = Duration::from_secs(120);
-/// A series ends after this time without an interruption.
+/// A series of interruptions is over after this long without another one.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(45);
 const MIN_GAPS: usize = 3;
-/// A busy host has a few short gaps.
+/// The total downtime from which repeated gaps in service count as a fault. A few short gaps are
+/// normal on a busy host.
 pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
 const MIN_ELECTIONS: usize = 4;
 const AGENT_SETTLES_WITHIN: Duration = Duration::from_secs(20);
-/// A master gives an agent up after 75 s without a reply to its pings by default, and on DC/OS after 300 s.
+/// The longest interval between two losses of an agent that still counts as recurring. The master
+/// marks an agent as unreachable after 75 s without a reply to its pings by default, and after 300
+/// s on DC/OS.
 const MAX_AGENT_CYCLE: Duration = Duration::from_secs(360);
 
 #[derive(Clone, Debug, Default)]
@@ -24,35 +27,41 @@ pub(crate) struct Interruptions {
 }
 
 impl Interruptions {
-    /// `since` is set while the member fails. A gap lasts until the first observation without it.
+    /// Records one observation of the member. `since` is the start of the failure if the member is
+    /// failing, and `None` otherwise. A gap lasts until the first observation with `None`.
     pub(crate) fn record(&mut self, since: Option<Timestamp>, now: Timestamp) {
         self.record_within(WINDOW, since, now);
     }
 
-    /// As [`Self::state`], for the times in which Mesos does not reach an agent.
+    /// Like [`Self::record`], but records whether Mesos currently reports an agent as unreachable,
+    /// and keeps a longer history.
     pub(crate) fn record_agent_loss(&mut self, is_lost: bool, now: Timestamp) {
         self.record_within(3 * MAX_AGENT_CYCLE, is_lost.then_some(now), now);
     }
 
-    /// The number of an agent's recent losses, if the next one is to be expected.
+    /// Returns how often an agent has recently become unreachable, if that is likely to happen
+    /// again.
     ///
-    /// An agent whose port is closed soon registers again, and is lost again after the master's ping timeout. So
-    /// the series lasts until the agent has been reachable for clearly longer than between its last two losses.
+    /// An agent whose port is blocked soon registers again, and is lost again after the master's
+    /// ping timeout. The series therefore lasts until the agent has been reachable for clearly
+    /// longer than between its last two losses.
     pub(crate) fn recurring_agent_losses(&self, now: Timestamp) -> Option<usize> {
         let [.., before, last] = self.gaps.as_slice() else {
             return None;
         };
         let cycle = last.start.since(before.end);
         let is_recent = now.since(last.end) <= cycle + QUIET_PERIOD;
-        // A loss that lasts much longer is that of the host.
+        // A loss that lasts much longer than the cycle means that the host itself is down.
         let is_brief = last.end.since(last.start) <= cycle + QUIET_PERIOD;
         let is_current = cycle <= MAX_AGENT_CYCLE && is_recent && is_brief;
         is_current.then_some(self.gaps.len())
     }
 
-    /// When the last loss of an agent began, if it has only just ended. Whether it recurs is not known yet.
+    /// Returns when the agent last became unreachable, if it has only just returned and may be lost
+    /// again.
     ///
-    /// A single long loss is an outage that is over. In a series, it may be the agent's back-off before it registers again.
+    /// A single long loss is an outage that is over, and yields `None`. Within a series, a long
+    /// loss may only be the agent's backoff before it registers again.
     pub(crate) fn recent_agent_loss(&self, now: Timestamp) -> Option<Timestamp> {
         let last = self.gaps.last().filter(|_| !self.is_in_gap)?;
         let is_brief = last.end.since(last.start) <= QUIET_PERIOD;
@@ -79,8 +88,11 @@ impl Interruptions {
         self.elections.push(now);
     }
 
-    /// Whether there are recent gaps, and all that began before the end of `period` began within it. Repeated elections
-    /// are the members' own evidence, so with those the answer is no.
+    /// Whether the member has had recent gaps in service, and the oldest of them began within
+    /// `period`.
+    ///
+    /// Returns `false` if there were repeated elections, because the members report those
+    /// themselves, so they cannot be caused by the scheduler's connection.
     pub(crate) fn are_gaps_within(
         &self,
         period: &Range<Timestamp>,
@@ -97,7 +109,8 @@ impl Interruptions {
         is_current && begins_within && self.elections.len() < MIN_ELECTIONS
     }
 
-    /// The numbers of gaps and of elections, if either is a fault.
+    /// Returns the numbers of recent gaps in service and of recent elections, if either is high
+    /// enough to count as a fault.
     pub(crate) fn repeated(&self, now: Timestamp) -> Option<(usize, usize)> {
         let (gaps, elections) = (self.gaps.len(), self.elections.len());
         let last_gap = self.gaps.last().map(|gap| &gap.end);

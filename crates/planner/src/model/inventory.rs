@@ -1,4 +1,5 @@
-//! What the scheduler has learned about data that no running member has. None of it is in the state.
+//! What the scheduler has learned about data that no running member uses: backups, and volumes
+//! without a member. None of this is persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +15,28 @@ use super::time::Timestamp;
 /// The best backup of one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredBackup {
-    /// The cluster that it was taken of.
+    /// The cluster from which the backup was taken.
     pub cluster_id: ClusterId,
-    /// Its ID, or that of the recovery point.
+    /// The ID of the backup or recovery point.
     pub id: String,
-    /// When the cluster was last backed up while it served, in milliseconds of Unix time. A safety backup is taken
-    /// later, and does not count.
+    /// When the cluster was last backed up while it was serving, in milliseconds of Unix time. A
+    /// safety backup does not count, since it is taken after the cluster has stopped.
     pub served_at_ms: Option<u64>,
-    /// The last Raft entry that it contains. The archive is read for that only if a volume has the same cluster.
+    /// The last Raft entry in the backup. It is read from the archive only if a volume has data of
+    /// the same cluster.
     pub position: Option<LogPosition>,
-    /// Which installation has taken it. A drill or a migration may share the store and the service's name.
+    /// The installation that has taken the backup. Several installations may share the store and
+    /// the service name, for example in a recovery drill or a migration.
     pub installation: Option<String>,
-    /// Why its position cannot be read. The backup still shows that its cluster has existed.
+    /// Why the backup's Raft position cannot be read. The backup still proves that its cluster has
+    /// existed.
     pub read_error: Option<String>,
-    /// Why the store refuses the changes that the continuous backup has recorded after this point.
+    /// Why the backup store refuses the changes that the continuous backup has recorded after this
+    /// recovery point.
     pub unstored_changes: Option<String>,
 }
 
 impl StoredBackup {
-    /// A backup whose time and position are not known.
     #[must_use]
     pub fn new(cluster_id: ClusterId, id: String) -> Self {
         StoredBackup {
@@ -47,12 +51,13 @@ impl StoredBackup {
     }
 }
 
-/// What the backup store has of all clusters of the service. The scheduler looks only while no cluster serves.
+/// The best backup of each of the service's clusters in the backup store. The scheduler lists them
+/// only while no cluster serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredBackups {
     /// The store has not been listed yet.
     Pending,
-    /// Why the store cannot be read.
+    /// The store cannot be read, for this reason.
     Unreadable(String),
     /// One backup for each cluster.
     Listed(Vec<StoredBackup>),
@@ -67,46 +72,55 @@ impl Default for StoredBackups {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) backups: StoredBackups,
-    /// When the reader of the backups has last reported. A wait for it counts from then.
+    /// When the scheduler's listing of the backups last reported. The timeout for that listing
+    /// counts from this time.
     pub(crate) backups_reported_at: Timestamp,
-    /// The backup that the scheduler is checking, and the number of its restore.
+    /// The number of the requested restore, and the backup that the scheduler is checking for it.
     pub(crate) restore_candidate: Option<(u32, super::state::RestoreSource)>,
-    /// The etcd version of the update that the recorded snapshot precedes, if that is known.
+    /// The etcd version that the update was heading for when the persisted pre-update snapshot was
+    /// taken, if known.
     pub(crate) snapshot_precedes: Option<etcd_launch::EtcdVersion>,
-    /// The volumes that are being read, or have been.
+    /// The state of each volume that a reader task is inspecting, or has inspected.
     pub(crate) readers: BTreeMap<ReservationId, Reader>,
-    /// What the catalog has said of the backups that the table of volumes names.
+    /// The catalog's state of the backups that hold the data of copies on volumes.
     pub(crate) known_backups: KnownBackups,
-    /// Since when the initial members of a restore with `--delete-old-data` have waited for the proof of its safety backup.
+    /// Since when the initial members of a restore with `--delete-old-data` have been waiting for a
+    /// listing of the store that confirms the safety backup.
     pub(crate) awaits_proof_since: Option<Timestamp>,
     /// How many bytes of data the executor on each slot's volume has set aside.
     pub(crate) set_aside_bytes: BTreeMap<ReservationId, u64>,
-    /// The volumes that Mesos was told to destroy.
+    /// The volumes that the scheduler has asked Mesos to destroy.
     pub(crate) destroyed: BTreeSet<ReservationId>,
-    /// Which clusters the service's tasks name.
+    /// The service's tasks as the master lists them, with the cluster ID in each task's labels.
     pub(crate) labels: Labels,
-    /// The target that an operator lets go on where its trial cannot get the new etcd.
+    /// The target for which an operator has allowed the update to continue even if a trial cannot
+    /// fetch the new etcd.
     pub(crate) waived_trials: Option<super::state::TargetId>,
-    /// Whether an operator has restored the CAs of the lost state.
+    /// Whether an operator has restored the CAs of the lost persisted state.
     pub(crate) has_restored_cas: bool,
-    /// The `node.count` that an adoption needs, since a quorum has named more members than the target has.
+    /// The `node.count` that an adoption needs, if the cluster's member list has more members than
+    /// the target allows.
     pub(crate) needed_count: Option<u16>,
-    /// When a volume last came within reach. A wait for unread volumes counts from then.
+    /// When the scheduler last discovered another volume or agent. The timeout for reading unread
+    /// volumes counts from this time.
     pub(crate) grown_at: Timestamp,
-    /// Whether the master's last list of agents had a volume of this service that the state lacks.
+    /// Whether the master's last agent list showed a volume of this service that is not in the
+    /// persisted state.
     pub(crate) has_unknown_volumes: bool,
-    /// Every reservation that this scheduler has had. An outdated list of agents may still show a released one.
+    /// Every reservation that this scheduler has ever had. An outdated agent list may still show
+    /// one that was released.
     pub(crate) known_reservations: BTreeSet<ReservationId>,
 }
 
 impl Inventory {
-    /// Whether a reader task uses the volume, which no offer shows meanwhile.
+    /// Whether a reader task is using the volume. Mesos does not offer the volume meanwhile.
     pub(crate) fn has_reader_task(&self, volume: &ReservationId) -> bool {
         let reader = self.readers.get(volume);
         reader.is_some_and(|reader| reader.task.is_some())
     }
 
-    /// The member whose data a reader has found in place, once it has listed the rest too.
+    /// Returns the member whose data a reader task has found in the volume's active data directory.
+    /// `None` until the reader has also listed the volume's other data.
     pub(crate) fn member_on(&self, volume: &ReservationId) -> Option<(MemberId, Holds)> {
         self.readers
             .get(volume)
@@ -114,7 +128,8 @@ impl Inventory {
             .in_place
     }
 
-    /// Whether a reader has listed the volume for this scheduler. An older listing may miss what a member has written since.
+    /// Whether a reader task has listed the volume's data since this scheduler started. An older
+    /// listing may miss what a member has written since.
     pub(crate) fn has_read(&self, volume: &ReservationId) -> bool {
         self.readers
             .get(volume)
@@ -122,21 +137,24 @@ impl Inventory {
     }
 }
 
-/// The reading of one volume on which no member runs.
+/// The progress of inspecting a volume on which no member runs. A separate task, the reader,
+/// reports which data the volume holds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reader {
-    /// Since when the volume has needed a reader without a break.
+    /// Since when the volume has continuously needed a reader task.
     pub(crate) wanted_since: Timestamp,
     pub(crate) task: Option<ReaderTask>,
-    /// The member whose data is in place, if there is one.
+    /// The member whose data is in the volume's active data directory, as opposed to set aside.
     pub(crate) in_place: Option<(MemberId, Holds)>,
-    /// The highest pod that the database in place lists as a member.
+    /// The highest pod index in the member list of the database in the active data directory.
     pub(crate) last_pod: Option<PodIndex>,
-    /// Whether the table has what a reader task has reported.
+    /// Whether a reader task has listed the volume's data, and the result is in the persisted table
+    /// of volumes.
     pub(crate) has_listed: bool,
-    /// Whether that listing leaves out the data in place, on which an adoption may start a member.
+    /// Whether the reader's listing leaves out the active data directory, because an adoption may
+    /// still start a member on it.
     pub(crate) omits_in_place: bool,
-    /// The export of the last report.
+    /// The state of the export job, which uploads a copy as a backup, in the reader's last report.
     pub(crate) export: Option<Job>,
     pub(crate) failures: Failures,
 }
@@ -148,15 +166,15 @@ pub(crate) struct ReaderTask {
     pub(crate) task_id: TaskId,
     pub(crate) executor_id: ExecutorId,
     pub(crate) agent_id: AgentId,
-    /// Whether its executor has started, and so takes requests.
+    /// Whether the reader's executor has started, and so accepts requests.
     pub(crate) is_running: bool,
-    /// When it was launched, or has last reported.
+    /// When the reader task last reported, or was launched if it has not reported yet.
     pub(crate) heard_at: Timestamp,
     pub(crate) asked_at: Option<Timestamp>,
 }
 
 impl Reader {
-    /// Whether its executor takes requests.
+    /// Whether the reader task's executor has started, and so accepts requests.
     pub(crate) fn is_running(&self) -> bool {
         self.task.as_ref().is_some_and(|task| task.is_running)
     }

@@ -1,4 +1,5 @@
-//! The one status of a member, on which the quorum guard, the procedures and the conditions agree.
+//! The status of a member. The quorum guard, the procedures and the conditions all use this one
+//! definition.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,98 +11,94 @@ use crate::model::time::Timestamp;
 pub enum MemberStatus {
     /// A voter that has just served a linearizable read.
     Serving,
-    /// Planned work has taken it out, or has not brought it in yet.
-    OutOfService {
-        /// That work.
-        operation: Operation,
-    },
-    /// It was seen not to serve.
+    /// The member does not serve because of planned work, which has stopped it or has not started
+    /// it yet.
+    OutOfService { operation: Operation },
+    /// The member was observed not to serve.
     Failing {
-        /// What was seen.
         symptom: Symptom,
-        /// When it last served, as far as that is known.
+        /// When the member last served, as far as the scheduler knows.
         since: Timestamp,
     },
-    /// Nothing current is known. It may serve clients.
+    /// The scheduler has no current information about the member, which may well be serving
+    /// clients.
     Unobserved {
-        /// What is missing.
+        /// Why there is no current information.
         gap: Gap,
-        /// When it was last seen to serve, as far as that is known.
+        /// When the member was last seen to serve, as far as the scheduler knows.
         since: Timestamp,
     },
 }
 
-/// Planned work on one member.
+/// The planned work that keeps a member out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// The cluster has not formed yet.
     Bootstrap,
-    /// It is placed, added and promoted.
+    /// The member is being placed on an agent, added as a learner, or promoted.
     Join,
-    /// It starts, and has not served since its launch.
+    /// The member is starting, and has not served since its launch.
     Start,
-    /// It was told to stop.
+    /// The scheduler is stopping the member.
     Stop,
-    /// It leaves the cluster.
+    /// The member is being removed from the cluster.
     Removal,
-    /// An operator has paused it.
+    /// An operator has paused the pod.
     Pause,
     /// An operator has stopped the whole cluster.
     Shutdown,
-    /// Its database is defragmented.
+    /// The member's database is being defragmented.
     Defragmentation,
 }
 
-/// How a member fails.
+/// The way in which a member is observed to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Symptom {
-    /// Its data is gone.
     DataLost,
-    /// Its task does not run, or its volume is unusable.
+    /// The member's task is not running, or its volume is unusable.
     NotRunning,
-    /// etcd has exited, and its executor starts it again.
+    /// etcd has exited, and its executor will start it again.
     Crashed,
-    /// Its start makes no progress.
+    /// The member is starting, but makes no progress.
     DoesNotStart,
-    /// Its stop has outlasted the grace period.
+    /// The member's task is still running after the grace period of its stop.
     DoesNotStop,
-    /// A learner that receives nothing from the leader.
+    /// The member is a learner that receives nothing from the leader.
     ReceivesNoData,
-    /// Its executor gets no answer either.
+    /// Neither the scheduler nor the member's executor gets an answer from etcd.
     NoAnswer,
-    /// It knows no leader.
     NoLeader,
-    /// It is behind, and applies entries.
+    /// The member is behind the others, but is applying Raft entries.
     CatchingUp,
-    /// It is behind, and applies nothing.
+    /// The member is behind the others, and applies no Raft entries.
     AppliesNothing,
-    /// It has a leader, but serves no linearizable read.
+    /// The member has a leader, but does not serve linearizable reads.
     NoReads,
-    /// etcd reports its data as corrupt.
+    /// etcd reports the member's data as corrupt.
     Corrupt,
-    /// Another member answers at its address.
+    /// A different member answers at this member's address.
     WrongIdentity,
-    /// It has failed, and this work on it has not brought it back yet.
+    /// The member has failed, and this planned work has not brought it back yet.
     Recovering(Operation),
 }
 
 /// Why it is not known whether a member serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// The scheduler has just started, or was paused.
+    /// The scheduler has just started or resumed, and has not probed the member yet.
     NotProbedYet,
-    /// It has been silent for a moment. A busy disk is enough for that.
+    /// The member has not answered for a few seconds, which a busy disk is enough to cause.
     MissedProbe,
-    /// It has had no quorum for no longer than an election takes.
+    /// The member has no quorum, but not for longer than an election takes.
     Election,
-    /// The scheduler gets no answer.
+    /// The scheduler gets no answer from the member.
     NoAnswer,
-    /// Mesos does not reach its agent either.
+    /// The scheduler gets no answer from the member, and Mesos cannot reach its agent.
     AgentUnreachable,
 }
 
 impl Gap {
-    /// Whether a healthy member has such gaps too.
+    /// Whether this gap in observation also occurs with healthy members, and so is not a fault.
     #[must_use]
     pub fn is_transient(self) -> bool {
         matches!(self, Gap::NotProbedYet | Gap::MissedProbe | Gap::Election)
@@ -109,18 +106,19 @@ impl Gap {
 }
 
 impl MemberStatus {
-    /// That of a pod without a member slot.
+    /// The status of a pod that has no member slot.
     pub(crate) const ABSENT: MemberStatus = MemberStatus::OutOfService {
         operation: Operation::Join,
     };
 
-    /// Whether it counts for the quorum.
+    /// Whether the member is a healthy voter, and so counts for the quorum.
     #[must_use]
     pub fn is_serving(self) -> bool {
         self == MemberStatus::Serving
     }
 
-    /// Since when it has not been seen to serve, unless that is planned or transient.
+    /// Returns since when the member has not been seen to serve, or `None` if it serves or its
+    /// outage is planned or transient.
     #[must_use]
     pub fn fault_since(self) -> Option<Timestamp> {
         match self {
@@ -132,7 +130,7 @@ impl MemberStatus {
         }
     }
 
-    /// Whether it has a fault, with or without a name.
+    /// Whether the member is failing, or has been unobserved for more than a transient gap.
     #[must_use]
     pub fn is_fault(self) -> bool {
         self.fault_since().is_some()
@@ -152,14 +150,14 @@ impl MemberStatus {
         }
     }
 
-    /// Whether it has had a fault for at least this long.
+    /// Whether the member has had a fault for at least `duration`.
     pub(crate) fn has_failed_for(self, duration: Duration, now: Timestamp) -> bool {
         self.fault_since()
             .is_some_and(|since| now.since(since) >= duration)
     }
 }
 
-/// A predicate, whose subject is the member.
+/// Formats the status as a phrase that follows the member's name, as in "etcd-1 does not answer".
 impl fmt::Display for MemberStatus {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {

@@ -9,13 +9,14 @@ use etcd_launch::SlotName;
 use super::offer::{OperationId, ReservationId};
 use super::time::Timestamp;
 
-/// A pod whose operations keep failing sends one of them in this time, whatever their kinds.
+/// The minimum interval between the Mesos operations of a pod whose operations keep failing, across
+/// all kinds of operation.
 const OPERATIONS_APART: Duration = Duration::from_secs(11);
 
-/// What the calls of one backoff have in common.
+/// A kind of call to Mesos or etcd. Calls with the same value share one backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Call {
-    /// An ACCEPT for a pod.
+    /// An ACCEPT call that applies this kind of offer operation for a pod.
     Operation(SlotName, OperationKind),
     Decline,
     TearDown,
@@ -37,13 +38,15 @@ pub(crate) enum OperationKind {
 }
 
 impl Call {
-    /// The backoff, and how many attempts are routine. Those get the first delay, and are no fault.
+    /// Returns the backoff for this call, and the number of attempts that are considered normal.
+    /// Those attempts are retried after the initial delay, and are not reported as a fault.
     fn policy(self) -> (Backoff, u32) {
         match self {
-            // The offer may have been rescinded meanwhile.
+            // One failure is normal, since the offer may have been rescinded in the meantime.
             Call::Operation(..) => (Backoff::from_secs(1, 60), 1),
             Call::Decline | Call::TearDown => (Backoff::from_secs(1, 60), 3),
-            // etcd refuses them during an election, and for 5 s after a member has connected.
+            // etcd refuses these calls during an election, and for 5 s after a member has
+            // connected.
             Call::ChangeMembership | Call::Disarm => (Backoff::from_secs(2, 20), 6),
             Call::SwitchAuthentication => (Backoff::from_secs(10, 20), 1),
             Call::Snapshot | Call::Downgrade => (Backoff::from_secs(15, 120), 1),
@@ -56,19 +59,21 @@ impl Call {
 pub(crate) struct Attempts {
     pub(crate) count: u32,
     pub(crate) last_at: Timestamp,
-    /// What the last one was to do, as in "promote etcd-1".
+    /// What the last attempt was meant to do, for example "promote etcd-1".
     pub(crate) purpose: String,
-    /// `None` if Mesos gives no operation feedback.
+    /// The latest refusal of the call. Stays `None` for a Mesos operation if Mesos gives no
+    /// operation feedback.
     pub(crate) refusal: Option<Refusal>,
     /// The operations of the last ACCEPT that have no result yet, each with the ACL that authorizes it.
     pub(crate) operations: Vec<(OperationId, &'static str)>,
-    /// An operation on another one is no repetition.
+    /// The reservations on which the operation was attempted. An operation on a different
+    /// reservation does not count as a retry.
     pub(crate) reservations: BTreeSet<ReservationId>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Refusal {
-    /// As Mesos or etcd gave it.
+    /// The error message from Mesos or etcd.
     pub(crate) reason: String,
     /// The ACL of the Mesos operation that failed.
     pub(crate) permission: Option<&'static str>,
@@ -83,7 +88,8 @@ impl Attempts {
             permission,
             count: self.refusal.as_ref().map_or(1, |earlier| earlier.count + 1),
         });
-        // The later operations of an ACCEPT fail too, and say nothing new.
+        // Stop tracking the remaining operations of the ACCEPT. They fail too, and their errors add
+        // no information.
         self.operations.clear();
     }
 
@@ -104,7 +110,8 @@ pub(crate) struct Retries {
     pub(crate) streaks: BTreeMap<SlotName, Streak>,
 }
 
-/// The operations of a pod since one had to be repeated, until one succeeds.
+/// A period in which a pod's Mesos operations keep failing. It begins when an operation has to be
+/// retried, and ends when one succeeds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Streak {
     pub(crate) since: Timestamp,
@@ -112,7 +119,8 @@ pub(crate) struct Streak {
 }
 
 impl Retries {
-    /// When the call may be sent. `None` if nothing holds it back.
+    /// Returns the earliest time at which the call may be sent again, or `None` if no backoff
+    /// applies.
     pub(crate) fn next_attempt_at(&self, call: Call) -> Option<Timestamp> {
         let attempts = self.calls.get(&call);
         let Call::Operation(pod, _) = call else {
@@ -132,7 +140,7 @@ impl Retries {
         self.calls.get(&call)?.refusal.as_ref()
     }
 
-    /// Whether a Mesos operation backs off, and then needs an offer.
+    /// Whether a Mesos operation is in backoff, and will need an offer for its next attempt.
     pub(crate) fn needs_offers(&self) -> bool {
         self.calls.iter().any(|(call, attempts)| {
             matches!(call, Call::Operation(..)) && attempts.is_beyond_routine(*call)

@@ -1,4 +1,5 @@
-//! The recent course of the key space's history: which revision was current when, and how fast the data grows.
+//! Recent samples of etcd's revision and database usage, which show which revision was current
+//! when, and how fast the data grows.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,24 +11,25 @@ use super::time::Timestamp;
 /// Revisions count as recent for this long. kube-apiserver keeps as much history for its watches.
 const RECENT: Duration = Duration::from_secs(300);
 
-/// Growth is measured over at most this time, so that it follows a change of the load.
+/// The longest period over which database growth is measured, so that the rate follows changes in
+/// load.
 const LONGEST_SPAN: Duration = Duration::from_secs(60);
 
-/// Growth is spread over at least this time, since the data in use jumps by whole pages and values.
+/// The shortest period over which database growth is averaged, since the bytes in use jump by whole
+/// pages and values.
 const SHORTEST_SPAN: Duration = Duration::from_secs(10);
 
-/// The revisions that etcd has, and the scheduler's work that needs them.
+/// The range of revisions that etcd has, and the scheduler's work that depends on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryReading {
-    /// The cluster that was read.
     pub cluster_id: ClusterId,
-    /// The revision of the last compaction, or 1.
+    /// The revision of the last compaction, or 1 if there was none.
     pub oldest: i64,
     /// The current revision.
     pub newest: i64,
-    /// The last revision that the continuous backup has stored. `None` if it is off.
+    /// The last revision that the continuous backup has stored. `None` if the continuous backup is
+    /// off.
     pub recorded: Option<i64>,
-    /// Whether a prefix restore is in progress.
     pub is_restoring_prefix: bool,
 }
 
@@ -38,7 +40,8 @@ struct Sample {
     in_use: Option<u64>,
 }
 
-/// The readings of the last five minutes. A new scheduler begins without any.
+/// The revision samples of the last five minutes. They are not persisted, so a new scheduler starts
+/// without any.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RevisionLog {
     latest: Option<(Timestamp, HistoryReading)>,
@@ -46,7 +49,7 @@ pub(crate) struct RevisionLog {
 }
 
 impl RevisionLog {
-    /// Adds a reading, with the bytes that were in use at that time.
+    /// Adds a sample. `in_use` is the number of database bytes that were in use at that time.
     pub(crate) fn record(
         &mut self,
         at: Timestamp,
@@ -62,7 +65,8 @@ impl RevisionLog {
             revision: reading.newest,
             in_use,
         });
-        // One older sample stays, since it marks where the recent revisions begin.
+        // Keep one sample that is older than five minutes, since it marks where the recent
+        // revisions begin.
         while self
             .samples
             .get(1)
@@ -76,14 +80,16 @@ impl RevisionLog {
         self.latest
     }
 
-    /// The newest revision that is known to be five minutes old, or 0.
+    /// Returns the newest revision that is known to be at least five minutes old, or 0 if there is
+    /// none.
     pub(crate) fn last_old_revision(&self, now: Timestamp) -> i64 {
         let mut samples = self.samples.iter().rev();
         let old = samples.find(|sample| now.since(sample.at) >= RECENT);
         old.map_or(0, |sample| sample.revision)
     }
 
-    /// The steepest rise to `in_use` within the last minute, in bytes per minute.
+    /// Returns the database's growth rate in bytes per minute: the steepest rise from any sample of
+    /// the last minute to the current `in_use`.
     pub(crate) fn growth_per_minute(&self, now: Timestamp, in_use: u64) -> u64 {
         let mut steepest = 0;
         for sample in &self.samples {

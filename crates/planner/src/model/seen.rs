@@ -1,4 +1,5 @@
-//! What was last seen of one slot. It is kept by reservation, whatever the slot is called.
+//! The latest observations of each slot. They are keyed by reservation, so they are kept when the
+//! slot's name changes.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -15,47 +16,51 @@ use crate::model::observed::{
 use crate::model::state::Reached;
 use crate::model::time::Timestamp;
 
-/// The observations of one slot.
+/// The latest observations of one slot: its task, its executor's reports and its etcd's probes.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// The newest status of its task.
+    /// The latest Mesos status of the slot's task.
     pub task: Option<TaskSeen>,
-    /// The answers of its etcd.
     pub(crate) probes: ProbeHistory,
-    /// How far the log has come. The state is not written anew for every entry.
+    /// The latest known position of the member's WAL. It is kept in memory, because the persisted
+    /// state is not rewritten for every Raft entry.
     pub reached: Option<Reached>,
-    /// How many bytes of the database file are in use, and since when.
+    /// How many bytes of the database file are in use, and since when that number has been
+    /// unchanged.
     pub in_use: Option<(u64, Timestamp)>,
-    /// How far a learner has come, and since when no further.
+    /// How far a learner has caught up, and when it last made progress.
     pub learner: Option<LearnerProgress>,
-    /// Why Mesos did not make the reservation or the volume.
+    /// Why Mesos failed to create the reservation or the volume.
     pub failed_operation: Option<String>,
-    /// The trial of the target's launch configuration.
+    /// The trial of the target's launch configuration, in which the executor runs a second etcd
+    /// with empty data.
     pub trial: Option<Trial>,
-    /// What the executor last told of the disk.
+    /// The executor's latest report of disk usage and free space.
     pub disk_room: Option<DiskRoom>,
-    /// The executor's newest report of peer links and files, and when it came.
+    /// The executor's latest report of peer links and data files, with its time of arrival.
     pub health: Option<(Timestamp, HealthReport)>,
-    /// The executor's newest report of the jobs on its volume, and when it came.
+    /// The executor's latest report of the jobs on its volume, with its time of arrival.
     pub volume: Option<(Timestamp, VolumeReport)>,
-    /// When it was last sent those jobs.
+    /// When the scheduler last sent the executor the jobs to run on its volume.
     pub volume_asked: Option<Timestamp>,
     /// The certificates that the member uses.
     pub certificates: Option<CertificatesSeen>,
-    /// When the executor was last told to get new ones.
+    /// When the scheduler last asked the executor to renew its certificates.
     pub renewal_asked: Option<Timestamp>,
-    /// Why the scheduler gives it none.
+    /// Why the scheduler refuses to issue certificates to this member.
     pub certificates_refused: Option<String>,
-    /// When the member was last told to hand over the leadership.
+    /// When the scheduler last asked the member to transfer its leadership.
     pub leader_move: Option<Timestamp>,
-    /// When the task was told to leave load balancers before its stop.
+    /// When the scheduler asked the task to drain from the load balancers before its stop.
     pub drained: Option<Timestamp>,
-    /// Unlike the other fields, the history is reset when the reservation gets another member.
+    /// The member's health history. Unlike the other fields, it is reset when the reservation gets
+    /// a new member.
     pub(crate) history: MemberHistory,
 }
 
 impl Model {
-    /// What was seen of the slot with this name.
+    /// Returns the latest observations of the named slot. They are empty if the slot has no
+    /// reservation or was never observed.
     pub fn seen(&self, name: SlotName) -> &Seen {
         static NOTHING: LazyLock<Seen> = LazyLock::new(Seen::default);
         let id = self.state.reservation_of(name);
@@ -63,18 +68,21 @@ impl Model {
             .unwrap_or(&NOTHING)
     }
 
-    /// The same, mutable. Nothing can be seen of a slot without a reservation.
+    /// Returns the observations of the named slot for updating, or `None` if the slot has no
+    /// reservation.
     pub fn seen_mut(&mut self, name: SlotName) -> Option<&mut Seen> {
         let id = self.state.reservation_of(name)?;
         Some(self.observed.slots.entry(id.clone()).or_default())
     }
 
-    /// Notes something of a slot.
+    /// Updates the observations of the named slot with a closure. Does nothing if the slot has no
+    /// reservation.
     pub fn see(&mut self, name: SlotName, note: impl FnOnce(&mut Seen)) {
         self.seen_mut(name).map(note);
     }
 
-    /// One observation of all slots, by their names.
+    /// Extracts one value from the observations of each slot, and returns the values by slot name.
+    /// Slots for which `of` returns `None` are left out.
     pub fn seen_of_all<T>(
         &self,
         of: impl Fn(&Seen) -> Option<T>,
@@ -89,18 +97,17 @@ impl Model {
 /// The unplanned restarts of a member that this scheduler has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restarts {
-    /// How many.
     pub count: u32,
-    /// When the last one began.
+    /// When the last restart began.
     pub last_at: Option<Timestamp>,
-    /// How many have followed each other closely, up to the last one.
+    /// The number of crashes in the latest crash series, in which each follows the previous one
+    /// closely.
     pub(crate) in_series: u32,
-    /// How etcd or its task ended that time.
+    /// Why etcd or its task ended before the last restart.
     pub(crate) last_reason: String,
 }
 
 impl Model {
-    /// The unplanned restarts of a pod's member.
     #[must_use]
     pub fn restarts(&self, pod: SlotName) -> &Restarts {
         &self.history(pod).restarts

@@ -15,7 +15,8 @@ const NO_LEADER: ProbeAnswer = ProbeAnswer::Response {
 };
 const LOST: MesosAnswer = MesosAnswer::Unreachable { is_credible: true };
 
-/// Absent, and each answer fresh and expired.
+/// Returns every value that a witness's entry can have: each of `answers` once fresh and once
+/// expired, and `None`.
 fn statements<T: Copy>(answers: &[T]) -> Vec<Option<Statement<T>>> {
     let said = answers.iter().flat_map(|answer| {
         [FRESH, EXPIRED].map(|age| {
@@ -117,7 +118,7 @@ fn an_expired_answer_is_the_same_as_none() {
             executor: table.executor.filter(|said| said.age == FRESH),
             served_without_gap: table.served_without_gap.filter(|age| *age == FRESH),
             peers: table.peers.filter(|said| said.age == FRESH),
-            // Mesos reports only changes.
+            // Mesos reports only changes, so its answer never expires.
             mesos: table.mesos.map(|said| Statement { age: FRESH, ..said }),
             agent_returned_ago: table.agent_returned_ago.filter(|age| *age == FRESH),
             agent_unregistered: table.agent_unregistered.filter(|age| *age == FRESH),
@@ -136,7 +137,8 @@ fn an_expired_answer_is_the_same_as_none() {
     }
 }
 
-/// The rules of the design, stated without the order of the tables.
+/// Returns the first design rule that `finding` violates for `table`, if any. The rules are stated
+/// independently of the row order of the decision tables in `health/finding.rs`.
 fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
     let (probe, executor, peers) = (
         fresh(table.probe),

@@ -32,7 +32,6 @@ impl Seen {
 }
 
 impl Observed {
-    /// The newest probes of all members.
     pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
         self.slots.values_mut().filter_map(Seen::probe_mut)
     }

@@ -1,6 +1,7 @@
-//! The cluster's lifecycle, from its first launch to its current data.
+//! The states of the etcd cluster's lifecycle: bootstrap, adoption, normal operation and restores.
 //!
-//! `transition.rs` has all changes of the state, and `changes/lifecycle/` the procedures that ask for them.
+//! `transition.rs` has all state transitions, and `changes/lifecycle/` has the procedures that
+//! trigger them.
 
 use etcd_launch::{ClusterId, ClusterToken};
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Restore, Shutdown};
 use crate::model::time::Timestamp;
 
-/// The cluster of the service, with its newest restore.
+/// The persisted lifecycle state of the service's etcd cluster, including its latest restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub(super) state: ClusterState,
@@ -20,69 +21,76 @@ pub struct Cluster {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ClusterState {
-    /// No member has data that a client has seen.
+    /// There is no cluster yet, so no member has data that a client has seen.
     #[default]
     Absent,
-    /// The initial members of a new service start, and have shown no quorum yet.
+    /// The initial members of a new service are starting, and have not shown a quorum yet.
     Bootstrapping(Incarnation),
-    /// The initial members cannot form their cluster. They stop, and the service is absent again.
+    /// The initial members could not form a cluster and are being stopped. The state then returns
+    /// to `Absent`.
     AbandoningBootstrap { attempt: Incarnation, why: String },
-    /// The cluster has had a quorum. Its restore has ended, or is staged while the members are untouched.
+    /// The cluster has had a quorum. `restore`, if set, has either ended or is still being prepared
+    /// while the members keep running.
     Formed {
         identity: ClusterIdentity,
         restore: Option<Restore>,
     },
-    /// The former cluster is given up, and the next one has not formed.
+    /// A restore is replacing the cluster: the former cluster is given up, and the next one has not
+    /// formed yet.
     Switching { restore: Restore, step: Switch },
-    /// The cluster of a restore has formed, and its other members join.
+    /// The restored cluster has formed, and its remaining members are joining.
     Joining {
         cluster: Incarnation,
         restore: Restore,
     },
 }
 
-/// What the members do between two clusters.
+/// The step that the members are in while a restore replaces one cluster with the next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Switch {
     Stopping {
         identity: ClusterIdentity,
         why: String,
     },
-    /// All have stopped, and the next initial members are not chosen yet.
+    /// All members have stopped, and the initial members of the next cluster are not chosen yet.
     Stopped,
-    /// The initial members start with the chosen data.
+    /// The initial members of the next cluster are starting with the restored data.
     Starting(Incarnation),
-    /// The initial members have begun with data that is no longer the chosen one. No further one is launched.
+    /// The initial members were started with data that is no longer the restore's source. No
+    /// further member is launched.
     Outdated(Incarnation),
 }
 
-/// What is known of a cluster that has had a quorum.
+/// The identity of a cluster that has had a quorum. It is unknown during an adoption.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ClusterIdentity {
     Known(Incarnation),
-    /// The state store was lost, and no quorum has told yet which cluster the volumes belong to.
+    /// The persisted state was lost, and no quorum has confirmed yet which cluster the volumes
+    /// belong to.
     Adopting {
         since: Timestamp,
-        /// The cluster whose volumes may start, once that has been decided.
+        /// The cluster on whose volumes members may be started, once the adoption has chosen one.
         selected: Option<ClusterId>,
     },
 }
 
-/// One attempt to form the cluster. The successful one lasts.
+/// The identity of one attempt to form a cluster. If the attempt succeeds, the cluster keeps this
+/// identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incarnation {
-    /// A random token, never used again.
+    /// etcd's initial cluster token. It is random, and never reused.
     pub token: ClusterToken,
     /// The cluster ID, computed from the initial members before their first launch.
     pub cluster_id: ClusterId,
-    /// When the IDs were fixed.
+    /// When the cluster and member IDs were chosen.
     pub since: Timestamp,
     /// The Raft index at which restored data begins. Initial members that disagree on it would diverge.
     pub first_raft_index: Option<u64>,
 }
 
 impl Incarnation {
-    /// Only the members know an adopted cluster's real token, so it gets one that is made from its ID.
+    /// Creates the identity of an adopted cluster. Only the members know its real token, so a token
+    /// is derived from the cluster ID.
     pub(super) fn adopted(cluster_id: ClusterId, since: Timestamp) -> Self {
         let token = adopted_token(cluster_id);
         Incarnation {
@@ -98,21 +106,21 @@ fn adopted_token(cluster_id: ClusterId) -> ClusterToken {
     ClusterToken(format!("adopted-{cluster_id}"))
 }
 
-/// What the members do, whether for a new service or for a restore.
+/// The lifecycle phase of the members as a group, for both a new service and a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembersPhase {
-    /// There are none: before the first bootstrap, or between the two clusters of a restore.
+    /// There are no members: before the first bootstrap, or between the two clusters of a restore.
     Absent,
-    /// They are launched with `initial-cluster-state=new`, and have shown no quorum yet.
+    /// The members are launched with `initial-cluster-state=new`, and have not shown a quorum yet.
     Forming,
-    /// All of them are being stopped.
+    /// All members are being stopped.
     Stopping,
-    /// They have had a quorum. None of them is launched with `new` again.
+    /// The members have had a quorum. No member is launched with `initial-cluster-state=new` again.
     Formed,
 }
 
-/// The state without its data, and with the kind of its restore. These are the states of the diagram in
-/// `docs/development/design/cluster-lifecycle.md`.
+/// A summary of the cluster's state, which leaves out the details but distinguishes the kinds of
+/// restore. These are the states of the diagram in `docs/development/design/cluster-lifecycle.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lifecycle {
     Absent,
@@ -122,20 +130,22 @@ pub(crate) enum Lifecycle {
     Running,
     /// An operator has stopped all members. They keep their volumes and their IDs.
     Stopped,
-    /// A restore or reseed is prepared. The current cluster is untouched.
+    /// A restore or reseed is being prepared. The current cluster is untouched.
     Staging,
-    /// The members change over to the data of a backup, or of one member.
+    /// The members are switching to the data of a backup (a restore) or of one member (a reseed).
     Switching(SwitchStep),
-    /// The members change back to the data from before a restore.
+    /// The members are switching back to the data that they had before a restore.
     RollingBack(SwitchStep),
     Joining,
-    /// A switch has failed after the former cluster was stopped. An operator has to choose other data.
+    /// A restore has failed after the former cluster was stopped. An operator has to choose other
+    /// data.
     AwaitingSource(SwitchStep),
-    /// An operator has chosen a backup while there is no cluster, and the scheduler checks it.
+    /// An operator has chosen a backup while there is no cluster, and the scheduler is checking
+    /// that backup.
     CheckingSource(SwitchStep),
 }
 
-/// A [`Switch`] without its data.
+/// The variant of a [`Switch`], without its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SwitchStep {
     Stopping,
@@ -172,7 +182,6 @@ impl Cluster {
         }
     }
 
-    /// What the members do.
     pub fn phase(&self) -> MembersPhase {
         match &self.state {
             ClusterState::Formed { .. } | ClusterState::Joining { .. } => {
@@ -194,7 +203,8 @@ impl Cluster {
         self.phase() == MembersPhase::Formed
     }
 
-    /// Why all members are being stopped, if they are.
+    /// Returns the reason if all members are being stopped, for a restore or an abandoned
+    /// bootstrap.
     pub fn why_stopping(&self) -> Option<&str> {
         match &self.state {
             ClusterState::AbandoningBootstrap { why, .. }
@@ -206,7 +216,8 @@ impl Cluster {
         }
     }
 
-    /// The current cluster or attempt. `None` also while it is being adopted.
+    /// Returns the identity of the current cluster, or of the attempt to form one. `None` if there
+    /// is neither, or while the cluster is being adopted.
     pub fn incarnation(&self) -> Option<&Incarnation> {
         match (&self.state, self.identity()) {
             (_, Some(ClusterIdentity::Known(cluster)))
@@ -237,18 +248,19 @@ impl Cluster {
         }
     }
 
-    /// The ID of the current cluster or attempt, if it is known.
+    /// Returns the ID of the current cluster or of the attempt to form one, if it is known.
     pub fn id(&self) -> Option<ClusterId> {
         Some(self.incarnation()?.cluster_id)
     }
 
-    /// The ID as executors and the API get it. It is [`ClusterId::UNKNOWN`] during an adoption.
+    /// Returns the cluster ID that executors and the API get. It is [`ClusterId::UNKNOWN`] during
+    /// an adoption.
     pub fn reported_id(&self) -> Option<ClusterId> {
         self.id()
             .or(self.is_unknown().then_some(ClusterId::UNKNOWN))
     }
 
-    /// The token with which members are launched.
+    /// Returns the initial cluster token with which members are launched.
     pub(super) fn token(&self) -> Option<ClusterToken> {
         if self.is_unknown() {
             return Some(adopted_token(self.selected().unwrap_or(ClusterId::UNKNOWN)));
@@ -256,7 +268,7 @@ impl Cluster {
         Some(self.incarnation()?.token.clone())
     }
 
-    /// When the IDs were fixed, or the adoption began.
+    /// Returns when the cluster and member IDs were chosen, or when the adoption in progress began.
     pub fn since(&self) -> Option<Timestamp> {
         match self.identity() {
             Some(ClusterIdentity::Adopting { since, .. }) => Some(*since),
@@ -264,12 +276,14 @@ impl Cluster {
         }
     }
 
-    /// Whether the service was adopted, and no member has told yet which cluster the volumes belong to.
+    /// Whether an adoption is in progress, and no quorum has confirmed yet which cluster the
+    /// volumes belong to.
     pub fn is_unknown(&self) -> bool {
         matches!(self.identity(), Some(ClusterIdentity::Adopting { .. }))
     }
 
-    /// The cluster whose volumes may start, once an adoption has selected one.
+    /// Returns the cluster on whose volumes members may be started, once an adoption in progress
+    /// has chosen one.
     pub(crate) fn selected(&self) -> Option<ClusterId> {
         match self.identity()? {
             ClusterIdentity::Adopting { selected, .. } => *selected,
@@ -277,7 +291,7 @@ impl Cluster {
         }
     }
 
-    /// The newest restore or reseed. It may have ended.
+    /// Returns the latest restore or reseed, which may have ended.
     pub fn restore(&self) -> Option<&Restore> {
         match &self.state {
             ClusterState::Formed { restore, .. } => restore.as_ref(),
@@ -301,7 +315,7 @@ impl Cluster {
         self.restore().is_some_and(Restore::is_under_way)
     }
 
-    /// Whether the current members have begun with the data of the restore in progress.
+    /// Whether a restore is in progress, and the current members were started with its data.
     pub fn has_restored_data(&self) -> bool {
         matches!(
             self.state,
@@ -320,7 +334,8 @@ impl Cluster {
 }
 
 impl Lifecycle {
-    /// What the members do, if the service is between two clusters.
+    /// Returns the members' step if a restore is between two clusters, and `None` in any other
+    /// state.
     pub(crate) fn step(self) -> Option<SwitchStep> {
         match self {
             Lifecycle::Switching(step)
@@ -331,7 +346,8 @@ impl Lifecycle {
         }
     }
 
-    /// Whether there is no cluster, and no data has been accepted for the next one.
+    /// Whether there is no cluster, and no backup or member data has been accepted yet to start the
+    /// next one from.
     pub(crate) fn lacks_source(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,5 @@
-//! What a volume holds: its copies of the data, and who has custody of each.
+//! The copies of etcd's data that a volume holds, and the custody of each copy: which backup or
+//! cluster also has its writes.
 
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{ClusterId, LogPosition};
@@ -10,106 +11,113 @@ use crate::model::time::Timestamp;
 /// The data on a volume that no running member uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
-    /// Whether `copies` is all that the volume has.
+    /// Whether `copies` is known to be complete.
     pub listing: Listing,
-    /// The copies that an executor has reported, or that a restore expects there.
+    /// The copies that an executor has reported, or that a restore expects to find on the volume.
     pub copies: Vec<DataCopy>,
 }
 
 /// How well the contents of a volume are known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Listing {
-    /// Beside its copies, it has only the data of the members that this scheduler has started there.
+    /// Apart from the listed copies, the volume has only the data of members that this scheduler
+    /// has started on it.
     #[default]
     Known,
-    /// It may have any data.
+    /// The volume has not been inspected, and may hold any data.
     Unread,
-    /// An operator wants it saved, and a reader has yet to list it.
+    /// An operator has asked to save the volume's data as backups, and no reader task has listed
+    /// that data yet.
     Requested,
-    /// A reader has listed all its data for that save. The failures are those of the current export.
+    /// A reader task has listed all of the volume's data for the requested save. The failures are
+    /// those of the current upload.
     Listed(Failures),
-    /// The save has failed for this reason.
+    /// The requested save of the volume has failed, for this reason.
     Failed(String),
 }
 
 /// The data directory of one former member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataCopy {
-    /// The member's cluster.
     pub cluster_id: ClusterId,
-    /// The member and its last Raft entry, once an executor has reported them.
+    /// The former member's identity and last Raft entry. `None` until an executor has reported the
+    /// copy.
     pub found: Option<KeptData>,
-    /// What else has its writes.
+    /// Which backup or cluster also has this copy's writes.
     pub custody: Custody,
     /// What was known of the member when its cluster stopped.
     pub origin: Origin,
 }
 
-/// What the scheduler knew of a member when a restore stopped it. The default is that of a copy which turns up later.
+/// What the scheduler knew about a member when a restore stopped it. A copy that is discovered
+/// unexpectedly gets the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// Whether it was a voter.
     pub is_voter: bool,
-    /// The Raft index that it was known to have reached.
+    /// The Raft index that the member was known to have reached.
     pub reached: u64,
-    /// Whether its database differed from those of its peers.
+    /// Whether the member's database differed from those of its peers.
     pub is_corrupt: bool,
-    /// Whether the copy is discarded if it cannot be saved: the restore has `--without-saving-present-data`, and the
-    /// copy's position or damage was known.
+    /// Whether the copy is discarded if it cannot be saved. This is set if the restore has
+    /// `--without-saving-present-data`, and the copy's Raft position or damage was known.
     pub is_expendable: bool,
 }
 
-/// What else has the writes of a copy. It is a fact about the past, and the release guard checks that it still holds.
+/// Which backup or cluster also has the writes of a copy, so that the copy may be deleted. This
+/// records a past fact, and the release guard checks before a deletion that it still holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Custody {
-    /// Nothing is known to.
+    /// No backup or cluster is known to have the copy's writes.
     Unsaved,
-    /// An executor uploads it.
+    /// An executor is uploading the copy as a backup.
     Saving(Upload),
-    /// This backup was made from it.
+    /// This backup was made from the copy.
     Saved(VolumeBackup),
-    /// Something with a later last entry has all its committed writes.
+    /// A backup or cluster whose Raft log is at least as recent has all of the copy's committed
+    /// writes.
     Superseded(Successor),
-    /// An operator has given it up.
+    /// An operator has agreed to lose the copy.
     Discarded,
 }
 
-/// What has superseded a copy.
+/// The backup or cluster that has all committed writes of a copy, and so supersedes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Successor {
     /// The backup of another copy, by its ID.
     Backup(String),
-    /// The cluster that a reseed or a rollback has started from its data, or from newer data.
+    /// The cluster that a reseed or a rollback has started from the copy, or from newer data.
     Cluster(ClusterId),
-    /// The voters that went on without its member.
+    /// The remaining voters of the copy's cluster, which continued without its member.
     Voters,
 }
 
-/// One attempt to save a copy.
+/// One attempt to upload a copy of the data as a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
-    /// The secret part of the URL.
+    /// The secret part of the upload URL.
     pub secret: String,
-    /// When it began.
+    /// When the upload began.
     pub since: Timestamp,
 }
 
-/// A backup of one copy, which was stored and read back.
+/// A backup that was made from a copy on a volume, and was read back after it was stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeBackup {
-    /// Its ID in the catalog.
+    /// The backup's ID in the catalog.
     pub id: String,
     /// Whether the WAL could not be applied, so that the backup may lack the member's last writes.
     pub is_database_only: bool,
 }
 
-/// Orders the ends of the logs of one cluster, as a Raft election does.
+/// Returns a sort key for the last WAL entries of one cluster's members: by term and then by index,
+/// as in a Raft election.
 pub(super) fn rank(end: LogPosition) -> (u64, u64) {
     (end.term, end.index)
 }
 
 impl DataCopy {
-    /// A copy that an executor has yet to report.
+    /// Creates the entry for a copy that is expected on a volume, but that no executor has reported
+    /// yet.
     pub fn expected(cluster_id: ClusterId, origin: Origin) -> Self {
         DataCopy {
             cluster_id,
@@ -119,17 +127,19 @@ impl DataCopy {
         }
     }
 
-    /// Whether no backup, cluster or operator has taken it over.
+    /// Whether the copy must be kept, because no backup or cluster has its writes and no operator
+    /// has discarded it.
     pub fn is_unsaved(&self) -> bool {
         matches!(self.custody, Custody::Unsaved | Custody::Saving(_))
     }
 
-    /// Whether it is unsaved, and of a member that a restore has stopped. Any other copy may be much older.
+    /// Whether the copy is unsaved and belongs to a member that a restore has stopped, so that the
+    /// safety backup waits for it. Any other copy may be much older.
     pub(crate) fn is_awaited(&self) -> bool {
         self.is_unsaved() && (self.origin.is_voter || self.found.is_none())
     }
 
-    /// The backup that its custody relies on.
+    /// Returns the ID of the backup that has this copy's writes, if there is one.
     pub fn backup_id(&self) -> Option<&String> {
         match &self.custody {
             Custody::Saved(VolumeBackup { id, .. })
@@ -138,7 +148,7 @@ impl DataCopy {
         }
     }
 
-    /// The attempt to save it that is in progress.
+    /// Returns the upload of this copy that is in progress, if any.
     pub fn upload(&self) -> Option<&Upload> {
         match &self.custody {
             Custody::Saving(upload) => Some(upload),
@@ -162,7 +172,8 @@ impl Contents {
         self.copies.iter().filter_map(|copy| copy.found)
     }
 
-    /// Whether a save was requested, and still needs a reader.
+    /// Whether an operator has asked to save the volume's data, and a reader task still has to list
+    /// or upload some of it.
     pub(crate) fn is_being_saved(&self) -> bool {
         match self.listing {
             Listing::Requested => true,
@@ -171,8 +182,9 @@ impl Contents {
         }
     }
 
-    /// Replaces the copies with those that an executor has reported, of which the new ones are unsaved. Returns the
-    /// copies that the report lacks.
+    /// Replaces the list of copies with those that an executor has `reported`. Copies that were not
+    /// known before are marked as unsaved. Returns the previously listed copies that are missing
+    /// from the report.
     pub(super) fn merge(&mut self, reported: &[KeptData]) -> Vec<DataCopy> {
         let is_reported =
             |copy: &DataCopy| copy.found.is_some_and(|found| reported.contains(&found));
@@ -189,12 +201,14 @@ impl Contents {
                 .filter(|other| other.owner.cluster_id == cluster_id);
             let is_newest =
                 of_cluster.all(|other| rank(other.log_end) <= rank(kept.log_end));
-            // The member that has stopped here wrote the newest copy of its cluster.
+            // The newest copy of a cluster was written by the member that was stopped on this
+            // volume, so it inherits the origin of the expected copy.
             let expected = missing
                 .extract_if(.., |copy| is_newest && copy.cluster_id == cluster_id)
                 .next();
             let origin = expected.map(|copy| Origin {
-                // The operator has given up the copy that was known, and this may be that of another disk.
+                // If a different copy was reported before, the operator has agreed to lose only
+                // that one. The new copy may come from another disk, so it is not expendable.
                 is_expendable: copy.origin.is_expendable && copy.found.is_none(),
                 ..copy.origin
             });

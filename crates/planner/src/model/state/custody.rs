@@ -1,7 +1,9 @@
-//! The transitions of the volumes' contents: which copies there are, and who has custody of each.
+//! Updates which copies of etcd's data each volume holds, and each copy's custody: which backup or
+//! cluster also has its writes.
 //!
-//! Executors keep every copy until they are told to delete that very one. A copy counts as saved or superseded only by a
-//! backup or a reseed that has its last entry. So a report that is wrong or late costs another backup, and no write.
+//! Executors keep every copy until the scheduler asks them to delete that very copy. A copy counts
+//! as saved or superseded only if a backup or a reseed has its last Raft entry. A wrong or late
+//! report therefore costs at most an extra backup, and never loses a write.
 
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{ClusterId, LogPosition, SupersededIdentity};
@@ -14,23 +16,25 @@ use super::{
 use crate::model::offer::ReservationId;
 use crate::model::time::Timestamp;
 
-/// A save that an operator has requested fails after so many failed uploads in a row.
+/// The number of consecutive failed uploads after which an operator's request to save a volume
+/// fails.
 const UPLOAD_ATTEMPTS: u32 = 3;
 
-/// The one copy that is being saved.
+/// The copy of etcd's data that is being uploaded from a volume as a backup. There is at most one
+/// at a time.
 #[derive(Clone, Copy, Debug)]
 pub struct Export<'a> {
-    /// Its volume.
     pub volume: &'a Volume,
-    /// What the executor has reported of it.
+    /// The copy, as the executor has reported it.
     pub copy: KeptData,
-    /// The attempt.
     pub upload: &'a Upload,
 }
 
-/// What restores and executors' reports add to the table.
+/// Methods that add copies to the table of volumes, when a restore stops a cluster or an executor
+/// reports a volume's data.
 impl PersistedState {
-    /// A restore stops a cluster, whose data is expected on these volumes.
+    /// Records that a restore is stopping the cluster `replaced`, and that a copy of its data is
+    /// expected on each of the `expected` volumes.
     pub(crate) fn record_stop(
         &mut self,
         replaced: ReplacedCluster,
@@ -45,7 +49,8 @@ impl PersistedState {
         }
     }
 
-    /// A cluster that was stopping goes on.
+    /// Undoes `record_stop` for a cluster that keeps running after all. Copies that an executor has
+    /// already reported are kept.
     pub(crate) fn withdraw_stop(&mut self, cluster: ClusterId) {
         self.replaced
             .retain(|replaced| replaced.cluster_id != cluster);
@@ -59,7 +64,8 @@ impl PersistedState {
 
     fn expect_copy(&mut self, id: &ReservationId, cluster: ClusterId, origin: Origin) {
         self.change_volume(id, |volume| {
-            // A reader may have seen it before its member wrote more.
+            // Drop earlier entries for this cluster: a reader may have reported the copy before its
+            // member wrote more.
             volume
                 .contents
                 .copies
@@ -71,7 +77,9 @@ impl PersistedState {
         });
     }
 
-    /// A member's executor has reported all that it has set aside. `voters` is the size of a cluster that is not known.
+    /// Records the complete list of copies that a member's executor has set aside on volume `id`.
+    /// If a copy belongs to an unknown cluster, that cluster is assumed to have had `voters`
+    /// voters.
     pub(crate) fn record_set_aside(
         &mut self,
         id: &ReservationId,
@@ -82,7 +90,9 @@ impl PersistedState {
             if self.replaced_cluster(cluster).is_some() {
                 continue;
             }
-            // After the loss of the state, only the volumes know of it. The list is in the order of this scheduler's restores.
+            // After the persisted state was lost, a replaced cluster is known only from the
+            // volumes. It goes to the front, since the rest of the list is in the order of this
+            // scheduler's later restores.
             self.replaced
                 .insert(0, ReplacedCluster::new(cluster, voters));
             let in_slots = self.volumes().filter(|volume| volume.owner == Owner::Slot);
@@ -101,7 +111,8 @@ impl PersistedState {
         self.apply_successors();
     }
 
-    /// A reader has reported all data on a volume, also that which is in place.
+    /// Records a reader task's report of all copies on volume `id`, including the one in the active
+    /// data directory.
     pub(crate) fn record_listing(&mut self, id: &ReservationId, kept: &[KeptData]) {
         self.change_volume(id, |volume| list(volume, kept));
         self.apply_successors();
@@ -116,7 +127,9 @@ impl PersistedState {
 
 fn list(volume: &mut Volume, kept: &[KeptData]) {
     let contents = &mut volume.contents;
-    // A converted state has the backups of a save without their copies. The last copy was exported first.
+    // A state that was converted from an older format has the backups of a saved volume, but not
+    // which copy each was made from. The last copy was exported first, so match them in reverse
+    // order.
     let lacks_copies = matches!(contents.listing, Listing::Listed(_))
         && contents.copies.iter().all(|copy| copy.found.is_none());
     if lacks_copies && contents.copies.len() == kept.len() {
@@ -129,11 +142,13 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
         |kept: &KeptData| contents.copies.iter().any(|copy| copy.found == Some(*kept));
     match contents.listing {
         Listing::Requested => {
-            // Each copy gets a backup of its own, which is pinned while the volume stays.
+            // For a requested save, each copy gets a backup of its own, which is pinned as long as
+            // the volume exists.
             contents.copies.clear();
             contents.merge(kept);
             contents.listing = Listing::Listed(Failures::default());
-            // An operator may have declared its host gone.
+            // The report proves that the volume exists, even if an operator has declared its host
+            // gone.
             volume.placement.stage = PlacementStage::Confirmed;
             return;
         }
@@ -141,7 +156,8 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
         Listing::Listed(_) if contents.is_being_saved() => {
             contents.listing = Listing::Requested
         }
-        // A member has used the volume since its save, and the state is older than that.
+        // The report has a copy that the completed save lacks. A member has used the volume since
+        // that save, and the persisted state predates that use.
         Listing::Listed(_) => contents.listing = Listing::Unread,
         Listing::Known | Listing::Unread | Listing::Failed(_) => {}
     }
@@ -156,7 +172,8 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
     if volume.owner != Owner::Slot && contents.listing == Listing::Known {
         for copy in &mut contents.copies {
             if copy.custody == Custody::Unsaved && !awaited.contains(&copy.cluster_id) {
-                // A safety backup may have taken the place of the voters before this first report.
+                // The copy is superseded by the remaining voters, unless a safety backup has
+                // replaced those voters before this first report.
                 let mut unreported = missing.iter().filter(|other| other.found.is_none());
                 let backup = unreported
                     .find(|other| other.cluster_id == copy.cluster_id)
@@ -167,7 +184,8 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
             }
         }
     }
-    // The disk may only be unmounted.
+    // Do not forget an unsaved copy that is missing from the report, since the disk may only be
+    // unmounted.
     for copy in missing.into_iter().filter(DataCopy::is_unsaved) {
         match copy.found {
             Some(_) => volume.mark_unread(),
@@ -176,9 +194,10 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
     }
 }
 
-/// The changes of custody.
+/// Methods that record which backup or cluster has the writes of a copy.
 impl PersistedState {
-    /// The scheduler stores one backup at a time, so at most one copy is being saved.
+    /// Returns the copy that is being uploaded as a backup, if any. The scheduler stores one backup
+    /// at a time, so there is at most one.
     pub fn export(&self) -> Option<Export<'_>> {
         self.volumes().find_map(|volume| {
             volume.contents.copies.iter().find_map(|copy| {
@@ -191,12 +210,13 @@ impl PersistedState {
         })
     }
 
-    /// The current export, if its upload has this secret.
+    /// Returns the export in progress, if its upload URL has this secret.
     pub(crate) fn export_with(&self, secret: &str) -> Option<Export<'_>> {
         self.export().filter(|it| it.upload.secret == secret)
     }
 
-    /// The backups on which the custody of a copy relies, or will once it is reported.
+    /// Returns the IDs of the backups that have the writes of a copy on a volume, including copies
+    /// that no executor has reported yet.
     pub fn backups_of_copies(&self) -> impl Iterator<Item = &String> {
         let copies = self.volumes().flat_map(|volume| &volume.contents.copies);
         let successors =
@@ -231,14 +251,16 @@ impl PersistedState {
         self.set_custody(id, kept, Custody::Saving(upload));
     }
 
-    /// The upload was for an earlier scheduler, which is no failure.
+    /// Cancels the upload in progress, which an earlier scheduler process has started. This does
+    /// not count as a failure.
     pub(crate) fn cancel_upload(&mut self) {
         if let Some(export) = self.export() {
             self.set_custody(&export.volume.id().clone(), export.copy, Custody::Unsaved);
         }
     }
 
-    /// The upload with this secret has ended. One that was given up saves nothing: newer copies may have turned up.
+    /// Records the result of the upload with this secret. The result of an upload that was already
+    /// cancelled is ignored, since newer copies may have been found in the meantime.
     pub(crate) fn end_upload(
         &mut self,
         secret: &str,
@@ -272,7 +294,8 @@ impl PersistedState {
         }
     }
 
-    /// An attempt to save a replaced cluster has failed, or could not begin.
+    /// Records that an attempt to take the safety backup of a replaced cluster has failed, or could
+    /// not begin.
     pub(crate) fn record_failure(
         &mut self,
         cluster: ClusterId,
@@ -284,7 +307,10 @@ impl PersistedState {
         }
     }
 
-    /// No executor reads a volume that its pod has left, so the safety backup is made of what the others have. Such a
+    /// Makes the safety backup of a replaced cluster stop waiting for volumes that their pods have
+    /// left.
+    ///
+    /// No executor reads such a volume, so the backup is made from the other volumes. A skipped
     /// volume keeps its unsaved copy until an operator saves or discards it.
     pub(crate) fn skip_left_volumes(&mut self, cluster: ClusterId) {
         if let Some(replaced) = self.replaced_mut(cluster) {
@@ -292,13 +318,14 @@ impl PersistedState {
         }
     }
 
-    /// The cluster `successor` has formed from this member's copy.
+    /// Records that the cluster `successor` has formed from the data of member `source`, which
+    /// supersedes that member's copy and older ones.
     pub(crate) fn record_reseed(
         &mut self,
         source: SupersededIdentity,
         successor: ClusterId,
     ) {
-        // Only once: a later report may be of another disk.
+        // Record a reseed only once, since a later report may describe the copy on another disk.
         let is_first = |replaced: &&ReplacedCluster| {
             replaced.cluster_id == source.cluster_id && replaced.secured.is_none()
         };
@@ -325,13 +352,16 @@ impl PersistedState {
         }
     }
 
-    /// `successor` has been made from a copy of a replaced cluster, and supersedes the copies that are no newer.
+    /// Records that `successor`, a backup or a new cluster, was made from the copy `kept` of a
+    /// replaced cluster. If `kept` is an intact voter's copy, the successor also supersedes all
+    /// copies of that cluster that are no newer.
     fn secure(&mut self, id: &ReservationId, kept: KeptData, successor: Successor) {
         let mut copies = self
             .volume(id)
             .into_iter()
             .flat_map(|volume| &volume.contents.copies);
-        // A copy that has turned up unexpectedly may be a corrupt member's.
+        // A copy that was found unexpectedly may be a corrupt member's, so it must not supersede
+        // other copies.
         let is_trusted = !kept.lacks_wal
             && copies.any(|copy| {
                 copy.found == Some(kept)
@@ -359,8 +389,12 @@ impl PersistedState {
         }
     }
 
-    /// The voters had the writes of those that left the cluster before its stop, and now only its safety backup has them.
-    /// So the volumes of those former voters get a copy that relies on this backup, and need its proof like any other.
+    /// Makes the volumes of voters that had left `cluster` before its stop depend on its safety
+    /// `backup`.
+    ///
+    /// The remaining voters had those members' writes, and after the stop only the safety backup
+    /// has them. Each such volume therefore gets a copy that relies on the backup, so that it is
+    /// deleted only while the backup is proved to exist.
     fn supersede_former_voters(&mut self, cluster: ClusterId, backup: &Successor) {
         for volume in &mut self.left_volumes {
             let is_covered = volume.contents.listing == Listing::Known
@@ -379,7 +413,8 @@ impl PersistedState {
                 continue;
             }
             for copy in copies.iter_mut().filter(|copy| copy.cluster_id == cluster) {
-                // A copy without a position has got its backup here, and that may have been lost and made again.
+                // An unreported copy with a backup was added by an earlier call of this method.
+                // That backup may have been lost and taken again, so use the new one.
                 let has_earlier_backup =
                     copy.found.is_none() && copy.backup_id().is_some();
                 if has_earlier_backup
@@ -391,8 +426,10 @@ impl PersistedState {
         }
     }
 
-    /// Undoes [`Self::supersede_former_voters`] for a backup that was deleted on purpose. A copy that no executor has
-    /// reported does not pin its backup, so its volume must not wait for an operator once the retention has deleted that.
+    /// Undoes [`Self::supersede_former_voters`] for a backup that was deleted on purpose.
+    ///
+    /// A copy that no executor has reported does not pin its backup, so retention may delete the
+    /// backup. The volume must not have to wait for an operator because of that.
     pub(crate) fn forget_unreported_copies(&mut self, backup: &str) {
         let custody = Custody::Superseded(Successor::Backup(backup.to_owned()));
         for volume in &mut self.left_volumes {
@@ -401,8 +438,12 @@ impl PersistedState {
         }
     }
 
-    /// As in a Raft election, a log with a later last entry has all that was committed of another. A copy without its WAL
-    /// may have more than it shows.
+    /// Marks each unsaved copy of a replaced cluster as superseded, if the cluster's successor has
+    /// a log that is at least as recent.
+    ///
+    /// As in a Raft election, a log with a later last entry has all committed entries of the other
+    /// log. A copy without its WAL is never superseded, since it may hold more than its position
+    /// shows.
     fn apply_successors(&mut self) {
         for replaced in self.replaced.clone() {
             let Some((end, successor)) = replaced.successor else {
@@ -425,7 +466,7 @@ impl PersistedState {
         }
     }
 
-    /// The backup or the cluster that had the writes of this copy is gone, so it has to be saved again.
+    /// Marks a copy as unsaved again, because the backup or cluster that had its writes is gone.
     pub(crate) fn record_lost_successor(&mut self, id: &ReservationId, kept: KeptData) {
         self.set_custody(id, kept, Custody::Unsaved);
         if let Some(replaced) = self.replaced_mut(kept.owner.cluster_id) {
@@ -433,7 +474,7 @@ impl PersistedState {
         }
     }
 
-    /// Gives up the copies on the slots' volumes whose custody relies on this backup.
+    /// Discards the set-aside copies on the slots' volumes whose writes were saved in `backup`.
     pub(crate) fn discard_set_aside(&mut self, backup: &str) {
         let in_slots = self
             .volumes_mut()
@@ -445,7 +486,8 @@ impl PersistedState {
         }
     }
 
-    /// Gives up the expendable copies of a cluster, once each volume has had its turn to be saved.
+    /// Discards the reported copies of a replaced cluster that are marked as expendable, once the
+    /// safety backup has failed as many times in a row as there are volumes to try.
     fn discard_expendable(&mut self, cluster: ClusterId) {
         let replaced = self.replaced_cluster(cluster);
         let has_tried_all = |replaced: &&ReplacedCluster| {
@@ -458,7 +500,8 @@ impl PersistedState {
         }
     }
 
-    /// `backup discard-kept-data`: an operator gives up the copies of replaced clusters that are known now.
+    /// Discards all unsaved copies of replaced clusters that are known at this time, for the
+    /// command `backup discard-kept-data`.
     pub(crate) fn discard_replaced(&mut self) {
         for replaced in self.unsaved().cloned().collect::<Vec<_>>() {
             self.discard(&replaced, |_| true);
@@ -484,7 +527,8 @@ impl PersistedState {
                 self.set_custody(&id, kept, Custody::Discarded);
                 secured = later(secured, kept.log_end);
             } else {
-                // If it turns up after all, it is saved.
+                // Only forget a copy that was never reported, so that it is still saved if it is
+                // found later.
                 self.change_volume(&id, |volume| {
                     volume.contents.copies.retain(|copy| {
                         copy.cluster_id != replaced.cluster_id || copy.found.is_some()
@@ -497,7 +541,8 @@ impl PersistedState {
         }
     }
 
-    /// Forgets the replaced clusters of which no copy counts any more, and returns them.
+    /// Removes and returns the replaced clusters that have no copy left which their safety backup
+    /// must consider.
     pub(crate) fn forget_replaced(&mut self) -> Vec<ReplacedCluster> {
         let all = std::mem::take(&mut self.replaced).into_iter();
         let (forgotten, rest) =
@@ -511,7 +556,8 @@ fn later(end: Option<LogPosition>, other: LogPosition) -> Option<LogPosition> {
     end.into_iter().chain([other]).max_by_key(|end| rank(*end))
 }
 
-/// Counts an upload of a save that an operator has requested.
+/// Records the outcome of an upload for a volume that an operator has asked to save, and fails the
+/// save after `UPLOAD_ATTEMPTS` errors in a row.
 fn count_attempt(volume: &mut Volume, error: Option<&str>, at: Timestamp) {
     let Listing::Listed(failures) = &mut volume.contents.listing else {
         return;

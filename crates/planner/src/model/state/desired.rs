@@ -9,28 +9,28 @@ use crate::model::time::Timestamp;
 /// A restart that has been requested, and is not done yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RestartRequest {
-    /// The scheduler has to see the quorum itself.
+    /// The member is stopped only if the scheduler's own probes show that the other voters have a
+    /// quorum.
     Normal,
-    /// The executors' reports of the quorum are enough.
+    /// The executors' reports also count as evidence that the other voters have a quorum.
     Forced,
 }
 
 /// A pause of a pod: its container and volume stay, and etcd does not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Paused {
-    /// Who has paused it.
     pub by: Initiator,
-    /// Since when.
     pub since: Timestamp,
 }
 
 impl Slot {
-    /// The configuration of the next launch. `None` before the first one.
+    /// Returns the configuration for the slot's next launch. `None` before the first launch.
     pub fn launch_config(&self) -> Option<&LaunchConfig> {
         self.launch_config.as_ref()
     }
 
-    /// The configuration of the last launch. It differs from that of the next one at the start of an update.
+    /// Returns the configuration of the slot's last launch. It differs from the next launch's while
+    /// an update has begun but has not relaunched the member yet.
     pub fn last_launch_config(&self) -> Option<&LaunchConfig> {
         let launch = self.launch();
         match self.updating() {
@@ -47,14 +47,16 @@ impl Slot {
         self.launch_config = config;
     }
 
-    /// Gives the next launch the scheme under which its peers know the member.
+    /// Adjusts the TLS stage of the next launch to the scheme (http or https) of `url`, the peer
+    /// URL under which the other members know this member.
     pub(crate) fn match_peer_url(&mut self, url: &str) {
         if let Some(config) = &mut self.launch_config {
             config.tls = config.tls.at_peer_url(url);
         }
     }
 
-    /// The configurations of the next launch and of a rollback.
+    /// Returns the configuration for the next launch and, during an update, the configuration to
+    /// roll back to.
     pub(crate) fn launch_configs_mut(
         &mut self,
     ) -> impl Iterator<Item = &mut LaunchConfig> {
@@ -63,17 +65,18 @@ impl Slot {
         self.launch_config.as_mut().into_iter().chain(previous)
     }
 
-    /// The restart that is pending.
+    /// Returns the pending restart request, if any.
     pub fn restart(&self) -> Option<RestartRequest> {
         self.restart
     }
 
-    /// A forced request stays forced.
+    /// Requests a restart. A pending forced request is not downgraded to a normal one.
     pub(crate) fn request_restart(&mut self, request: RestartRequest) {
         self.restart = self.restart.max(Some(request));
     }
 
-    /// A task that does not run is launched anyway.
+    /// Requests a restart if the slot's task is running. Otherwise clears any request, since the
+    /// task will be launched anyway.
     pub(crate) fn restart_if_running(&mut self) {
         if self.runs() {
             self.request_restart(RestartRequest::Normal);
@@ -86,12 +89,14 @@ impl Slot {
         self.restart = None;
     }
 
-    /// Set while etcd must not run.
+    /// Returns who has paused the pod and when, or `None` if it is not paused. etcd must not run in
+    /// a paused pod.
     pub fn paused(&self) -> Option<&Paused> {
         self.paused.as_ref()
     }
 
-    /// An earlier pause stays, unless this one is an adoption's: no operator may end that.
+    /// Pauses the pod. An existing pause is kept, unless `by` is an adoption: its pause takes
+    /// precedence, because no operator may end it.
     pub(crate) fn pause(&mut self, by: Initiator, since: Timestamp) {
         if self.paused.is_none() || by == Initiator::VolumeComparison {
             self.paused = Some(Paused { by, since });
@@ -106,12 +111,14 @@ impl Slot {
         self.paused().is_some_and(|paused| paused.by == *initiator)
     }
 
-    /// Whether an adoption keeps etcd from starting on the volume.
+    /// Whether an adoption has paused the pod, so that etcd does not start until the data of the
+    /// volumes has been compared.
     pub(crate) fn is_being_compared(&self) -> bool {
         self.is_paused_by(&Initiator::VolumeComparison)
     }
 
-    /// Whether the pod stays paused when its cluster is replaced.
+    /// Whether the pod stays paused when a restore replaces its cluster. This is true of every
+    /// pause except an adoption's.
     pub(crate) fn is_held_paused(&self) -> bool {
         self.paused.is_some() && !self.is_being_compared()
     }

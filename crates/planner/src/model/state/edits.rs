@@ -1,29 +1,33 @@
-//! The changes of the state. The cluster and each slot have transitions of their own.
+//! The methods that modify the persisted state. The cluster lifecycle and the slots have their own
+//! transitions in other files.
 
 use super::*;
 use crate::model::adoption::Found;
 use crate::model::overrides::PlanName;
 
-/// The changes that a scheduler may also make at its start, before the planner runs.
+/// Changes that the scheduler may also make during startup, before the planner runs.
 impl PersistedState {
-    /// Chooses the ID under which the framework subscribes.
+    /// Sets the framework ID with which the scheduler subscribes to Mesos.
     pub fn set_framework(&mut self, id: FrameworkId) {
         self.framework_id = Some(id);
     }
 
-    /// Continues as another framework, since Mesos does not let a framework change its user.
+    /// Switches to a new framework ID with a new user, since Mesos does not let an existing
+    /// framework change its user.
     pub fn change_framework_user(&mut self, id: FrameworkId, user: String) {
         self.framework_user = Some(user);
         self.set_framework(id);
     }
 
-    /// Continues as another framework, since Mesos has removed this one. The reservations keep its ID in their labels.
+    /// Switches to a new framework ID after Mesos has removed the old framework. The old ID is
+    /// remembered, because the labels of the reservations still have it.
     pub fn replace_framework(&mut self, id: FrameworkId) {
         let removed = self.framework_id.replace(id);
         self.reserved_as = self.reserved_as.take().or(removed);
     }
 
-    /// Makes this the current target. Operators' commands to the plans of the previous one end.
+    /// Makes `target` the current target. Update steps that an operator has forced for the previous
+    /// target are forgotten, and so is the approval of a TLS switch if `switches_tls` is set.
     pub fn change_target(
         &mut self,
         target: TargetId,
@@ -38,13 +42,14 @@ impl PersistedState {
         self.previous_targets = previous;
     }
 
-    /// Says whether the target under which a preview runs this state would be a rollback.
+    /// Sets whether the target counts as a rollback. Used for the copy of the state on which an
+    /// update is previewed.
     pub fn assume_rollback(&mut self, is_rollback: bool) {
         self.previous_targets.is_rollback = is_rollback;
     }
 
-    /// Gives the framework and each reservation without a user this one. A new state has none, and neither has a volume
-    /// that was adopted without a running task.
+    /// Sets `user` on the framework and on each reservation that has no user yet. A new state has
+    /// no user, and neither has a volume that was adopted without a running task.
     pub fn fill_missing_users(&mut self, user: &str) {
         self.framework_user.get_or_insert_with(|| user.to_owned());
         for placement in self.placements_mut() {
@@ -52,8 +57,8 @@ impl PersistedState {
         }
     }
 
-    /// Gives the target another id. This happens when a new release stores more fields in
-    /// the target than the previous one.
+    /// Replaces the current target's ID with `to` everywhere in the state. The ID changes when a
+    /// new release stores more fields in the target than the previous release did.
     pub fn rename_target(&mut self, to: &TargetId, previous: PreviousTargets) {
         self.previous_targets = previous;
         let from = std::mem::replace(&mut self.target, to.clone());
@@ -81,7 +86,8 @@ impl PersistedState {
 }
 
 impl PersistedState {
-    /// The state of a service that was found without one. No member is known yet.
+    /// Creates the initial state for adopting an existing service whose persisted state is lost. No
+    /// member is known yet.
     pub(crate) fn adopting(target: TargetId, found: &Found, now: Timestamp) -> Self {
         let mut state = PersistedState {
             framework_id: Some(found.framework_id.clone()),
@@ -98,7 +104,8 @@ impl PersistedState {
         &mut self.operations
     }
 
-    /// Takes over the state of a service that was found. The target, the CAs and the operations stay those of this scheduler.
+    /// Replaces this state with `found`, which an adoption has reconstructed. The target, the CAs
+    /// and the operations of this state are kept.
     pub(crate) fn adopt(&mut self, found: PersistedState) {
         let own = std::mem::replace(self, found);
         self.target = own.target;
@@ -107,7 +114,8 @@ impl PersistedState {
         self.operations = own.operations;
     }
 
-    /// See [`PersistedState::may_adopt_minority`].
+    /// Records an operator's permission to adopt a minority of the volumes. See
+    /// [`PersistedState::may_adopt_minority`].
     pub(crate) fn allow_minority_adoption(&mut self, now: Timestamp) {
         self.adopted = Some(now);
     }
@@ -133,7 +141,8 @@ impl PersistedState {
         self.authentication_in_doubt = false;
     }
 
-    /// Authentication may have been enabled or disabled, so etcd has to be asked.
+    /// Marks the persisted authentication state as uncertain, so that the scheduler reads it from
+    /// etcd again.
     pub(crate) fn doubt_authentication(&mut self) {
         self.authentication_in_doubt = true;
     }
@@ -163,7 +172,8 @@ impl PersistedState {
     }
 }
 
-/// The parts of the state that have their own transitions, or one procedure that owns them.
+/// Mutable access to the parts of the state that have their own transitions, or that a single
+/// procedure owns.
 impl PersistedState {
     pub(crate) fn cluster_mut(&mut self) -> &mut Cluster {
         &mut self.cluster

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An operator, or the procedure or option that has acted by itself.
+/// Who has paused a pod or started a restore: an operator, or a procedure or option that acts
+/// automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Initiator {
     /// The operator with this name.
@@ -13,11 +14,11 @@ pub enum Initiator {
     VolumeComparison,
     /// A maintenance window of Mesos.
     MaintenanceWindow,
-    /// A drain whose member has found no other agent.
+    /// `agent drain`, after no other agent was found for the member.
     Drain,
-    /// `service.reseed_after`.
+    /// The automatic reseed that the option `service.reseed_after` enables.
     ReseedPolicy,
-    /// `backup.restore_from`.
+    /// The restore that the option `backup.restore_from` requests.
     RestoreFrom,
 }
 

@@ -13,38 +13,38 @@ use crate::model::time::Timestamp;
 /// One launch of a pod's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Launch {
-    /// The task.
     pub task_id: TaskId,
-    /// Its executor.
     pub executor_id: ExecutorId,
-    /// The agent.
     pub agent_id: AgentId,
     /// The pod's generation at the launch.
     pub generation: PodGeneration,
-    /// When it was issued.
+    /// When the scheduler issued the launch.
     pub issued: Timestamp,
-    /// The target that it was made from.
+    /// The target that was current when the task was launched.
     pub target: TargetId,
-    /// The member that it was made for. `None` in records of older releases.
+    /// The member that the task was launched for. `None` in state that older releases have
+    /// persisted.
     #[serde(default)]
     pub member_id: Option<MemberId>,
-    /// Whether the task runs without etcd.
+    /// Whether the task runs without etcd, because the pod is paused.
     #[serde(default)]
     pub paused: bool,
-    /// Whether the scheduler stopped the task before. Then the member counts as stopped
-    /// by the scheduler until it is healthy.
+    /// Whether this launch follows a stop that the scheduler requested. If so, the member still
+    /// counts as stopped by the scheduler until it is healthy.
     #[serde(default)]
     pub follows_stop: bool,
-    /// Whether its agent or executor has ever reported it. If not, the launch may never
+    /// Whether the agent or the executor has ever reported the task. If not, the launch may never
     /// have reached the agent.
     #[serde(default)]
     pub seen: bool,
-    /// The memory that it has beyond that of its place.
+    /// The extra memory that this launch has beyond the pod's normal reservation, because etcd
+    /// needs more to start.
     #[serde(default)]
     pub lent_mem: Megabytes,
-    /// Why the scheduler is stopping it. Stored before the first KILL.
+    /// Why the scheduler is stopping the task, if it is. This is persisted before the first KILL is
+    /// sent.
     pub stop_asked: Option<StopCause>,
-    /// How it ended.
+    /// How the task ended. `None` while it runs.
     pub end: Option<LaunchEnd>,
 }
 
@@ -53,11 +53,11 @@ pub struct Launch {
 pub enum StopCause {
     /// An operator asked for a restart.
     Restart,
-    /// A rolling restart or an update restarts it.
+    /// A rolling restart or an update is restarting the member.
     Roll,
-    /// An operator paused or resumed it.
+    /// An operator has paused or resumed the pod.
     Pause,
-    /// Its member is being replaced, elsewhere or on the same volume.
+    /// The task's member is being replaced, on another volume or on the same one.
     Replace,
     /// An initial member was lost before the cluster formed, so all initial members start again.
     AbandonedBirth,
@@ -70,54 +70,54 @@ pub enum StopCause {
 /// How a launch ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchEnd {
-    /// When the scheduler learned of it.
+    /// When the scheduler learned that the task had ended.
     pub at: Timestamp,
-    /// What it means for the pod.
     pub kind: EndKind,
     /// The reason, as reported by Mesos or the executor.
     pub why: String,
 }
 
-/// What the end of a launch means for the pod.
+/// How a task has ended, which determines what happens to its pod next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndKind {
-    /// The scheduler had stopped it.
+    /// The scheduler had asked the task to stop.
     Asked,
-    /// It failed. It is launched again on the same volume, with growing delays.
+    /// The task failed. It is launched again on the same volume, with backoff.
     Failed,
-    /// Mesos lost it. It is launched again if its volume is still there.
+    /// Mesos lost the task. It is launched again if its volume still exists.
     Gone,
-    /// The executor found no data of the member. It is replaced once the others have a quorum.
+    /// The executor found no data of the member. The member is replaced once the other voters have
+    /// a quorum.
     DataMissing,
-    /// The executor cannot use the volume, and etcd was never started there. The pod gets
-    /// another place.
+    /// The executor cannot use the volume, and etcd was never started on it. The pod gets another
+    /// reservation.
     PlaceUnusable,
     /// The data on the volume is older than the member's last known state.
     DataBehind,
     /// etcd cannot continue with the data on the volume.
     DataDamaged,
-    /// etcd has reached the container's limit of memory, or would reach it.
+    /// etcd has reached the container's memory limit, or would reach it.
     TooLittleMemory {
-        /// What is enough for a start, if the executor has told.
+        /// The memory that etcd needs to start, if the executor has reported it.
         needed: Option<Megabytes>,
     },
-    /// An operator marked the agent as gone, with everything on it.
+    /// An operator has marked the agent as gone, so its tasks and volumes are lost.
     AgentGivenUp,
 }
 
-/// A pod's failures, for the delay between launches.
+/// The consecutive failures of a pod's launches or of another retried action, from which the
+/// backoff is computed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
-    /// Failed launches in a row.
     pub in_a_row: u32,
-    /// The newest reason.
+    /// The reason for the latest failure.
     pub last: Option<String>,
-    /// When the next launch is allowed.
+    /// The earliest time of the next attempt.
     pub retry_at: Option<Timestamp>,
 }
 
-/// The longest delay between launches is the SDK's. A repaired agent is in use again within
-/// minutes.
+/// The backoff between failed launches. The maximum is that of the DC/OS SDK, and is short enough
+/// that a repaired agent is used again within minutes.
 const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 
 /// The delay before the next launch, given the number of failures before the newest one.
@@ -126,7 +126,7 @@ pub(crate) fn back_off(failures_before: u32) -> Duration {
 }
 
 impl Failures {
-    /// Notes a failed launch.
+    /// Records a failed attempt, and sets the time of the next one.
     pub(crate) fn note(&mut self, why: &str, now: Timestamp) {
         self.retry_at = Some(now.plus(back_off(self.in_a_row)));
         self.in_a_row += 1;
@@ -135,40 +135,43 @@ impl Failures {
 }
 
 impl Slot {
-    /// The newest launch. Its task may have ended.
+    /// Returns the slot's latest launch, whose task may have ended.
     pub fn launch(&self) -> Option<&Launch> {
         self.launch.as_ref()
     }
 
-    /// The newest launch, if its task runs. Its etcd may be paused, or may have crashed.
+    /// Returns the slot's latest launch if its task is still running. etcd itself may be paused, or
+    /// may have crashed.
     pub fn running(&self) -> Option<&Launch> {
         self.launch().filter(|launch| launch.end.is_none())
     }
 
-    /// Whether its task runs, as far as Mesos has reported.
+    /// Whether the slot's task is running, as far as Mesos has reported.
     pub fn runs(&self) -> bool {
         self.running().is_some()
     }
 
-    /// Whether the running task was launched for another member than the pod has now.
+    /// Whether the running task was launched with a different member ID than the slot has now.
     pub(crate) fn runs_as_former_member(&self) -> bool {
         let running = self.running().filter(|launch| !launch.paused);
         let launched_as = running.and_then(|launch| launch.member_id);
         launched_as.is_some() && launched_as != self.membership.member_id()
     }
 
-    /// Whether the scheduler has told the newest task to stop. It may have ended since.
+    /// Whether the scheduler has asked the slot's latest task to stop. The task may have ended
+    /// since.
     pub(crate) fn is_told_to_stop(&self) -> bool {
         self.launch()
             .is_some_and(|launch| launch.stop_asked.is_some())
     }
 
-    /// How the newest launch has ended. `None` while it runs.
+    /// Returns how the latest launch has ended. `None` while its task runs, or if there is no
+    /// launch.
     pub(crate) fn last_end(&self) -> Option<&LaunchEnd> {
         self.launch()?.end.as_ref()
     }
 
-    /// Records a launch before it is sent.
+    /// Records a launch before it is sent to Mesos.
     pub(crate) fn begin_launch(&mut self, launch: Launch) {
         if let Some(enrolled) = self.membership.enrolled_mut() {
             enrolled.launched = true;
@@ -176,7 +179,8 @@ impl Slot {
         self.launch = Some(launch);
     }
 
-    /// Takes over the task of the slot that had this volume before a quorum named the members.
+    /// Takes over the task, generation and launch configuration of `former`, the provisional slot
+    /// that had this volume during an adoption until a quorum listed the members.
     pub(crate) fn inherit_launch(&mut self, former: &Slot) {
         let member_id = self.membership.member_id();
         if let Some(enrolled) = self.membership.enrolled_mut() {
@@ -187,17 +191,18 @@ impl Slot {
         self.launch = former.launch.clone().map(|it| Launch { member_id, ..it });
     }
 
-    /// The agent or the executor has reported the task.
+    /// Records that the agent or the executor has reported the task.
     pub(crate) fn confirm_launch(&mut self) {
         self.change_launch(|launch| launch.seen = true);
     }
 
-    /// The executor runs no etcd. Of a task that was adopted, Mesos does not tell that.
+    /// Records that the executor runs without etcd. For an adopted task, Mesos does not show this.
     pub(crate) fn confirm_paused_launch(&mut self) {
         self.change_launch(|launch| launch.paused = true);
     }
 
-    /// Records a stop before its first KILL is sent. The first cause stays.
+    /// Records that the task is being stopped, before the first KILL is sent. If a stop is already
+    /// recorded, its cause is kept.
     pub(crate) fn begin_stop(&mut self, cause: StopCause) {
         self.change_launch(|launch| {
             launch.stop_asked = launch.stop_asked.or(Some(cause))
@@ -212,7 +217,8 @@ impl Slot {
         self.change_launch(|launch| launch.end = Some(end));
     }
 
-    /// If the task still runs, it belongs to no slot from now on, and is killed when Mesos reports it.
+    /// Removes and returns the slot's launch. If the task is still running, it becomes a stray
+    /// task, and is killed when Mesos reports it.
     pub(crate) fn forget_launch(&mut self) -> Option<Launch> {
         self.launch.take()
     }
@@ -223,7 +229,7 @@ impl Slot {
         }
     }
 
-    /// The recent failures of its launches.
+    /// Returns the slot's consecutive launch failures.
     pub fn failures(&self) -> &Failures {
         &self.failures
     }

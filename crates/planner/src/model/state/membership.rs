@@ -1,4 +1,4 @@
-//! What the member of a slot is to etcd.
+//! The etcd membership of a slot's member: absent, being added, learner, voter or lost.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{ReplaceCause, Slot};
 use crate::model::time::Timestamp;
 
-/// A pod's member in the cluster.
+/// The state of a pod's member in etcd's member list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Membership {
     /// The pod has no member.
@@ -17,34 +17,30 @@ pub enum Membership {
     Absent,
     /// An initial member, which is a voter from the start.
     InitialMember(Enrolled),
-    /// The scheduler is adding a learner with this peer URL. Whether etcd has added it is
-    /// not known yet. This is stored before the call to etcd.
-    Adding {
-        /// The member's peer URL.
-        peer_url: String,
-    },
+    /// The scheduler is adding a learner with this peer URL, and does not know yet whether etcd has
+    /// added it. This state is persisted before the call to etcd.
+    Adding { peer_url: String },
     /// A learner that is not promoted yet.
     Learner(Enrolled),
-    /// A voter that joined the formed cluster.
+    /// A voter that joined the cluster after it had formed.
     Voter(Enrolled),
-    /// A member whose data is gone for good. It must be removed from the cluster, and
-    /// never be started with this id again.
+    /// A member whose data is permanently gone. It must be removed from the cluster, and never be
+    /// started with this ID again.
     Lost {
-        /// The id to remove.
         member_id: MemberId,
-        /// Why it is lost.
         why: LossCause,
-        /// Set if a voter has only left for a new member on its volume, where its data is untouched.
+        /// The voter to reinstate if the cluster loses its quorum before the removal. Set only if
+        /// the voter was given up without any change to the data on its volume.
         may_return: Option<Enrolled>,
     },
 }
 
-/// Why a member is given up.
+/// Why the scheduler has given up a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LossCause {
-    /// Its replacement was requested.
+    /// The member's replacement was requested.
     Replaced(ReplaceCause),
-    /// It is of no use any more. The text is for operators.
+    /// The member can no longer be used. The text gives operators the reason.
     Unusable(String),
 }
 
@@ -63,33 +59,32 @@ impl fmt::Display for LossCause {
     }
 }
 
-/// How far a member's WAL is known to have come on its disk. etcd itself does not notice an older copy of its data.
+/// The latest position that a member's WAL is known to have reached on disk. It serves to detect a
+/// disk that was rolled back, since etcd itself does not notice that its data is an older copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
-    /// The member. The position says nothing about other members.
+    /// The member whose WAL has reached the position. The position does not apply to other members.
     pub member_id: MemberId,
-    /// The position in the WAL.
     pub position: LogPosition,
-    /// When it was recorded.
+    /// When the position was recorded.
     pub at: Timestamp,
 }
 
-/// A member id, and whether it was launched and started.
+/// A member that is registered in etcd's member list, and whether it was ever launched and started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Enrolled {
-    /// The member's id in etcd.
     pub member_id: MemberId,
-    /// Its peer URL in etcd's member list.
+    /// The member's peer URL in etcd's member list.
     pub peer_url: String,
-    /// Whether a launch with this id was issued. Stored before the launch.
+    /// Whether a launch with this member ID was issued. This is persisted before the launch.
     pub launched: bool,
-    /// Whether etcd was reported as started with this id. From then on an empty directory
-    /// means lost data.
+    /// Whether etcd was reported as started with this member ID. From then on, an empty data
+    /// directory means that data was lost.
     pub started: bool,
 }
 
 impl Membership {
-    /// A member that never starts again.
+    /// Creates the state of a lost member that can never be reinstated.
     pub fn lost(member_id: MemberId, why: impl Into<LossCause>) -> Self {
         Membership::Lost {
             member_id,
@@ -97,7 +92,7 @@ impl Membership {
             may_return: None,
         }
     }
-    /// The member id. `None` if the pod has none yet.
+    /// Returns the member ID, or `None` if the pod has no member yet.
     pub fn member_id(&self) -> Option<MemberId> {
         match self {
             Membership::Absent | Membership::Adding { .. } => None,
@@ -108,7 +103,8 @@ impl Membership {
         }
     }
 
-    /// The member id and its use, if the pod may be launched with it.
+    /// Returns the member if the pod may be launched with it, that is, if it is an initial member,
+    /// a learner or a voter.
     pub fn enrolled(&self) -> Option<&Enrolled> {
         match self {
             Membership::InitialMember(enrolled)
@@ -120,7 +116,6 @@ impl Membership {
         }
     }
 
-    /// The member, for a transition of its slot.
     pub fn enrolled_mut(&mut self) -> Option<&mut Enrolled> {
         match self {
             Membership::InitialMember(enrolled)
@@ -132,7 +127,8 @@ impl Membership {
         }
     }
 
-    /// Whether the member counts for the quorum. A lost one does until it is removed.
+    /// Whether the member counts towards the size of the quorum. A lost member counts until it is
+    /// removed from etcd.
     pub fn has_vote(&self) -> bool {
         matches!(
             self,
@@ -140,12 +136,12 @@ impl Membership {
         )
     }
 
-    /// Whether the member's data is gone for good.
+    /// Whether the member's data is permanently gone.
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self, Membership::Lost { .. })
     }
 
-    /// The cause of the replacement for which the member was given up.
+    /// Returns the cause of the replacement, if the member is lost because it is being replaced.
     pub(crate) fn replace_cause(&self) -> Option<ReplaceCause> {
         match self {
             Membership::Lost {
@@ -156,34 +152,35 @@ impl Membership {
         }
     }
 
-    /// Whether the member was added and has no vote yet.
     pub(crate) fn is_learner(&self) -> bool {
         matches!(self, Membership::Learner(_))
     }
 
-    /// Whether the member is on its way to a vote.
+    /// Whether the member is being added as a learner, or is a learner that awaits promotion.
     pub(crate) fn joins(&self) -> bool {
         matches!(self, Membership::Adding { .. } | Membership::Learner(_))
     }
 }
 
 impl Slot {
-    /// What the slot's member is to etcd.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// The former members. Their IDs are never used again, and their data on the volume may be set aside.
+    /// Returns the slot's former members. Their IDs are never used again, and the executor may set
+    /// aside their data on the volume.
     pub fn superseded(&self) -> &BTreeSet<SupersededIdentity> {
         &self.superseded
     }
 
-    /// Whether its member is a voter that has its data. [`Membership::has_vote`] also counts lost members.
+    /// Whether the slot's member is a voter that still has its data. In contrast,
+    /// [`Membership::has_vote`] also counts lost members.
     pub(crate) fn votes(&self) -> bool {
         self.membership.has_vote() && !self.membership.is_lost()
     }
 
-    /// Whether the host of the member has another address than the other members know.
+    /// Whether the address of the member's host differs from the address in its peer URL, which the
+    /// other members use.
     pub fn has_moved(&self) -> bool {
         let known = self.membership.enrolled().and_then(|enrolled| {
             let (_, known) = enrolled.peer_url.split_once("://")?;
@@ -194,14 +191,14 @@ impl Slot {
         known.zip(address).is_some_and(|(known, now)| known != now)
     }
 
-    /// How far the WAL of the current member is known to have come.
+    /// Returns the latest position that the current member's WAL is known to have reached.
     pub fn reached(&self) -> Option<LogPosition> {
         let reached = self.reached.as_ref()?;
         let member_id = self.membership.member_id()?;
         (reached.member_id == member_id).then_some(reached.position)
     }
 
-    /// When that was recorded.
+    /// Returns when the slot's WAL position was last recorded.
     pub(crate) fn reached_at(&self) -> Option<Timestamp> {
         Some(self.reached?.at)
     }
@@ -225,7 +222,8 @@ impl Slot {
         member_id: MemberId,
         peer_url: String,
     ) {
-        // The cluster may form before this member is launched, and must not give it its former scheme.
+        // Align the TLS stage with the peer URL now. The cluster may form before this member is
+        // launched, and the launch must not use the slot's former URL scheme.
         self.match_peer_url(&peer_url);
         self.membership = Membership::InitialMember(Enrolled {
             member_id,
@@ -235,12 +233,13 @@ impl Slot {
         });
     }
 
-    /// Records the addition of a learner before etcd is asked for it.
+    /// Records that a learner is being added, before the request is sent to etcd.
     pub(crate) fn begin_adding(&mut self, peer_url: String) {
         self.membership = Membership::Adding { peer_url };
     }
 
-    /// Takes in what etcd's member list shows after an addition, or after a change by hand.
+    /// Sets the membership to what etcd's member list shows, after a learner was added or an
+    /// operator changed the list manually.
     pub(crate) fn observe_membership(&mut self, observed: Membership) {
         self.membership = observed;
     }
@@ -260,7 +259,7 @@ impl Slot {
         }
     }
 
-    /// etcd lists the learner as a voter.
+    /// Records that etcd lists the slot's learner as a voter.
     pub(crate) fn promote(&mut self) {
         if let Membership::Learner(learner) = &self.membership {
             self.membership = Membership::Voter(learner.clone());
@@ -268,14 +267,14 @@ impl Slot {
         }
     }
 
-    /// The member never starts again, and has to be removed from etcd.
+    /// Marks the member as lost: it is never started again, and has to be removed from etcd.
     pub(crate) fn lose_member(&mut self, why: impl Into<LossCause>) {
         if let Some(member_id) = self.membership.member_id() {
             self.membership = Membership::lost(member_id, why);
         }
     }
 
-    /// Lets a lost member return as this voter, as long as etcd has not removed it.
+    /// Allows a lost member to be reinstated as `voter`, as long as etcd has not removed it.
     pub(crate) fn allow_return(&mut self, voter: Option<Enrolled>) {
         if let Membership::Lost { may_return, .. } = &mut self.membership {
             *may_return = voter;
@@ -292,7 +291,8 @@ impl Slot {
         }
     }
 
-    /// Lets the executor set aside the data of these members.
+    /// Records `members` as former members of the slot, which allows the executor to set aside
+    /// their data.
     pub(crate) fn supersede(
         &mut self,
         members: impl IntoIterator<Item = SupersededIdentity>,
@@ -300,7 +300,7 @@ impl Slot {
         self.superseded.extend(members);
     }
 
-    /// etcd has removed the member, or its cluster has ended.
+    /// Makes the slot's member a former member, after etcd has removed it or its cluster has ended.
     pub(crate) fn retire_member(&mut self, cluster_id: ClusterId) {
         let member = self.membership.member_id();
         self.supersede(member.map(|member_id| SupersededIdentity {
@@ -315,11 +315,9 @@ impl Slot {
 /// A member in etcd's list that belongs to no pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnmanagedMember {
-    /// Its ID.
     pub member_id: MemberId,
-    /// Its peer URLs.
     pub peer_urls: Vec<String>,
-    /// Whether it counts for the quorum, started or not.
+    /// Whether the member counts towards the size of the quorum, even if it was never started.
     pub is_voter: bool,
 }
 

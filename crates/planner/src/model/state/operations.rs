@@ -1,4 +1,5 @@
-//! The changes that operators have asked for, each with its result.
+//! The persisted list of operations: the changes that operators have requested, each with its
+//! result.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,17 +14,20 @@ use crate::model::offer::{Hostname, TaskId};
 use crate::model::overrides::PlanName;
 use crate::model::time::Timestamp;
 
-/// So many of the newest operations are kept.
+/// How many of the newest operations are kept in the persisted state.
 const KEPT: usize = 50;
 
-/// The newest changes of options are kept too, so that routine commands do not displace their history.
+/// How many of the newest option updates are kept in addition, so that routine commands do not push
+/// them out of the history.
 const KEPT_UPDATES: usize = 20;
 
-/// Longer texts are cut, which bounds the size of the state.
+/// The length to which the cause in an operation's result is truncated, which bounds the size of
+/// the persisted state.
 const MAX_CAUSE_BYTES: usize = 1200;
 const MAX_REQUEST_BYTES: usize = 120;
 
-/// The time of the request in milliseconds, or the next free number. So it is not used again after a loss of the state.
+/// The ID of an operation: the time of its request in milliseconds, or the next free number. Using
+/// the time ensures that no ID is reused after the persisted state was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OperationId(pub u64);
 
@@ -33,53 +37,54 @@ impl fmt::Display for OperationId {
     }
 }
 
-/// One accepted change.
+/// A change that an operator has requested and the scheduler has accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Its ID.
     pub id: OperationId,
-    /// What was asked for, in the words of the event.
+    /// A description of the request, worded as in the event log.
     pub request: String,
-    /// The operator.
+    /// The name of the operator who made the request.
     pub author: String,
-    /// When it was accepted.
     pub started_at: Timestamp,
-    /// What has to be reached.
     pub goal: Goal,
-    /// When and how it has ended. `None` while it runs.
+    /// When the operation ended, and its result. `None` while it runs.
     pub end: Option<(Timestamp, OperationResult)>,
 }
 
-/// What an operation has to reach, with what is needed to tell that from the state before it.
+/// The condition under which an operation has succeeded, with the data needed to distinguish that
+/// from the state before the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
-    /// Nothing beyond the write that has stored the command.
+    /// The operation is complete as soon as its command is persisted.
     Stored,
-    /// Something of one pod.
+    /// One pod reaches the given goal.
     Pod(SlotName, PodGoal),
-    /// This host may be deleted.
+    /// The host is drained, and may be deleted.
     Drain(Hostname),
     /// This plan is complete.
     Plan(PlanName),
-    /// The members run with the options of a target, and serve.
+    /// The members run with the options of the new target, and serve.
     Update(UpdateGoal),
-    /// DC/OS starts a scheduler with other values of these options, or of any if none is named. That start turns the
-    /// goal into [`Goal::Update`].
+    /// An update on DC/OS that waits for the scheduler to be restarted with new values of these
+    /// options, or of any option if the set is empty. That restart turns the goal into
+    /// [`Goal::Update`].
     AnnouncedUpdate(BTreeSet<String>),
-    /// This plan has brought the members to this target. An operator has resumed or restarted it.
+    /// This plan, which an operator has resumed or restarted, has brought the members to this
+    /// target.
     Rollout(PlanName, TargetId),
     /// The cluster has the data of a restore or reseed.
     Restore {
         /// See [`super::Restore::number`].
         number: u32,
-        /// The operator who has started its rollback.
+        /// The operator who has started a rollback of the restore, if any.
         stopped_by: Option<String>,
     },
     /// This plan is stopped, and the members that it had stopped serve again.
     Stop(PlanName),
-    /// These pods, which had these reservations on a host that is gone, have new members. A new host may get the same name.
+    /// The pods that had these reservations on a host that is gone have new members. The
+    /// reservations are recorded because a new host may get the same name.
     GoneHost(Hostname, Vec<SlotName>, Vec<ReservationId>),
-    /// The retained volumes of this pod are saved.
+    /// The retained volumes of this pod are saved as backups.
     SaveVolumes(SlotName),
     /// No member serves, and each has kept its volume.
     StopCluster,
@@ -87,82 +92,82 @@ pub enum Goal {
     StartCluster,
     /// Mesos has removed the framework.
     Uninstall,
-    /// A controller of the scheduler does the work, and reports its result.
+    /// A controller of the scheduler does the work outside the planner, and reports the result.
     Job,
-    /// The backup service restores single keys, and reports its result. That outlasts a restart of the scheduler.
+    /// The backup service restores the keys under a prefix, and reports the result. The operation
+    /// survives a restart of the scheduler.
     PrefixRestore {
-        /// The time that identifies the restore. Release 2.0.0 has not stored it.
+        /// The start time that identifies the prefix restore. `None` in state that release 2.0.0
+        /// has persisted.
         begun_at_ms: Option<u64>,
     },
 }
 
-/// What has to become of a pod.
+/// The condition under which an operation on one pod has succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PodGoal {
-    /// Another task serves.
+    /// The pod's member serves from a new task.
     Restart {
-        /// The newest task at the time of the request.
+        /// The pod's latest task at the time of the request.
         old_task: Option<TaskId>,
-        /// Its member.
+        /// The pod's member at the time of the request.
         member: Option<MemberId>,
-        /// Whether the executor's word is enough.
+        /// Whether the executor's report is enough as evidence that the member serves.
         is_forced: bool,
     },
-    /// Another member of the same cluster serves.
+    /// The pod has a new member of the same cluster, and that member serves.
     Replace {
         /// The member at the time of the request.
         old_member: Option<MemberId>,
-        /// Its cluster.
+        /// The cluster that the old member belonged to.
         cluster: Option<ClusterId>,
-        /// The host that the operator has chosen.
+        /// The host that the operator has chosen for the new member, if any.
         host: Option<Hostname>,
     },
-    /// This member serves, and has no successor.
+    /// After a cancelled replacement, this member serves and has no successor.
     Keep(Option<MemberId>),
-    /// Its container runs without etcd.
+    /// The pod's container runs without etcd.
     Pause,
-    /// Its member serves again.
+    /// The pod's member serves again after a pause.
     Resume,
 }
 
-/// A change from one target to another. They are equal if an operator only waits for the current one.
+/// An update from one target to another. The two are equal if an operator only waits for the
+/// members to reach the current target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateGoal {
-    /// The target before.
     pub from: TargetId,
-    /// The target after.
     pub to: TargetId,
-    /// The options that differ. A later change of one of them supersedes this one. Dropped when it ends.
+    /// The names of the options that the update changes. A later update of any of them supersedes
+    /// this update. The set is cleared when the operation ends.
     pub options: BTreeSet<String>,
 }
 
 /// How an operation has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationResult {
-    /// Its goal was reached.
     Succeeded,
-    /// Its plan has ended with these errors.
+    /// The plan that carried out the operation has ended with these errors.
     PlanFailed(String),
-    /// Its goal was not reached, for this cause.
+    /// The operation did not reach its goal, for this reason.
     Failed(String),
-    /// An operator has taken it back.
+    /// An operator has cancelled the operation.
     Cancelled {
-        /// Who.
+        /// The operator who cancelled the operation.
         by: String,
-        /// What that has left.
+        /// A text for operators that describes the state after the cancellation.
         cause: String,
     },
-    /// A later operation has taken its place.
+    /// A later operation has replaced this operation.
     Superseded {
-        /// Which.
         by: OperationId,
-        /// How.
+        /// A text for operators that explains how the later operation has replaced this one.
         cause: String,
     },
 }
 
 impl Operation {
-    /// The change of options, if it is one.
+    /// Returns the operation's update goal, if the operation changes the target.
     pub fn update(&self) -> Option<&UpdateGoal> {
         match &self.goal {
             Goal::Update(update) if update.from != update.to => Some(update),
@@ -170,14 +175,16 @@ impl Operation {
         }
     }
 
-    /// Makes an announced update the one that a start has brought.
+    /// Turns an announced update into the actual `update`, once the scheduler has been restarted
+    /// with the new options.
     pub(crate) fn deliver(&mut self, update: UpdateGoal) {
         self.request = describe_update(&update.options);
         shorten(&mut self.request, MAX_REQUEST_BYTES);
         self.goal = Goal::Update(update);
     }
 
-    /// The first result stays.
+    /// Ends the operation with `result`. An operation that has already ended keeps its first
+    /// result.
     pub(crate) fn finish(&mut self, mut result: OperationResult, now: Timestamp) {
         if let OperationResult::PlanFailed(cause)
         | OperationResult::Failed(cause)
@@ -193,7 +200,7 @@ impl Operation {
     }
 }
 
-/// It reads as "operation 7 (replace etcd-2, by alice)".
+/// Formats the operation as in "operation 7 (replace etcd-2, by alice)".
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -204,7 +211,8 @@ impl fmt::Display for Operation {
     }
 }
 
-/// The request of an update that changes these options. It has no values, since those may be secret.
+/// Describes an update by the names of the options that it changes. The values are left out, since
+/// they may be secret.
 pub(crate) fn describe_update(options: &BTreeSet<String>) -> String {
     if options.is_empty() {
         return "change options".to_owned();
@@ -213,7 +221,9 @@ pub(crate) fn describe_update(options: &BTreeSet<String>) -> String {
     format!("change options: {}", names.join(", "))
 }
 
-/// In JSON, a control character takes six bytes, and a quote or a backslash two.
+/// Truncates `text` to `limit` bytes plus an ellipsis, and replaces control characters with spaces.
+/// In JSON, a control character would take six bytes, whereas a quote or a backslash takes only
+/// two.
 fn shorten(text: &mut String, limit: usize) {
     *text = text.replace(char::is_control, " ");
     if text.len() > limit {
@@ -222,7 +232,8 @@ fn shorten(text: &mut String, limit: usize) {
     }
 }
 
-/// The operations that are kept, the oldest first. They are shared, since each pass copies and compares the state.
+/// The operations in the persisted state, oldest first. The list is behind an `Arc`, because each
+/// planner pass copies and compares the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Operation>", into = "Vec<Operation>")]
 pub struct Operations(Arc<Vec<Operation>>);
@@ -240,7 +251,6 @@ impl From<Operations> for Vec<Operation> {
 }
 
 impl Operations {
-    /// All of them.
     pub fn all(&self) -> &[Operation] {
         &self.0
     }
@@ -250,12 +260,12 @@ impl Operations {
         self.0.iter().filter(move |operation| operation.id > id)
     }
 
-    /// `None` if it is unknown, or no longer kept.
+    /// Returns the operation with this ID, or `None` if it never existed or was dropped from the
+    /// history.
     pub fn get(&self, id: OperationId) -> Option<&Operation> {
         self.0.iter().find(|operation| operation.id == id)
     }
 
-    /// Those without a result.
     pub fn running(&self) -> impl Iterator<Item = &Operation> {
         self.0.iter().filter(|operation| operation.end.is_none())
     }
@@ -309,7 +319,9 @@ impl Operations {
         self.drop_oldest();
     }
 
-    /// One that runs stays beyond the newest, but a script that repeats a stuck command cannot grow the state.
+    /// Drops old operations from the history. Running operations and option updates are kept longer
+    /// than others, but their numbers are limited too, so that a script that repeats a stuck
+    /// command cannot grow the state without bound.
     fn drop_oldest(&mut self) {
         let newest = |count, is_wanted: fn(&Operation) -> bool| {
             let wanted = self

@@ -17,7 +17,6 @@ pub struct SlotId {
 }
 
 impl SlotId {
-    /// The pod that has the slot, or had it.
     pub fn pod(self) -> PodIndex {
         self.pod
     }
@@ -31,11 +30,12 @@ enum Pod {
         old: Box<Slot>,
         new: Box<Slot>,
     },
-    /// A scale-in or an uninstall has removed the new member's slot first.
+    /// Only the old member's slot is left, because a scale-in or an uninstall has removed the new
+    /// member's slot first.
     Leaving(Box<Slot>),
 }
 
-/// A pod's current slot and its leaving one.
+/// A pod's current slot and its leaving slot, in this order.
 type Pair<T> = (Option<T>, Option<T>);
 
 impl Pod {
@@ -63,7 +63,7 @@ fn select<T>((current, leaving): Pair<T>, name: SlotName) -> Option<T> {
     }
 }
 
-/// All member slots. They are listed by the numbers of their pods, and the leaving ones come last.
+/// All member slots. Iteration yields the current slots by pod index, and then the leaving slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slots {
     pods: BTreeMap<PodIndex, Pod>,
@@ -71,58 +71,50 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// The slot with this name.
     pub fn get(&self, name: SlotName) -> Option<&Slot> {
         select(self.pods.get(&name.pod())?.slots(), name)
     }
 
-    /// The slot with this name, for a transition.
     pub fn get_mut(&mut self, name: SlotName) -> Option<&mut Slot> {
         select(self.pods.get_mut(&name.pod())?.slots_mut(), name)
     }
 
-    /// Whether a slot has this name.
     pub fn has(&self, name: SlotName) -> bool {
         self.get(name).is_some()
     }
 
-    /// What a slot is called now. `None` if it has been removed.
+    /// Returns the current name of the slot with this ID, or `None` if the slot has been removed.
     pub fn name_of(&self, id: SlotId) -> Option<SlotName> {
         let mut slots = self.values();
         slots.find(|slot| slot.id == id).map(Slot::name)
     }
 
-    /// All slots.
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &Slot> + Clone {
         let pairs = self.pods.values().map(Pod::slots);
         let current = pairs.clone().filter_map(|(current, _)| current);
         current.chain(pairs.filter_map(|(_, leaving)| leaving))
     }
 
-    /// All slots, for transitions.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Slot> {
         let (current, leaving): (Vec<_>, Vec<_>) =
             self.pods.values_mut().map(Pod::slots_mut).unzip();
         current.into_iter().chain(leaving).flatten()
     }
 
-    /// The names of all slots.
     pub fn names(&self) -> impl DoubleEndedIterator<Item = SlotName> + Clone {
         self.values().map(Slot::name)
     }
 
-    /// All slots with their names.
     pub fn iter(&self) -> impl Iterator<Item = (SlotName, &Slot)> + Clone {
         self.values().map(|slot| (slot.name(), slot))
     }
 
-    /// Whether there is no slot.
     pub fn is_empty(&self) -> bool {
         self.pods.is_empty()
     }
 
-    /// Gives a pod a slot: the leaving one if it has a successor, and otherwise the current one. If the pod has that slot
-    /// already, the new contents keep its ID.
+    /// Inserts `slot` into a pod: as the leaving slot if `slot` has a successor, and otherwise as
+    /// the current slot. If this replaces an existing slot, that slot's ID is kept.
     pub fn insert(&mut self, pod: PodIndex, mut slot: Slot) {
         let (mut current, mut leaving) = self.take(pod);
         let position = if slot.replacement.has_successor() {
@@ -140,7 +132,7 @@ impl Slots {
         self.put(pod, (current, leaving));
     }
 
-    /// Removes a slot, and with its last one the pod.
+    /// Removes a slot. The pod is removed together with its last slot.
     pub fn remove(&mut self, name: SlotName) -> Option<Slot> {
         let (mut current, mut leaving) = self.take(name.pod());
         let removed = select((Some(&mut current), Some(&mut leaving)), name)?.take();
@@ -148,7 +140,8 @@ impl Slots {
         removed.map(|slot| *slot)
     }
 
-    /// The slots without what is known of their volumes' data, which does not change the offers that they need.
+    /// Returns a copy of the slots without their volumes' contents and faults, which have no effect
+    /// on the offers that the slots need.
     pub(crate) fn without_data(&self) -> Slots {
         let mut slots = self.clone();
         for volume in slots.values_mut().filter_map(|slot| slot.volume.as_mut()) {
@@ -162,7 +155,8 @@ impl Slots {
         self.pods.clear();
     }
 
-    /// Adds the slot in which a successor joins, if the pod's member is to leave after that.
+    /// Adds a second slot to the pod for a successor, if the pod's member is to be replaced with
+    /// the method `JoinFirst`. The old member's slot becomes the leaving slot.
     pub(crate) fn add_successor(&mut self, pod: PodIndex, now: Timestamp) {
         let (mut current, mut leaving) = self.take(pod);
         if leaving.is_none()
@@ -175,7 +169,8 @@ impl Slots {
         self.put(pod, (current, leaving));
     }
 
-    /// Removes the successor's slot, and returns it. The old member's is the pod's current slot again.
+    /// Removes and returns the successor's slot. The old member's slot becomes the pod's current
+    /// slot again.
     pub(crate) fn remove_successor(&mut self, pod: PodIndex) -> Option<Slot> {
         let (mut old, new) = match self.take(pod) {
             (Some(new), Some(old)) => (old, new),

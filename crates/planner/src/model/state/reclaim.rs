@@ -1,4 +1,5 @@
-//! The persisted state of `etcd.reclaim_history`.
+//! The persisted state of `etcd.reclaim_history`, with which the scheduler compacts etcd's history
+//! automatically when the database fills up.
 
 use etcd_launch::ClusterId;
 use serde::{Deserialize, Serialize};
@@ -6,21 +7,23 @@ use serde::{Deserialize, Serialize};
 use crate::model::state::Failures;
 use crate::model::time::Timestamp;
 
-/// Who has compacted the cluster, and what the scheduler's own attempts have freed.
+/// Whether clients compact the cluster themselves, and how much space the scheduler's own automatic
+/// compactions have freed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reclaim {
     /// The cluster that the other fields are about.
     pub cluster_id: Option<ClusterId>,
-    /// The oldest revision that etcd has. `None` until it was read.
+    /// The oldest revision that etcd has. `None` until the scheduler has read it.
     pub oldest_revision: Option<i64>,
     /// When a compaction was last seen that the scheduler had not requested.
     pub client_compacted_at: Option<Timestamp>,
-    /// The newest compaction before NOSPACE.
+    /// The scheduler's latest preventive compaction, which is meant to avoid a NOSPACE alarm.
     pub compaction: Option<Compaction>,
-    /// Its failed attempts.
+    /// The failed attempts to carry out `compaction`.
     pub failures: Failures,
-    /// The newest automatic round against the current NOSPACE alarm.
+    /// The latest automatic round of compaction and defragmentation against the current NOSPACE
+    /// alarm.
     pub round: Option<AutomaticRound>,
 }
 
@@ -30,25 +33,27 @@ impl Reclaim {
     }
 }
 
-/// A compaction that the scheduler has decided by itself. It is persisted before etcd is asked.
+/// A compaction that the scheduler has decided on automatically. It is persisted before the request
+/// is sent to etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compaction {
     /// This revision and all later ones are kept.
     pub revision: i64,
-    /// Where the next half begins if this compaction frees little.
+    /// If this compaction frees little space, the next one compacts up to the midpoint between this
+    /// revision and the newest revision.
     pub next_from: i64,
-    /// Whether etcd has carried it out.
+    /// Whether etcd has carried out the compaction.
     pub is_done: bool,
-    /// The least data in use since then, in bytes.
+    /// The fewest database bytes that were in use at any time since the compaction.
     pub lowest_in_use: Option<u64>,
 }
 
-/// A round of `defragment --free-space` that the scheduler has begun by itself.
+/// A round of `defragment --free-space` that the scheduler has started automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AutomaticRound {
-    /// The `since` of that round.
+    /// The start time of the defragmentation round, which identifies it.
     pub since: Timestamp,
-    /// How many such rounds this alarm has had.
+    /// How many automatic rounds were started for the current NOSPACE alarm.
     pub count: u32,
     /// The first revision that was read after the round had begun. Under NOSPACE, only deletions raise it.
     pub revision: Option<i64>,

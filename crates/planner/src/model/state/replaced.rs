@@ -1,4 +1,5 @@
-//! What a restore prepares before the members stop, and the data that it leaves behind.
+//! The persisted state around a restore: the next cluster that is prepared before the members stop,
+//! and the replaced cluster whose data stays on the volumes.
 
 use std::cmp::Reverse;
 
@@ -10,44 +11,50 @@ use super::{
 };
 use crate::model::time::Timestamp;
 
-/// The next cluster, whose data directories are built while the current one serves.
+/// The cluster that a restore is preparing. Its data directories are built while the current
+/// cluster still serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staging {
-    /// The number of the restore.
+    /// The number of the restore that this cluster is prepared for.
     pub restore: u32,
-    /// When staging began.
     pub since: Timestamp,
-    /// The token of the next cluster.
+    /// The initial cluster token of the next cluster.
     pub token: ClusterToken,
-    /// Its initial members, in the order of their pods.
+    /// The initial members of the next cluster, ordered by pod.
     pub initial_members: Vec<InitialMember>,
-    /// As in [`super::Incarnation`].
+    /// The Raft index at which the restored data begins, as in [`super::Incarnation`].
     pub first_raft_index: Option<u64>,
 }
 
-/// A cluster that a restore has replaced. Its copies are in the table of volumes.
+/// A cluster that a restore has replaced. The copies of its data are listed in the contents of each
+/// volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedCluster {
-    /// The cluster. 0 if it was adopted, and no member has told its id.
+    /// The replaced cluster's ID. It is 0 if the cluster was being adopted, and no member had
+    /// reported its ID.
     pub cluster_id: ClusterId,
-    /// The id of the backup that replaced it. `None` if that is unknown, or if it is the cluster of a
-    /// restore that did not complete.
+    /// The ID of the backup that replaced the cluster. `None` if that is unknown, or if the cluster
+    /// itself came from a restore that did not complete.
     pub replaced_by: Option<String>,
     /// Any set of this many voters includes one that has every acknowledged write.
     pub read_quorum: usize,
-    /// The latest entry of all copies that were saved, reseeded from or discarded.
+    /// The latest Raft entry among the cluster's copies that were saved, used for a reseed, or
+    /// discarded. `None` if there is no such copy yet.
     pub secured: Option<LogPosition>,
-    /// What has its log up to an entry, and so supersedes the copies that are reported later.
+    /// The backup or new cluster that has this cluster's log up to the given entry. It supersedes
+    /// the copies that are no newer, including copies that are reported later.
     pub successor: Option<(LogPosition, Successor)>,
-    /// Whether the copies on volumes that their pods have left are no longer waited for.
+    /// Whether the safety backup has stopped waiting for copies on volumes that their pods have
+    /// left.
     pub skips_left_volumes: bool,
-    /// The failed attempts to save it.
+    /// The failed attempts to take the cluster's safety backup.
     pub failures: Failures,
 }
 
 impl ReplacedCluster {
     pub(crate) fn new(cluster_id: ClusterId, voters: usize) -> Self {
-        // Of an even number, one may be removed before the members have stopped. Fewer then commit a write.
+        // With an even number of voters, one may be removed before the members have stopped. One
+        // voter fewer is then enough to commit a write, so assume that smaller quorum.
         let write_quorum = voters.div_ceil(2).max(1);
         ReplacedCluster {
             cluster_id,
@@ -60,14 +67,16 @@ impl ReplacedCluster {
         }
     }
 
-    /// A reseed needs no read quorum: its operator has accepted the loss of what only others had.
+    /// Whether the cluster was replaced by a reseed. A reseed needs no read quorum, because the
+    /// operator has accepted the loss of writes that only other members had.
     pub(crate) fn is_reseeded(&self) -> bool {
         self.read_quorum == 0
     }
 
-    /// Whether its safety backup has to reckon with this copy.
+    /// Whether the safety backup of this replaced cluster has to take `copy` into account.
     pub(super) fn counts(&self, volume: &Volume, copy: &DataCopy) -> bool {
-        // The pod may take the volume again.
+        // A copy on a volume that its pod has left still counts, since the pod may take that volume
+        // again.
         let may_return = !self.skips_left_volumes && copy.is_awaited();
         copy.cluster_id == self.cluster_id
             && volume.placement.stage != PlacementStage::GivenUp
@@ -82,17 +91,18 @@ pub struct ReplacedCopies<'a> {
 }
 
 impl<'a> ReplacedCopies<'a> {
-    /// Each copy with its volume.
     pub fn iter(&self) -> impl Iterator<Item = (&'a Volume, &'a DataCopy)> + Clone {
         self.copies.iter().copied()
     }
 
-    /// The copies that have to stay, those that are not reported yet included.
+    /// Returns the copies that must be kept because they are not saved, including expected copies
+    /// that no executor has reported yet.
     pub fn unsaved(&self) -> impl Iterator<Item = (&'a Volume, &'a DataCopy)> {
         self.iter().filter(|(_, copy)| copy.is_unsaved())
     }
 
-    /// The reported copies that are still to be saved. The one that supersedes most comes first.
+    /// Returns the reported copies that still have to be saved, best first: intact before corrupt,
+    /// then newest first, then voters first.
     pub(crate) fn sources(&self) -> Vec<(&'a Volume, &'a DataCopy)> {
         let mut sources: Vec<_> = self
             .unsaved()
@@ -108,7 +118,7 @@ impl<'a> ReplacedCopies<'a> {
         sources
     }
 
-    /// For each volume, the copy of the last member that ran there.
+    /// Returns one copy for each volume: that of the last member that ran on it.
     fn of_members(&self) -> impl Iterator<Item = &'a DataCopy> + Clone {
         let volumes = self
             .copies
@@ -124,8 +134,9 @@ impl<'a> ReplacedCopies<'a> {
         self.of_members().count()
     }
 
-    /// How many volumes include every acknowledged write. Each one that is not known as a voter's may or
-    /// may not have been part of a majority.
+    /// Returns how many volumes must be read to be sure that one of them has every acknowledged
+    /// write. Each volume that is not known to be a voter's raises the number by one, since it may
+    /// not have been part of any majority.
     pub(crate) fn to_read(&self) -> usize {
         self.read_quorum
             + self
@@ -136,7 +147,8 @@ impl<'a> ReplacedCopies<'a> {
 
     /// Whether this copy has every acknowledged write that any volume still has.
     pub(crate) fn is_complete(&self, copy: &DataCopy) -> bool {
-        // A WAL that has lost entries says nothing about what its member acknowledged.
+        // Leave out copies whose WAL has lost entries, since they do not show what their members
+        // had acknowledged.
         let whole = self.of_members().filter(|copy| {
             copy.found
                 .is_none_or(|found| found.log_end.index >= copy.origin.reached)
@@ -149,12 +161,12 @@ impl<'a> ReplacedCopies<'a> {
 }
 
 impl PersistedState {
-    /// The entry of a cluster that a restore has replaced.
     pub(crate) fn replaced_cluster(&self, id: ClusterId) -> Option<&ReplacedCluster> {
         self.replaced.iter().find(|it| it.cluster_id == id)
     }
 
-    /// What the volumes keep of a replaced cluster.
+    /// Returns the copies of a replaced cluster's data that its safety backup has to take into
+    /// account.
     pub fn copies_of(&self, replaced: &ReplacedCluster) -> ReplacedCopies<'_> {
         let all = self.volumes().flat_map(|volume| {
             volume
@@ -171,7 +183,8 @@ impl PersistedState {
         }
     }
 
-    /// The replaced clusters whose data is only on volumes, or of which a copy has turned up that no backup has.
+    /// Returns the replaced clusters that still need a safety backup: their data exists only on
+    /// volumes, or a copy has been found whose writes no backup has.
     pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedCluster> {
         let replaced = self.replaced.iter();
         replaced.filter(|replaced| {

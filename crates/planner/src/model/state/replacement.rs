@@ -8,20 +8,21 @@ use super::{Slot, Update};
 use crate::model::offer::Hostname;
 use crate::model::time::Timestamp;
 
-/// How far the replacement of a slot's member has come.
+/// The progress of replacing a slot's member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Replacement {
-    /// The slot has the pod's member, or gets one.
+    /// No replacement is requested. The slot has the pod's member, or is getting one.
     #[default]
     Idle,
     /// The member stays, because its last replacement was given up for this reason.
     GivenUp(String),
     /// The member has to be replaced. The method is not chosen yet.
     Requested(ReplaceRequest),
-    /// The member leaves by this method. There is no request if the planner itself repairs a corrupt member or a stuck
-    /// learner.
+    /// The member will be replaced by this method. The request is `None` if the planner itself is
+    /// repairing a corrupt member or a stuck learner.
     MethodChosen(ReplaceMethod, Option<ReplaceRequest>),
-    /// Since this time the pod has a second slot. The member leaves once its successor there votes.
+    /// The pod has had a second slot, for the successor, since the given time. This slot's member
+    /// leaves once the successor is a voter.
     HandingOver(ReplaceRequest, Timestamp),
     /// The handover was cancelled. The member stays, and its successor leaves.
     Cancelling(ReplaceRequest),
@@ -30,26 +31,28 @@ pub enum Replacement {
 /// A request to replace a pod's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceRequest {
-    /// When it was made.
+    /// When the request was made, or the search for an agent was last restarted.
     pub since: Timestamp,
-    /// Where the new member may be, and who leaves first.
+    /// Where the new member may be placed, and whether the old member leaves before the new one
+    /// joins.
     pub how: ReplaceOptions,
-    /// Why the member is replaced.
     pub cause: ReplaceCause,
 }
 
 /// Why a member is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplaceCause {
-    /// An operator asked for it.
+    /// An operator has requested the replacement.
     Operator,
-    /// It was down for longer than `service.replace_after`.
+    /// The member was down for longer than `service.replace_after`.
     Policy,
-    /// The target needs a reservation that the current one cannot be changed to.
+    /// The new target needs a reservation that the member's current reservation cannot be changed
+    /// into.
     Update,
-    /// An operator drains its agent. If no other agent has capacity, the member stops.
+    /// An operator is draining the member's agent. If no other agent has capacity, the member is
+    /// stopped instead.
     Drain,
-    /// Mesos wants its agent to be empty.
+    /// Mesos has scheduled maintenance for the member's agent, and asks for it to be vacated.
     Maintenance,
 }
 
@@ -68,7 +71,6 @@ impl fmt::Display for ReplaceCause {
 /// The flags of `pod replace`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplaceOptions {
-    /// Where the new member may be placed.
     pub place: NewPlace,
     /// Whether the old member leaves before the new one has joined.
     pub force: bool,
@@ -97,28 +99,31 @@ pub enum ReplaceMethod {
     InPlace,
 }
 
-/// The inputs that keep the number of a pod's slots. `Slots::add_successor` and `Slots::remove_successor` change it.
+/// The inputs of the replacement state machine that do not change the number of a pod's slots. The
+/// transitions that do are `Slots::add_successor` and `Slots::remove_successor`.
 #[derive(Clone, Debug)]
 pub(crate) enum ReplaceInput {
     Request(ReplaceRequest),
-    /// The method is known. Without a request, this is a repair.
+    /// The planner has chosen the replacement method. If no replacement was requested, the planner
+    /// is repairing the member on its own.
     Choose(ReplaceMethod),
-    /// The method may no longer be the best.
+    /// The chosen method may no longer be the best, so the planner chooses again.
     Reconsider,
-    /// The search for an agent gets its whole time again.
+    /// Restarts the timeout of the search for an agent at the given time.
     RestartSearch(Timestamp),
-    /// The old member is given up, or was removed by hand.
+    /// The old member was given up, or was removed from etcd manually.
     MemberLeft,
-    /// A stuck learner has become a voter after all.
+    /// A stuck learner has become a voter after all, so its repair is unnecessary.
     Promoted,
     Cancel,
-    /// The member has to leave its agent and cannot move, so it is paused.
+    /// The member has to leave its agent but cannot move to another, so it is paused instead of
+    /// replaced.
     PauseInstead,
     GiveUp(String),
 }
 
 impl Replacement {
-    /// The next state, or `None` if the input does not apply.
+    /// Returns the next state, or `None` if the input does not apply in the current state.
     fn next(&self, input: ReplaceInput) -> Option<Replacement> {
         use ReplaceInput::{
             Cancel, Choose, GiveUp, MemberLeft, PauseInstead, Promoted, Reconsider,
@@ -152,7 +157,6 @@ impl Replacement {
         })
     }
 
-    /// The request to replace the member.
     pub fn request(&self) -> Option<ReplaceRequest> {
         match *self {
             Replacement::Idle | Replacement::GivenUp(_) => None,
@@ -167,7 +171,8 @@ impl Replacement {
         Some(self.request()?.cause)
     }
 
-    /// The method by which the member is about to leave.
+    /// Returns the chosen replacement method. `None` before one is chosen, and once the successor
+    /// has its own slot.
     pub fn method(&self) -> Option<ReplaceMethod> {
         match *self {
             Replacement::MethodChosen(method, _) => Some(method),
@@ -183,7 +188,7 @@ impl Replacement {
         }
     }
 
-    /// Whether this is the older one of a pod's two slots.
+    /// Whether the pod has two slots, and this is the state of the older one.
     pub fn has_successor(&self) -> bool {
         matches!(
             self,
@@ -191,12 +196,13 @@ impl Replacement {
         )
     }
 
-    /// Whether the member stays, and its successor leaves.
+    /// Whether a handover is being cancelled, so that this member stays and its successor leaves.
     pub fn is_cancelled(&self) -> bool {
         matches!(self, Replacement::Cancelling(_))
     }
 
-    /// The state of an old member that is found beside a newer one after a loss of the state store.
+    /// Creates the state for an old member that an adoption has found beside its successor, after
+    /// the persisted state was lost.
     pub fn handing_over(since: Timestamp) -> Self {
         let (how, cause) = (ReplaceOptions::default(), ReplaceCause::Operator);
         Replacement::HandingOver(ReplaceRequest { since, how, cause }, since)
@@ -204,12 +210,11 @@ impl Replacement {
 }
 
 impl Slot {
-    /// Whether the member stays or leaves.
     pub fn replacement(&self) -> &Replacement {
         &self.replacement
     }
 
-    /// Whether the member has to make way for another one, or a cancelled handover still has to be undone.
+    /// Whether the member has to be replaced, or a cancelled handover still has to be undone.
     pub fn is_to_be_replaced(&self) -> bool {
         !matches!(
             self.replacement,
@@ -217,7 +222,8 @@ impl Slot {
         )
     }
 
-    /// Takes a transition. An input that does not apply changes nothing.
+    /// Applies `input` to the slot's replacement state machine. An input that does not apply in the
+    /// current state changes nothing.
     pub(crate) fn apply_replacement(&mut self, input: ReplaceInput) {
         let keeps_destination = matches!(
             input,
@@ -232,7 +238,8 @@ impl Slot {
         }
     }
 
-    /// The host that `pod replace --to` has named, until the new member has a reservation.
+    /// Returns the host that `pod replace --to` has named. It is cleared once the new member has a
+    /// reservation.
     pub(crate) fn destination(&self) -> Option<&Hostname> {
         self.destination.as_ref()
     }
@@ -251,7 +258,9 @@ impl Slot {
         }
     }
 
-    /// Returns the successor's slot, which takes over an unfinished update. `None` unless the successor is to join first.
+    /// Starts the handover, and returns the new slot for the successor, which takes over an
+    /// unfinished update. Returns `None` unless a replacement was requested and its method is
+    /// `JoinFirst`.
     pub(super) fn begin_handover(&mut self, now: Timestamp) -> Option<Slot> {
         let Replacement::MethodChosen(ReplaceMethod::JoinFirst, Some(request)) =
             self.replacement
@@ -262,14 +271,15 @@ impl Slot {
         Some(Slot {
             update: std::mem::take(&mut self.update),
             generation: self.generation.next(),
-            // A pod that was deployed once belongs to the plan `recovery`.
+            // The successor inherits this flag, because a pod that was deployed once is handled by
+            // the `recovery` plan.
             deployed: self.deployed,
             ..Slot::default()
         })
     }
 
-    /// The successor is given up. Its pause and its failure stay with the pod, and so does its update if another successor
-    /// will follow.
+    /// Ends the handover after `successor` was given up. This slot inherits the successor's pause
+    /// and update failure, and also its unfinished update if another successor will follow.
     pub(super) fn end_handover(&mut self, successor: &Slot) {
         self.replacement = match self.replacement {
             Replacement::HandingOver(request, _) => Replacement::Requested(request),

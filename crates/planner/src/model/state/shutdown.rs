@@ -1,46 +1,47 @@
-//! A stop of all members that an operator has asked for, until they serve again.
+//! The persisted state of an operator's stop of the whole cluster, from the `stop` command until
+//! the members serve again.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, PersistedState};
 use crate::model::time::Timestamp;
 
-/// An operator's `stop`.
+/// A stop of the whole cluster that an operator has requested with the `stop` command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shutdown {
     /// The operator who has stopped the cluster.
     pub by: String,
-    /// Whether the members stop although the backup fails or a voter is down.
+    /// Whether the members are stopped even if the backup fails or a voter is down.
     pub is_forced: bool,
-    /// How far it is.
     pub stage: ShutdownStage,
-    /// When that stage began.
+    /// When the current stage began.
     pub since: Timestamp,
 }
 
 /// The stages of a [`Shutdown`], in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShutdownStage {
-    /// The members still serve, and a backup is taken. No new work on them begins.
+    /// The members still serve while a backup is taken. No new work on the members begins.
     BackingUp,
-    /// The members are told to stop, or have stopped. Nothing is launched, replaced or released.
+    /// The members are being stopped, or have stopped. Nothing is launched, replaced or released.
     Stopped,
     /// An operator has run `start`, and the members do not all serve yet.
     Starting,
 }
 
 impl Cluster {
-    /// The stop that an operator has asked for, until the members serve again.
+    /// Returns the operator's stop of the cluster, in any stage. It is cleared once the members
+    /// serve again.
     pub fn shutdown(&self) -> Option<&Shutdown> {
         self.shutdown.as_ref()
     }
 
-    /// The stop that keeps the members from running.
+    /// Returns the operator's stop of the cluster if it is in the stage `Stopped`, in which no
+    /// member may run.
     pub fn stopped(&self) -> Option<&Shutdown> {
         self.shutdown_at(ShutdownStage::Stopped)
     }
 
-    /// The shutdown, if it is at this stage.
     pub fn shutdown_at(&self, stage: ShutdownStage) -> Option<&Shutdown> {
         self.shutdown().filter(|shutdown| shutdown.stage == stage)
     }

@@ -1,7 +1,7 @@
 //! A member slot: one reservation, and the member that runs on it.
 //!
-//! Its transitions are beside the types that they change: in `desired.rs`, `launch.rs`, `membership.rs`,
-//! `replacement.rs` and `update.rs`.
+//! The methods that change a slot are defined beside the types that they change: in `desired.rs`,
+//! `launch.rs`, `membership.rs`, `replacement.rs` and `update.rs`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::model::offer::Hostname;
 use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 
-/// A pod has one slot, and two while a new member joins beside the old one.
+/// One reservation with the member that runs on it. A pod has one slot, or two while a new member
+/// joins beside the old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     pub(super) id: SlotId,
@@ -26,7 +27,7 @@ pub struct Slot {
     pub(super) down_since: Option<Timestamp>,
 
     pub(super) membership: Membership,
-    /// The IDs of its former members, which must never be used again.
+    /// The IDs of the slot's former members, which must never be used again.
     pub(super) superseded: BTreeSet<SupersededIdentity>,
     pub(super) reached: Option<Reached>,
 
@@ -46,7 +47,8 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// A slot that a scheduler without state has found. Without a task, `generation` has to exceed that of any earlier one.
+    /// Creates a slot for a member that an adoption has found. If the member has no task,
+    /// `generation` must be higher than that of any earlier task.
     pub(crate) fn adopted(
         generation: PodGeneration,
         membership: Membership,
@@ -66,7 +68,8 @@ impl Slot {
         }
     }
 
-    /// What a preview keeps of a slot whose procedures have ended.
+    /// Returns the slot as the preview of an update needs it: without the state of any replacement
+    /// or update in progress, and without its failure history.
     pub(crate) fn for_preview(self) -> Slot {
         Slot {
             launch_config: self.launch_config,
@@ -80,17 +83,17 @@ impl Slot {
         }
     }
 
-    /// The ID, which stays the same when the name changes.
+    /// Returns the slot's ID, which stays the same when its name changes.
     pub fn id(&self) -> SlotId {
         self.id
     }
 
-    /// The pod that has the slot.
     pub fn pod(&self) -> PodIndex {
         self.id.pod()
     }
 
-    /// What operators call it: `etcd-2`, or `etcd-2-leaving` beside its successor.
+    /// Returns the name that operators see: `etcd-2`, or `etcd-2-leaving` while the slot has a
+    /// successor.
     pub fn name(&self) -> SlotName {
         if self.replacement.has_successor() {
             SlotName::Leaving(self.pod())
@@ -99,32 +102,34 @@ impl Slot {
         }
     }
 
-    /// Incremented with every new reservation and every launch.
+    /// Returns the slot's generation, a counter that is incremented with every new reservation and
+    /// every launch.
     pub fn generation(&self) -> PodGeneration {
         self.generation
     }
 
-    /// Voids the effects and reports of all earlier launches and reservations.
+    /// Increments the generation, which invalidates the effects and reports of all earlier launches
+    /// and reservations.
     pub(crate) fn next_generation(&mut self) {
         self.generation = self.generation.next();
     }
 
-    /// Continues the count of the slot that this one takes the place of.
+    /// Sets the generation, so that this slot continues the counter of the slot that it replaces.
     pub(crate) fn with_generation(self, generation: PodGeneration) -> Self {
         Slot { generation, ..self }
     }
 
-    /// Its row of the table of volumes.
     pub fn volume(&self) -> Option<&Volume> {
         self.volume.as_ref()
     }
 
-    /// The reservation with its volume.
+    /// Returns the slot's reservation with its volume, or `None` if it has none.
     pub fn placement(&self) -> Option<&Placement> {
         self.volume().map(Volume::placement)
     }
 
-    /// The reservation, whose stages and resizes belong to `places/`.
+    /// Returns the slot's reservation for modification. Only the code in `places/` should change
+    /// its stage or resize it.
     pub(crate) fn placement_mut(&mut self) -> Option<&mut Placement> {
         self.volume.as_mut().map(Volume::placement_mut)
     }
@@ -136,7 +141,8 @@ impl Slot {
         self.volume = Some(Volume::new(self.pod(), placement));
     }
 
-    /// Gives the slot a volume that its pod has left before, and returns the one that it had.
+    /// Gives the slot a volume that its pod has left earlier, and returns the volume that the slot
+    /// had until now.
     pub(crate) fn reassign(&mut self, mut volume: Volume) -> Option<Volume> {
         self.destination = None;
         self.superseded.extend(volume.former_members());
@@ -154,12 +160,14 @@ impl Slot {
         Some(volume)
     }
 
-    /// What is noted of its reservation.
+    /// Returns the flags that are recorded for the slot's reservation, or the defaults if it has no
+    /// reservation.
     pub fn notes(&self) -> PlaceNotes {
         self.placement().map(|it| it.notes).unwrap_or_default()
     }
 
-    /// Notes something of its reservation, if it has one.
+    /// Updates the flags of the slot's reservation with a closure. Does nothing if the slot has no
+    /// reservation.
     pub(crate) fn note(&mut self, note: impl FnOnce(&mut PlaceNotes)) {
         if let Some(placement) = self.placement_mut() {
             note(&mut placement.notes);
@@ -170,13 +178,13 @@ impl Slot {
         Some(self.placement()?.hostname.clone())
     }
 
-    /// Whether the pod's step of the plan `deploy` is complete, because its member was a healthy voter. From then on, the
-    /// plan `recovery` takes care of the pod.
+    /// Whether the pod's step in the `deploy` plan is complete, because its member has been a
+    /// healthy voter. From then on, the `recovery` plan is responsible for the pod.
     pub fn is_deployed(&self) -> bool {
         self.deployed
     }
 
-    /// The member serves. Its deployment is not complete while a restart is requested.
+    /// Marks the pod as deployed once its member serves, unless a restart is still pending.
     pub(crate) fn complete_deployment(&mut self) {
         self.deployed |= self.restart.is_none();
     }

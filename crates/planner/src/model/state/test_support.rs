@@ -51,13 +51,13 @@ editable!(Volume {
 });
 
 impl PersistedState {
-    /// The volume of a reservation. It panics without one.
+    /// Returns the volume with this reservation ID. Panics if there is none.
     pub fn edit_volume(&mut self, id: &ReservationId) -> &mut Volume {
         let volume = self.volumes_mut().find(|volume| volume.id() == id);
         volume.expect("the table has this volume")
     }
 
-    /// The volumes of which `status` says that they may have data that is in no backup.
+    /// Returns the volumes that `status` reports as possibly holding data that is in no backup.
     pub fn unread_volumes(&self) -> BTreeSet<ReservationId> {
         let unread = self.volumes().filter(|volume| {
             volume.has_unsaved_data()
@@ -68,7 +68,7 @@ impl PersistedState {
 }
 
 impl Volume {
-    /// A volume that a voter of this pod has left.
+    /// Creates a volume that a voter of `pod` has left.
     pub fn left_by(
         pod: etcd_launch::PodIndex,
         placement: Placement,
@@ -80,14 +80,14 @@ impl Volume {
         volume
     }
 
-    /// Only an operator releases it.
+    /// Marks the volume as retained until an operator releases it.
     #[must_use]
     pub fn for_operator(mut self) -> Self {
         self.retain_for_operator();
         self
     }
 
-    /// No voter has used it.
+    /// Marks the volume as never used by a voter.
     #[must_use]
     pub fn unused(mut self) -> Self {
         self.edit_departure().had_voter = false;
@@ -95,14 +95,14 @@ impl Volume {
         self
     }
 
-    /// It may have any data.
+    /// Marks the volume as not inspected, so that it may hold any data.
     #[must_use]
     pub fn unread(mut self) -> Self {
         self.mark_unread();
         self
     }
 
-    /// This member has been on it.
+    /// Records `member` as a former member on the volume.
     #[must_use]
     pub fn used_by(mut self, member: SupersededIdentity) -> Self {
         self.edit_departure().members.insert(member);
@@ -133,22 +133,24 @@ editable!(Slot {
 });
 
 impl Slot {
-    /// What is noted of its reservation. It panics without one.
+    /// Returns the flags of the slot's reservation. Panics if the slot has no reservation.
     pub fn edit_notes(&mut self) -> &mut PlaceNotes {
         &mut self.edit_placement().notes
     }
 
-    /// Its reservation. It panics without one.
+    /// Returns the slot's reservation. Panics if it has none.
     pub fn edit_placement(&mut self) -> &mut Placement {
         self.placement_mut().expect("the slot has a reservation")
     }
 
-    /// Replaces its volume by one with this reservation, or takes it away.
+    /// Replaces the slot's volume with a new volume on this reservation, or removes the volume if
+    /// `placement` is `None`.
     pub fn set_placement(&mut self, placement: Option<Placement>) {
         self.volume = placement.map(|placement| Volume::new(self.pod(), placement));
     }
 
-    /// Lets the member leave by this method, unless it has a successor already.
+    /// Chooses the method by which the member is replaced. Does nothing if the slot already has a
+    /// successor.
     pub fn choose_method(&mut self, method: ReplaceMethod) {
         self.apply_replacement(ReplaceInput::Choose(method));
     }
@@ -174,7 +176,7 @@ impl FromIterator<(SlotName, Slot)> for Slots {
     }
 }
 
-/// The fields with which tests begin a slot.
+/// The fields from which tests build a `Slot`. All other fields get their defaults.
 #[derive(Default)]
 #[expect(missing_docs, reason = "each is the field of `Slot`")]
 pub struct SlotFields {
@@ -187,7 +189,7 @@ pub struct SlotFields {
 }
 
 impl SlotFields {
-    /// A slot that belongs to no pod until it is inserted.
+    /// Builds the slot, which belongs to no pod until it is inserted into `Slots`.
     pub fn into_slot(self) -> Slot {
         let SlotFields {
             generation,
@@ -210,7 +212,7 @@ impl SlotFields {
 }
 
 impl Cluster {
-    /// A cluster that has formed, and has never been restored.
+    /// Creates a cluster that has formed, and has never been restored.
     pub fn formed(cluster: Incarnation) -> Self {
         let identity = ClusterIdentity::Known(cluster);
         let state = ClusterState::Formed {
@@ -223,7 +225,7 @@ impl Cluster {
         }
     }
 
-    /// The first attempt of a new service.
+    /// Creates the cluster of a new service whose initial members are starting.
     pub fn bootstrapping(attempt: Incarnation) -> Self {
         let state = ClusterState::Bootstrapping(attempt);
         Cluster {
@@ -232,7 +234,7 @@ impl Cluster {
         }
     }
 
-    /// An attempt that is given up.
+    /// Creates a cluster whose bootstrap attempt is being abandoned.
     pub fn abandoning(attempt: Incarnation, why: String) -> Self {
         let state = ClusterState::AbandoningBootstrap { attempt, why };
         Cluster {
@@ -241,14 +243,16 @@ impl Cluster {
         }
     }
 
-    /// A cluster whose state store was lost, and that has had no quorum since.
+    /// Creates a cluster that is being adopted: its persisted state was lost, and it has had no
+    /// quorum since.
     pub fn adopting(since: Timestamp) -> Self {
         let mut cluster = Cluster::default();
         cluster.apply(ClusterInput::VolumesFound(since));
         cluster
     }
 
-    /// The cluster that has formed from the data of this restore.
+    /// Creates a cluster that has formed from the data of `restore`, and whose remaining members
+    /// are joining.
     pub fn joining(cluster: Incarnation, restore: Restore) -> Self {
         let restores = restore.number;
         let state = ClusterState::Joining { cluster, restore };
@@ -259,7 +263,8 @@ impl Cluster {
         }
     }
 
-    /// The state between two clusters, before or after the initial members of the next one were chosen.
+    /// Creates the state of a restore between two clusters. With `attempt`, the initial members of
+    /// the next cluster are starting; without it, they are not chosen yet.
     pub fn switching(restore: Restore, attempt: Option<Incarnation>) -> Self {
         let (restores, step) = (
             restore.number,
@@ -273,7 +278,8 @@ impl Cluster {
         }
     }
 
-    /// Initial members that were chosen before this restore was requested, and so lack its data.
+    /// Creates the state in which the initial members of `attempt` were chosen before `restore` was
+    /// requested, and so lack its data.
     pub fn outdated(restore: Restore, attempt: Incarnation) -> Self {
         let (restores, step) = (restore.number, Switch::Outdated(attempt));
         let state = ClusterState::Switching { restore, step };
@@ -284,7 +290,7 @@ impl Cluster {
         }
     }
 
-    /// The identity of a cluster that has formed. It panics in any other state.
+    /// Returns the identity of a cluster that has formed. Panics in any other state.
     pub fn edit_incarnation(&mut self) -> &mut Incarnation {
         match &mut self.state {
             ClusterState::Formed {
@@ -308,7 +314,7 @@ impl Cluster {
         self.state = ClusterState::Formed { identity, restore };
     }
 
-    /// The newest restore. It panics without one.
+    /// Returns the latest restore. Panics if there is none.
     pub fn edit_restore(&mut self) -> &mut Restore {
         self.restore_mut().expect("there is a restore")
     }

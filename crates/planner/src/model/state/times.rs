@@ -1,4 +1,5 @@
-//! All times in the record that come from the scheduler's clock.
+//! Visits all timestamps in the persisted state that come from the scheduler's clock, so that they
+//! can be converted or corrected.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use crate::model::time::Timestamp;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeKind {
-    /// Something has happened then.
+    /// The time at which something happened.
     Past,
-    /// A backoff ends then.
+    /// The time at which a backoff ends.
     Deadline,
 }
 
@@ -24,8 +25,11 @@ use TimeKind::{Deadline, Past};
 type Visitor<'a> = &'a mut dyn FnMut(&mut Timestamp, TimeKind);
 
 impl PersistedState {
-    /// Corrects the times that a clock which was ahead has left. They would never expire. Their order is kept, since
-    /// it tells, for example, which members a rolling restart has reached.
+    /// Corrects the timestamps that lie in the future because they were written by a clock that was
+    /// ahead. Timeouts that count from such a time would not expire.
+    ///
+    /// The order of the timestamps is kept, since it shows, for example, which members a rolling
+    /// restart has reached.
     pub(crate) fn clamp_times(&mut self, now: Timestamp) {
         let mut future = BTreeSet::new();
         self.for_each_time(&mut |time, kind| {
@@ -156,7 +160,8 @@ fn of_volume(volume: &mut Volume, visit: Visitor<'_>) {
     }
 }
 
-/// `notes.left_for` is a time of Mesos' maintenance schedule.
+/// Visits the timestamps of a reservation. `notes.left_for` is skipped, because it comes from
+/// Mesos' maintenance schedule and not from the scheduler's clock.
 fn of_placement(placement: &mut Placement, visit: Visitor<'_>) {
     if let PlacementStage::Requested(since) = &mut placement.stage {
         visit(since, Past);

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::model::time::Timestamp;
 
-/// What has happened, or what has been decided.
+/// An event or decision that may trigger a transition of the cluster's lifecycle.
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterInput {
     /// The initial members are chosen, and this is the cluster that they will form.
@@ -21,40 +21,45 @@ pub(crate) enum ClusterInput {
     Quorum,
     /// The initial members cannot form their cluster, for this reason.
     Abandon(String),
-    /// No member that was told to stop runs any more.
+    /// All members that the scheduler was stopping have stopped.
     AllStopped,
 
-    /// A scheduler without state has found volumes of the service at this time.
+    /// A scheduler without persisted state has found volumes of the service at this time, and
+    /// begins an adoption.
     VolumesFound(Timestamp),
-    /// The volumes of this cluster are the ones that may start.
+    /// An adoption has chosen this cluster, so members may be started on its volumes.
     Select(ClusterId),
-    /// A quorum of this cluster has named its members at this time.
+    /// During an adoption, a quorum of this cluster has returned its member list at this time.
     MembersNamed(ClusterId, Timestamp),
 
-    /// A backup is requested, by its ID or as `latest`.
+    /// The restore of a backup is requested, by backup ID or as `latest`.
     RequestRestore(String, RestoreRequest),
-    /// The data of the member in this slot is requested.
+    /// A reseed from the data of the member in this slot is requested.
     RequestReseed(SlotName, MemberData, RestoreRequest),
     /// The requested backup has passed its check.
     SourceChecked(RestoreSource),
-    /// The requested backup is unusable, for this reason. The restore that it has overtaken continues, if there is one.
+    /// The requested backup is unusable, for this reason. If the request has interrupted an earlier
+    /// restore, that restore continues.
     SourceRejected(String),
     /// The backup was accepted without a full check, and now needs one.
     CheckAgain,
     /// The restore cannot continue, for this reason.
     Fail(String),
-    /// Nothing keeps the members from stopping for other data.
+    /// The restore is ready to stop the current members, so that they can switch to its data.
     StopMembers,
-    /// The source of a reseed or rollback is unusable or outdated, and this one takes its place.
+    /// The source of a reseed or rollback is unusable or outdated, and this member's data is used
+    /// instead.
     ChangeSource(MemberData),
     /// All members of the new cluster serve.
     AllJoined,
 
-    /// An operator withdraws a restore that has stopped no member.
+    /// An operator cancels a restore that has not stopped any member yet.
     Cancel,
-    /// The members that are stopping start again on their untouched data, for this reason.
+    /// The restore is aborted for this reason while the members are stopping, and they start again
+    /// on their untouched data.
     Resume(String),
-    /// The data from before the restore comes back from this member, for this reason.
+    /// The restore is rolled back for this reason, using this member's data from before the
+    /// restore.
     RollBack(MemberData, String),
 }
 
@@ -69,7 +74,7 @@ pub(crate) struct RestoreRequest {
 }
 
 impl RestoreRequest {
-    /// A request without flags.
+    /// Creates a request with no flags set.
     pub(crate) fn new(by: Initiator, since: Timestamp) -> Self {
         RestoreRequest {
             by,
@@ -80,7 +85,8 @@ impl RestoreRequest {
         }
     }
 
-    /// A request between two clusters inherits the rollback of the restore that it overtakes.
+    /// Turns the request into a restore. If it interrupts a restore that is between two clusters
+    /// (`overtaken`), it inherits that restore's rollback sources.
     fn into_restore(
         self,
         number: u32,
@@ -109,7 +115,8 @@ impl RestoreRequest {
 }
 
 impl Cluster {
-    /// Takes a transition, and returns whether the input applies to the current state. If not, nothing changes.
+    /// Applies `input` to the lifecycle state machine. Returns `false` and changes nothing if the
+    /// input does not apply in the current state.
     pub(crate) fn apply(&mut self, input: ClusterInput) -> bool {
         let number = self.restores + 1;
         let Some(next) = self.state.clone().next(input, number) else {
@@ -122,7 +129,8 @@ impl Cluster {
 }
 
 impl ClusterState {
-    /// `number` is that of the next restore.
+    /// Returns the next state, or `None` if `input` does not apply. `number` is the number that a
+    /// newly requested restore gets.
     fn next(self, input: ClusterInput, number: u32) -> Option<ClusterState> {
         use ClusterIdentity::{Adopting, Known};
         use ClusterInput as Input;
@@ -177,7 +185,8 @@ fn running(cluster: Incarnation, restore: Option<Restore>) -> ClusterState {
     ClusterState::Formed { identity, restore }
 }
 
-/// The transitions of a cluster whose members are untouched.
+/// Returns the next state of a formed cluster, whose members no restore has stopped yet. `None` if
+/// `input` does not apply.
 fn after_formed(
     mut identity: ClusterIdentity,
     restore: Option<Restore>,
@@ -195,7 +204,7 @@ fn after_formed(
         }
         (Input::MembersNamed(cluster, now), Adopting { .. }) => {
             identity = Known(Incarnation::adopted(cluster, now));
-            // The restore was requested because there was no quorum.
+            // A pending restore fails, since it was requested only because there was no quorum.
             let why = "the cluster has regained its quorum".to_owned();
             staged.map(|staged| staged.failed(why)).or(restore)
         }
@@ -222,7 +231,8 @@ fn after_formed(
     Some(ClusterState::Formed { identity, restore })
 }
 
-/// The transitions between two clusters.
+/// Returns the next state while a restore is between two clusters, or `None` if `input` does not
+/// apply.
 fn after_switching(
     restore: Restore,
     step: Switch,
@@ -239,7 +249,8 @@ fn after_switching(
         (Input::Quorum, Starting(cluster)) => {
             return Some(ClusterState::Joining { cluster, restore });
         }
-        // Clients may have written to it, so it is replaced with the care of any other cluster.
+        // The outdated members have formed a cluster after all. Clients may have written to it, so
+        // it is replaced with the same precautions as any other cluster.
         (Input::Quorum, Outdated(cluster)) => {
             return Some(running(cluster, Some(restore)));
         }
@@ -319,7 +330,8 @@ fn reseed(
 }
 
 impl Switch {
-    /// The step after other data has been chosen. Members that are starting still have the earlier choice.
+    /// Returns the step after the restore's source has changed. Members that are already starting
+    /// have the earlier source's data, so `Starting` becomes `Outdated`.
     fn outdated(self) -> Switch {
         match self {
             Switch::Starting(attempt) => Switch::Outdated(attempt),
@@ -328,7 +340,8 @@ impl Switch {
     }
 }
 
-/// The changes of a restore's stage. Those that return an `Option` do not apply to every stage.
+/// The transitions of a restore's stage. A method returns `None` if it does not apply in the
+/// current stage.
 impl Restore {
     fn at(self, stage: RestoreStage) -> Restore {
         Restore { stage, ..self }
@@ -348,7 +361,9 @@ impl Restore {
         Some(self.at(RestoreStage::Restoring(source)))
     }
 
-    /// Also returns whether the current members have begun with the data of the restore that continues.
+    /// Handles the rejection of the requested backup. Returns the restore that remains, which is
+    /// the interrupted earlier restore if there is one, and whether the current members were
+    /// started with that restore's data.
     fn rejected(self, why: String) -> Option<(Restore, bool)> {
         let error = self.not_restored(&why);
         match self.stage {

@@ -9,7 +9,8 @@ const POD: PodIndex = PodIndex(1);
 const OLD: Timestamp = Timestamp(1);
 const NEW: Timestamp = Timestamp(2);
 
-/// A row for each input, and a column for each of `states`. `-` ignores the input, and each `*` is a new time.
+/// The expected next state for each input (row) and each of `states()` (column). `-` means that the
+/// input is ignored, and each `*` stands for one timestamp that the transition has updated.
 const TABLE: &str = "
                   Idle        GivenUp     Requested   Repair      InPlace     JoinFirst     HandingOver    Cancelling
     Request       Requested*  Requested*  Requested*  Requested*  Requested*  Requested*    -              -
@@ -46,7 +47,8 @@ fn states() -> [Replacement; 8] {
     ]
 }
 
-/// The match does not compile without a new input.
+/// Returns one input of each kind. The `match` makes compilation fail if a new kind of input is
+/// missing here.
 fn inputs() -> impl Iterator<Item = ReplaceInput> {
     std::iter::successors(Some(ReplaceInput::Request(request(NEW))), |input| {
         Some(match input {
@@ -83,7 +85,7 @@ fn label(state: &Replacement) -> String {
     name + &"*".repeat(format!("{state:?}").matches(&format!("{NEW:?}")).count())
 }
 
-/// A pod whose oldest slot is in this state.
+/// Builds the slots of a pod whose oldest slot has the replacement state `state`.
 fn pod_in(state: &Replacement) -> Slots {
     let mut slots = Slots::default();
     slots.insert(POD, Slot::default());
@@ -97,7 +99,8 @@ fn pod_in(state: &Replacement) -> Slots {
     slots
 }
 
-/// The name of each input, with the state that it leads to if it applies.
+/// Returns the name of each input, with the state that it leads to from `state`, or `None` if it
+/// does not apply.
 fn transitions(state: &Replacement) -> Vec<(String, Option<Replacement>)> {
     let mut all: Vec<_> = inputs()
         .map(|input| (variant(&input), state.next(input)))
