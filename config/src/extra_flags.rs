@@ -7,7 +7,7 @@ use crate::load::of_etcd::instead_of_flag;
 
 /// The etcd flags whose values contain commas. DC/OS and environment variables split a list at
 /// commas, so the parser has to join the parts of these values again.
-const LIST_VALUED: [&str; 6] = [
+const LIST_VALUED_FLAGS: [&str; 6] = [
     "auth-token",
     "cipher-suites",
     "client-cert-allowed-hostname",
@@ -93,7 +93,7 @@ fn is_value_of(flag: &str, item: &str) -> bool {
     flag.starts_with('-')
         && !item.starts_with('-')
         && !item.starts_with("ETCD_")
-        && (!is_name || LIST_VALUED.contains(&flag.trim_start_matches('-')))
+        && (!is_name || LIST_VALUED_FLAGS.contains(&flag.trim_start_matches('-')))
 }
 
 /// Returns a warning for each flag in `items` that is unsafe, although release 1.2.0 accepted it.
@@ -180,7 +180,7 @@ impl Flag {
     }
 
     fn continues_with(&self, item: &str) -> bool {
-        if !LIST_VALUED.contains(&self.name.as_str())
+        if !LIST_VALUED_FLAGS.contains(&self.name.as_str())
             || item.starts_with('-')
             || item.starts_with("ETCD_")
         {

@@ -5,7 +5,7 @@ use crate::{KEEP_OPTIONS, OptionRow, PROTECTIONS};
 
 /// The options that the package's Marathon app sets, and that an operator cannot set. Their values
 /// are not known before the scheduler runs.
-const SET_BY_THE_APP: [&str; 17] = [
+const SET_BY_MARATHON_APP: [&str; 17] = [
     "scheduler.client_ca",
     // An operator's key file would be missing once the scheduler moves to another host.
     "scheduler.ca_key_file",
@@ -42,7 +42,7 @@ impl OptionRow {
     /// Whether the DC/OS package sets this option itself, so that an operator cannot set it.
     #[must_use]
     pub fn is_set_by_package(&self) -> bool {
-        SET_BY_THE_APP.contains(&self.name)
+        SET_BY_MARATHON_APP.contains(&self.name)
     }
 
     /// Whether the package's schema has a default for this option. Cosmos fills in such a default,

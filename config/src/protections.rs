@@ -42,7 +42,7 @@ mod validation {
             let mut refusals = Vec::new();
             for option in PROTECTIONS {
                 let is_dropped = is_on(option, current) && !is_on(option, new);
-                if !is_dropped || self.switches_off(option) {
+                if !is_dropped || self.disables_explicitly(option) {
                     continue;
                 }
                 let to = value_of(option, new);
@@ -63,14 +63,17 @@ mod validation {
             refusals
         }
 
-        fn switches_off(&self, option: &str) -> bool {
+        fn disables_explicitly(&self, option: &str) -> bool {
             let given = self.applied_to(&Options::default());
-            let is_named_off = |option: &str| {
+            let is_explicitly_off = |option: &str| {
                 self.rows().any(|row| row.name == option) && !is_on(option, &given)
             };
             match ACCESS_CONTROL.iter().position(|other| *other == option) {
-                Some(index) => ACCESS_CONTROL[..=index].iter().copied().any(is_named_off),
-                None => is_named_off(option),
+                Some(index) => ACCESS_CONTROL[..=index]
+                    .iter()
+                    .copied()
+                    .any(is_explicitly_off),
+                None => is_explicitly_off(option),
             }
         }
     }

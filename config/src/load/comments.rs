@@ -3,7 +3,7 @@
 use super::duplicate_warnings;
 use crate::text_file;
 
-const NOT_FOR_DCOS: &str = "note: the options file has comments or trailing commas. They are ignored here, \
+const DCOS_SYNTAX_NOTE: &str = "note: the options file has comments or trailing commas. They are ignored here, \
     but `dcos package install` does not accept them";
 
 /// Replaces comments and trailing commas with spaces, so that the parser reports errors at their
@@ -37,7 +37,7 @@ pub fn file_remarks(file: &[u8]) -> Vec<String> {
     let warnings = duplicate_warnings(&json).into_iter();
     warnings
         .map(|warning| format!("warning: {warning}"))
-        .chain((json != text).then(|| NOT_FOR_DCOS.to_owned()))
+        .chain((json != text).then(|| DCOS_SYNTAX_NOTE.to_owned()))
         .collect()
 }
 
@@ -60,7 +60,7 @@ mod tests {
                 read_document(file.as_bytes(), &Origin::Request).unwrap();
             assert_eq!(document, expected);
             assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok());
-            assert_eq!(file_remarks(file.as_bytes()), [NOT_FOR_DCOS]);
+            assert_eq!(file_remarks(file.as_bytes()), [DCOS_SYNTAX_NOTE]);
         }
         assert!(file_remarks(expected.to_string().as_bytes()).is_empty());
     }

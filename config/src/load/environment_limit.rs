@@ -10,7 +10,7 @@ const STRING_LIMIT_BYTES: usize = 128 << 10;
 
 /// The overhead of each variable, in addition to its name and value, in the JSON string in which
 /// Mesos passes the environment.
-const JSON_BYTES: usize = r#"{"name":"","value":""},"#.len();
+const JSON_OVERHEAD_BYTES: usize = r#"{"name":"","value":""},"#.len();
 
 /// Returns a refusal if the options of a document do not fit into the scheduler's environment. It names the largest one.
 ///
@@ -24,7 +24,7 @@ pub fn validate_environment(document: &serde_json::Value) -> Vec<Refusal> {
         let (section, key) = row.name.split_once('.').unwrap_or_default();
         // The DC/OS package takes lists as strings too, so measuring strings covers them.
         let length = document[section][key].as_str().map_or(0, str::len);
-        total += JSON_BYTES + variable_of(row.name).len() + length;
+        total += JSON_OVERHEAD_BYTES + variable_of(row.name).len() + length;
         lengths.push((length, row.name));
     }
     if total < STRING_LIMIT_BYTES {
@@ -52,7 +52,7 @@ mod tests {
 
     /// Whether the kernel starts a process whose argument is the smallest JSON string that Mesos
     /// would pass for these options.
-    fn starts(document: &serde_json::Value) -> bool {
+    fn process_starts(document: &serde_json::Value) -> bool {
         let variables: Vec<_> = option_table()
             .filter(|row| !row.is_set_by_package())
             .map(|row| {
@@ -75,7 +75,11 @@ mod tests {
                 "node": {"placement_constraint": "b".repeat(60 << 10)},
             });
             let refusals = validate_environment(&document);
-            assert_eq!(refusals.is_empty(), starts(&document), "{kilobytes}");
+            assert_eq!(
+                refusals.is_empty(),
+                process_starts(&document),
+                "{kilobytes}"
+            );
         }
     }
 

@@ -18,22 +18,22 @@ pub struct OfEtcd {
 }
 
 /// The prefix of etcd's environment variables.
-const VARIABLE: &str = "ETCD_";
+const VARIABLE_PREFIX: &str = "ETCD_";
 /// The advice for flags that the scheduler does not manage, and that an operator may set in
 /// `etcd.extra_flags`.
-const PASSED_ON: &str = "set etcd.extra_flags";
+const USE_EXTRA_FLAGS: &str = "set etcd.extra_flags";
 /// The advice for flags that should be omitted. `etcd.extra_flags` refuses them only when a change
 /// introduces an unsafe use.
-const LEFT_ALONE: &str = "leave it out: the scheduler enables the safeguards, and sizes the memory and the volume";
+const OMIT_FLAG: &str = "leave it out: the scheduler enables the safeguards, and sizes the memory and the volume";
 
-const QUOTA: &str = "quota-backend-bytes";
-const RETENTION: &str = "auto-compaction-retention";
+const QUOTA_FLAG: &str = "quota-backend-bytes";
+const RETENTION_FLAG: &str = "auto-compaction-retention";
 
 /// The known etcd flags, with advice for each. A flag is not listed if an option has the same name
 /// and unit.
 pub const OF_ETCD: [OfEtcd; 31] = [
     OfEtcd {
-        flags: &[QUOTA],
+        flags: &[QUOTA_FLAG],
         here: "set etcd.quota, in MB",
     },
     OfEtcd {
@@ -42,7 +42,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
                etcd.auto_compaction_period for periodic, or etcd.auto_compaction_revisions for revision",
     },
     OfEtcd {
-        flags: &[RETENTION],
+        flags: &[RETENTION_FLAG],
         here: "leave it out: the scheduler compacts history. Only if a client needs a fixed retention, set \
                etcd.auto_compaction_period, in seconds. In etcd, 8 means 8 hours",
     },
@@ -101,7 +101,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["metrics", "log-level", "warning-*"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &[
@@ -119,7 +119,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["cipher-suites", "tls-min-version", "tls-max-version"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &[
@@ -127,15 +127,15 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "peer-crl-file",
             "client-cert-allowed-hostname",
         ],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &["auth-token", "auth-token-ttl", "bcrypt-cost"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &["cors", "host-whitelist", "enable-grpc-gateway"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &["force-new-cluster*"],
@@ -157,7 +157,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["corrupt-check-time", "compact-hash-check-*"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &["bootstrap-defrag-threshold-megabytes"],
@@ -172,7 +172,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "snapshot-catchup-entries",
             "memory-mlock",
         ],
-        here: LEFT_ALONE,
+        here: OMIT_FLAG,
     },
     OfEtcd {
         flags: &[
@@ -185,7 +185,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "max-concurrent-streams",
             "watch-progress-notify-interval",
         ],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &[
@@ -193,7 +193,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
             "enable-distributed-tracing",
             "distributed-tracing-*",
         ],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
     OfEtcd {
         flags: &["v2-deprecation"],
@@ -209,7 +209,7 @@ pub const OF_ETCD: [OfEtcd; 31] = [
     },
     OfEtcd {
         flags: &["feature-gates", "experimental-*"],
-        here: PASSED_ON,
+        here: USE_EXTRA_FLAGS,
     },
 ];
 
@@ -219,21 +219,23 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
     let key = name.rsplit_once('.').map_or(name, |(_, key)| key);
     let flag = key.to_ascii_lowercase().replace('_', "-");
     let find = |flag: &str| {
-        let fits = |known: &&str| {
+        let matches_flag = |known: &&str| {
             known
                 .strip_suffix('*')
                 .map_or(*known == flag, |start| flag.starts_with(start))
         };
-        OF_ETCD.iter().find(|of| of.flags.iter().any(fits))
+        OF_ETCD
+            .iter()
+            .find(|setting| setting.flags.iter().any(matches_flag))
     };
     let found = find(flag.trim_start_matches("experimental-")).or_else(|| find(&flag))?;
     let text = text_of(value).unwrap_or_default();
     let converted = match flag.as_str() {
-        QUOTA => text.parse().ok().map(|bytes: u64| {
+        QUOTA_FLAG => text.parse().ok().map(|bytes: u64| {
             let megabytes = bytes >> 20;
             format!("set etcd.quota = {megabytes}, in MB")
         }),
-        RETENTION => {
+        RETENTION_FLAG => {
             let hours = text
                 .parse()
                 .ok()
@@ -254,11 +256,11 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
 /// Returns what to do instead of a flag that is not allowed in `etcd.extra_flags`, or `None` if the
 /// flag is allowed.
 pub(crate) fn instead_of_flag(flag: &str, value: &str) -> Option<String> {
-    without_prefix(&flag.replace('-', "_"), value)
-        .filter(|instead| ![PASSED_ON, LEFT_ALONE].contains(&instead.as_str()))
+    advice_for_setting(&flag.replace('-', "_"), value)
+        .filter(|instead| ![USE_EXTRA_FLAGS, OMIT_FLAG].contains(&instead.as_str()))
 }
 
-fn without_prefix(name: &str, value: &str) -> Option<String> {
+fn advice_for_setting(name: &str, value: &str) -> Option<String> {
     let option = format!("etcd.{name}");
     match find_option(&option) {
         Some(_) => Some(format!("set {option}")),
@@ -269,8 +271,8 @@ fn without_prefix(name: &str, value: &str) -> Option<String> {
 /// Returns a message with advice if `variable` is an `ETCD_*` environment variable that only etcd
 /// itself reads, and `None` for any other variable.
 pub(super) fn without_effect(variable: &str, value: &str) -> Option<String> {
-    let name = variable.strip_prefix(VARIABLE)?.to_ascii_lowercase();
-    let instead = without_prefix(&name, value)?;
+    let name = variable.strip_prefix(VARIABLE_PREFIX)?.to_ascii_lowercase();
+    let instead = advice_for_setting(&name, value)?;
     Some(format!("{variable} has no effect here: {instead}"))
 }
 
@@ -313,16 +315,20 @@ mod tests {
             let found = without_effect(variable, "50000");
             assert_eq!(found.as_deref(), expected, "{variable}");
         };
-        let told = "ETCD_SNAPSHOT_COUNT has no effect here: set etcd.snapshot_count";
-        check("ETCD_SNAPSHOT_COUNT", Some(told));
+        let message = "ETCD_SNAPSHOT_COUNT has no effect here: set etcd.snapshot_count";
+        check("ETCD_SNAPSHOT_COUNT", Some(message));
         check("ETCD_SCHEDULER_FAILPOINT", None);
         check("ETCDCTL_ENDPOINTS", None);
     }
 
     #[test]
     fn what_is_named_exists() {
-        for of in &OF_ETCD {
-            for word in of.here.split([' ', ',', '.']).filter(|it| it.contains('_')) {
+        for setting in &OF_ETCD {
+            for word in setting
+                .here
+                .split([' ', ',', '.'])
+                .filter(|it| it.contains('_'))
+            {
                 let is_one = ["etcd", "node"]
                     .iter()
                     .any(|section| find_option(&format!("{section}.{word}")).is_some());

@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-const OPTIONS: [&str; 2] = ["scheduler.masters", "scheduler.zookeeper"];
+const URL_OPTIONS: [&str; 2] = ["scheduler.masters", "scheduler.zookeeper"];
 const DEFAULT_PORT: u16 = 2181;
 
 /// Returns the canonical form of a `zk://` URL, with a port for each server. Returns `None` if
@@ -49,5 +49,5 @@ fn url_of<'a>(option: &str, value: &'a Json) -> Option<&'a str> {
     };
     only.as_str()
         .map(str::trim)
-        .filter(|_| OPTIONS.contains(&option))
+        .filter(|_| URL_OPTIONS.contains(&option))
 }

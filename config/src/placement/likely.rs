@@ -35,7 +35,7 @@ const OPERATOR_WORDS: [&str; 8] = [
 const FIELD_WORDS: [&str; 3] = ["hostname", "@zone", "@region"];
 /// The maximum number of attempts to parse a text. Each failed attempt corrects one misspelled
 /// word.
-const MISSPELLED: usize = 4;
+const MAX_PARSE_ATTEMPTS: usize = 4;
 /// Longer texts get no suggestion, because each correction parses the whole text again.
 const MAX_CORRECTED_BYTES: usize = 1000;
 
@@ -44,33 +44,34 @@ impl PlacementConstraints {
     /// if `text` is valid.
     pub(crate) fn why_not(text: &str) -> Option<String> {
         let why = text.parse::<Self>().err()?;
-        let meant = likely(text).map(|it| format!("; did you mean {it}?"));
-        Some(format!("{why}{}", meant.unwrap_or_default()))
+        let suggestion =
+            suggest_correction(text).map(|it| format!("; did you mean {it}?"));
+        Some(format!("{why}{}", suggestion.unwrap_or_default()))
     }
 }
 
-fn likely(text: &str) -> Option<PlacementConstraints> {
+fn suggest_correction(text: &str) -> Option<PlacementConstraints> {
     if text.len() > MAX_CORRECTED_BYTES {
         return None;
     }
     let mut text = text.to_owned();
-    let mut found = spelled_right(&text);
+    let mut found = parse_fixing_typos(&text);
     for (mistake, right) in CORRECTIONS {
         if found.is_some() {
             break;
         }
         let mistake = Regex::new(mistake).ok()?;
         text = mistake.replace_all(&text, right).into_owned();
-        found = spelled_right(&text);
+        found = parse_fixing_typos(&text);
     }
     found.filter(|it| !it.constraints().is_empty())
 }
 
 /// Parses constraints, and corrects misspelled field names and operators on the way. Returns `None`
 /// if the text still does not parse.
-fn spelled_right(text: &str) -> Option<PlacementConstraints> {
+fn parse_fixing_typos(text: &str) -> Option<PlacementConstraints> {
     let mut text = text.to_owned();
-    for _ in 0..MISSPELLED {
+    for _ in 0..MAX_PARSE_ATTEMPTS {
         if limits::exceeded(&text, &PlacementConstraints::default()).is_some() {
             return None;
         }
@@ -87,8 +88,9 @@ fn spelled_right(text: &str) -> Option<PlacementConstraints> {
             _ => return None,
         };
         let word = found.trim_matches('"');
-        let meant = nearest_word(word, words).filter(|meant| *meant != word)?;
-        text = text.replacen(word, meant, 1);
+        let suggestion =
+            nearest_word(word, words).filter(|suggestion| *suggestion != word)?;
+        text = text.replacen(word, suggestion, 1);
     }
     None
 }
@@ -100,10 +102,10 @@ mod tests {
     #[test]
     fn what_people_write() {
         #[track_caller]
-        fn check(text: &str, place: &str, meant: &str) {
+        fn check(text: &str, position: &str, suggestion: &str) {
             let why = PlacementConstraints::why_not(text).unwrap();
-            assert!(why.contains(place), "{text}: {why}");
-            let expected = format!("; did you mean {meant}?");
+            assert!(why.contains(position), "{text}: {why}");
+            let expected = format!("; did you mean {suggestion}?");
             assert!(why.ends_with(&expected), "{text}: {why}");
         }
         let unique = r#"[["hostname", "UNIQUE"]]"#;
