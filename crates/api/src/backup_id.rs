@@ -26,7 +26,7 @@ pub const WITH_LEASED: &str = "_leased";
 
 /// The start of the suffix that holds a [`UserChoice`], or the time at which a restore saved the
 /// etcd users.
-const USERS: &str = "_users-";
+const USERS_SUFFIX: &str = "_users-";
 
 /// Whose users and roles a restored cluster gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -71,7 +71,7 @@ impl ValueEnum for UserChoice {
 #[must_use]
 pub fn with_user_choice(backup: &str, choice: Option<UserChoice>) -> String {
     match choice {
-        Some(choice) => format!("{backup}{USERS}{}", choice.as_str()),
+        Some(choice) => format!("{backup}{USERS_SUFFIX}{}", choice.as_str()),
         None => backup.to_owned(),
     }
 }
@@ -97,7 +97,7 @@ pub fn split_with_leased(request: &str) -> (&str, bool) {
 /// `saved_at_ms`, in milliseconds since 1970.
 #[must_use]
 pub fn with_saved_users(id: &str, saved_at_ms: u64) -> String {
-    format!("{id}{USERS}{saved_at_ms}")
+    format!("{id}{USERS_SUFFIX}{saved_at_ms}")
 }
 
 /// Splits the time of the saved etcd users off a backup ID. This is the inverse of
@@ -108,7 +108,7 @@ pub fn split_saved_users(id: &str) -> (&str, Option<u64>) {
 }
 
 fn split_users<T>(text: &str, parse: fn(&str) -> Option<T>) -> (&str, Option<T>) {
-    if let Some((before, suffix)) = text.rsplit_once(USERS)
+    if let Some((before, suffix)) = text.rsplit_once(USERS_SUFFIX)
         && let Some(users) = parse(suffix)
     {
         return (before, Some(users));

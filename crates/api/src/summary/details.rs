@@ -34,14 +34,14 @@ impl ServiceStatus {
         // The alarm notice is redundant if a fault already reports the alarm, or if only unhealthy
         // members have alarms. An unhealthy member has its own condition, such as the lack of a
         // leader.
-        let repeats = is_alarm_a_fault
+        let is_alarm_redundant = is_alarm_a_fault
             || self
                 .pods
                 .iter()
                 .all(|pod| pod.alarms.is_empty() || !pod.healthy);
         notices.retain(|notice| {
             notice.code.category() == Category::Notice
-                && !(repeats && notice.code == Code::Alarm)
+                && !(is_alarm_redundant && notice.code == Code::Alarm)
         });
         notices.sort_by_key(|notice| Reverse(notice.severity));
         notices

@@ -71,7 +71,7 @@ impl ServiceStatus {
             Verdict::Down => "Down",
         };
 
-        line.condition = outage(conditions).cloned();
+        line.condition = outage_condition(conditions).cloned();
         let voters = self.voters();
         let is_down =
             verdict == Verdict::Down && self.cluster.state == ClusterState::Formed;
@@ -90,7 +90,7 @@ impl ServiceStatus {
             && let Some(fault) = deciding_fault(conditions, verdict)
                 .or(most_urgent(conditions).filter(|_| verdict == Verdict::Attention))
         {
-            format!("{}; {health}", brief(fault))
+            format!("{}; {health}", short_label(fault))
         } else {
             let mut health = health;
             if let Some(first) = health.get_mut(..1) {
@@ -125,7 +125,7 @@ fn deciding_fault(conditions: &[Condition], verdict: Verdict) -> Option<&Conditi
 
 /// Returns a short label for a fault: its name and subject. Its cause is shown below the first
 /// line.
-fn brief(fault: &Condition) -> String {
+fn short_label(fault: &Condition) -> String {
     match (fault.code, &fault.subject) {
         (Code::Degraded, _) => return shortened(&fault.labelled_cause()),
         (Code::Interrupted, plan @ Subject::Plan(_)) => {
@@ -143,13 +143,13 @@ fn brief(fault: &Condition) -> String {
 /// Returns a service-wide condition that explains an outage better than the count of healthy voters
 /// does. A fault whose cause is too long for the first line is skipped, and appears only in the
 /// list of faults.
-fn outage(conditions: &[Condition]) -> Option<&Condition> {
+fn outage_condition(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| {
         let is_brief = condition.cause.chars().count() <= LONGEST_REASON;
-        let says_down =
+        let explains_outage =
             condition.impact == Verdict::Down && (is_brief || !condition.is_fault());
         condition.subject == Subject::Service
-            && (says_down || SAYS_ALL.contains(&condition.code))
+            && (explains_outage || SAYS_ALL.contains(&condition.code))
     })
 }
 
@@ -165,7 +165,7 @@ mod tests {
     fn members_that_are_not_managed_come_before_a_count_of_voters() {
         for code in [Code::NotManaged, Code::OtherCluster] {
             let conditions = [Condition::of_service(code, "they may serve")];
-            assert_eq!(outage(&conditions), conditions.first());
+            assert_eq!(outage_condition(&conditions), conditions.first());
         }
     }
 
