@@ -167,11 +167,11 @@ pub(crate) struct Decision {
 /// Allows the deletion of one full backup.
 pub(crate) struct BackupPermit {
     manifest: Manifest,
-    ground: Ground,
+    reason: DeletionReason,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ground {
+enum DeletionReason {
     Expired,
     Operator,
     Failed,
@@ -185,9 +185,9 @@ impl BackupPermit {
     /// Whether a pin blocks this deletion. A pin protects only against retention, and not against
     /// `backup delete` or the cleanup of a failed backup.
     pub(crate) fn is_pinned(&self, pins: &Pins) -> bool {
-        match self.ground {
-            Ground::Expired => pins.has_backup(&self.manifest.id),
-            Ground::Operator | Ground::Failed => false,
+        match self.reason {
+            DeletionReason::Expired => pins.has_backup(&self.manifest.id),
+            DeletionReason::Operator | DeletionReason::Failed => false,
         }
     }
 
@@ -283,7 +283,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             let catalog = catalog.with(|_, _, policy| policy.keep = *keep);
             decision.backups_to_delete =
                 permits(expired(&catalog, *trigger), pins, &requests.in_use);
-            if !displaces_only_its_kind(&catalog, *trigger) {
+            if !deletes_only_default_schedule_backups(&catalog, *trigger) {
                 decision.segments_to_delete =
                     segment_permits(&catalog, pins, &requests.in_use);
             }
@@ -293,8 +293,11 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
             claim,
             missing_bytes,
         }) => {
-            let permits =
-                permits(displaceable(catalog, *keep, *claim), pins, &requests.in_use);
+            let permits = permits(
+                deletable_for_space(catalog, *keep, *claim),
+                pins,
+                &requests.in_use,
+            );
             let sizes = permits.iter().map(|permit| permit.manifest.archive_bytes);
             if sizes.fold(0, u64::saturating_add) >= *missing_bytes {
                 decision.backups_to_delete = permits;
@@ -303,7 +306,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
         Some(DeleteRequest::ByOperator(manifest)) => {
             let permit = BackupPermit {
                 manifest: Manifest::clone(manifest),
-                ground: Ground::Operator,
+                reason: DeletionReason::Operator,
             };
             let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
@@ -312,7 +315,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
         Some(DeleteRequest::Duplicate(manifest)) => {
             let permit = BackupPermit {
                 manifest: Manifest::clone(manifest),
-                ground: Ground::Expired,
+                reason: DeletionReason::Expired,
             };
             let permit = permit.revalidate(pins, &requests.in_use);
             decision.backups_to_delete.extend(permit);
@@ -321,7 +324,7 @@ pub(crate) fn decide(catalog: &Catalog, requests: &Requests, pins: &Pins) -> Dec
         Some(DeleteRequest::Failed(manifest)) => {
             decision.backups_to_delete.push(BackupPermit {
                 manifest: Manifest::clone(manifest),
-                ground: Ground::Failed,
+                reason: DeletionReason::Failed,
             });
         }
     }
@@ -376,17 +379,17 @@ fn backup_to_verify<'a>(
 /// would have been kept without it. The exception is a service with a continuous backup. There the
 /// scheduled backups replace the continuous backup's daily full backups, after which retention has
 /// to run in full.
-fn displaces_only_its_kind(catalog: &Catalog, trigger: Trigger) -> bool {
+fn deletes_only_default_schedule_backups(catalog: &Catalog, trigger: Trigger) -> bool {
     trigger == Trigger::DefaultSchedule && !catalog.has_continuous_backup()
 }
 
 /// Returns the expired backups that retention may delete after a backup with this trigger.
 fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
-    let is_limited = displaces_only_its_kind(catalog, trigger);
-    let may_go = |entry: &&Entry| {
+    let is_limited = deletes_only_default_schedule_backups(catalog, trigger);
+    let may_delete = |entry: &&Entry| {
         !is_limited || Trigger::of(&entry.manifest) == Trigger::DefaultSchedule
     };
-    let expired = catalog.expired_backups().into_iter().filter(may_go);
+    let expired = catalog.expired_backups().into_iter().filter(may_delete);
     expired.map(|entry| entry.manifest.clone()).collect()
 }
 
@@ -397,7 +400,11 @@ fn expired(catalog: &Catalog, trigger: Trigger) -> Vec<Manifest> {
 /// 2. In the default store only, the older backups of the default schedule.
 /// 3. In the default store only, and only for a member's snapshot, the oldest backup that
 ///    `backup.keep_last` keeps.
-fn displaceable(catalog: &Catalog, keep: Keep, claim: SpaceClaim) -> Vec<Manifest> {
+fn deletable_for_space(
+    catalog: &Catalog,
+    keep: Keep,
+    claim: SpaceClaim,
+) -> Vec<Manifest> {
     let expired_with = |keep, trigger| {
         expired(&catalog.with(|_, _, policy| policy.keep = keep), trigger)
     };
@@ -453,7 +460,7 @@ pub(crate) fn advise_deletion(
     // Subtract the backups that the service would delete by itself to make space.
     let mut displaced = BTreeSet::new();
     for permit in permits(
-        displaceable(catalog, keep, SpaceClaim::Upload),
+        deletable_for_space(catalog, keep, SpaceClaim::Upload),
         pins,
         in_use,
     ) {
@@ -509,7 +516,7 @@ impl fmt::Display for DeletionAdvice {
 fn permits(expired: Vec<Manifest>, pins: &Pins, in_use: &InUse) -> Vec<BackupPermit> {
     let permits = expired.into_iter().map(|manifest| BackupPermit {
         manifest,
-        ground: Ground::Expired,
+        reason: DeletionReason::Expired,
     });
     permits
         .filter_map(|permit| permit.revalidate(pins, in_use))

@@ -104,8 +104,8 @@ impl Environment {
         }
     }
 
-    pub(crate) async fn wait_until(&self, holds: impl Fn(&State) -> bool) {
-        self.wait_for(|state| holds(state).then_some(())).await;
+    pub(crate) async fn wait_until(&self, predicate: impl Fn(&State) -> bool) {
+        self.wait_for(|state| predicate(state).then_some(())).await;
     }
 
     /// Saves the state for the next scheduler. Returns when it is saved, or after a short timeout.
@@ -136,11 +136,11 @@ impl Environment {
 
     pub(crate) async fn wait_for_view(
         &self,
-        holds: impl Fn(&ClusterView) -> bool,
+        predicate: impl Fn(&ClusterView) -> bool,
     ) -> Arc<ClusterView> {
         loop {
             let view = self.view();
-            if holds(&view) {
+            if predicate(&view) {
                 return view;
             }
             self.cluster.changed(&view).await;

@@ -80,7 +80,7 @@ pub trait Host: Send + Sync {
 pub trait SecretSource: Send + Sync {
     /// Returns the text of the secret at the given path or URL. The error must not contain the
     /// secret.
-    async fn read_text(&self, place: &str) -> Result<String, String>;
+    async fn read_text(&self, location: &str) -> Result<String, String>;
 }
 
 /// The settings of the scheduler process, which change only when it restarts.

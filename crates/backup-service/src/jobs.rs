@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 const ABANDONED_AFTER_DEADLINES: u32 = 6;
 /// How long an interrupted backup gets to abort its multipart upload, whose parts would otherwise
 /// stay in the store.
-const CLEAN_UP_WITHIN: Duration = Duration::from_secs(10);
+const CLEANUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The kind of work that a job does. Its `Display` text is written to follow the words "no
 /// progress:".
@@ -286,7 +286,7 @@ impl RegisteredJob {
             let interrupted = async {
                 let error = job.handle.interruption().await;
                 if matches!(job.kind, JobKind::Backup(_)) {
-                    sleep(CLEAN_UP_WITHIN).await;
+                    sleep(CLEANUP_GRACE_PERIOD).await;
                 }
                 error
             };
@@ -374,8 +374,8 @@ impl Jobs {
         });
     }
 
-    fn cancel_if(&self, is_meant: impl Fn(&RunningJob) -> bool) {
-        for job in self.running().iter().filter(|job| is_meant(job)) {
+    fn cancel_if(&self, predicate: impl Fn(&RunningJob) -> bool) {
+        for job in self.running().iter().filter(|job| predicate(job)) {
             job.handle.0.cancellation.cancel();
         }
     }

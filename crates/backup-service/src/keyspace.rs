@@ -25,7 +25,7 @@ use crate::jobs::Job;
 
 /// How many chunks are buffered for the parser thread, so that downloading and parsing run in
 /// parallel.
-const PIECES_AHEAD: usize = 8;
+const BUFFERED_CHUNKS: usize = 8;
 
 /// Runs blocking file work on a new thread, and returns a future for its result.
 ///
@@ -44,12 +44,12 @@ pub fn spawn_thread<T: Send + 'static>(
 
 /// A blocking [`Read`] over the chunks that arrive on a channel. It reports the end of the data
 /// when the channel closes, so only the sender knows whether the data was complete.
-struct Received {
+struct ChannelReader {
     pieces: mpsc::Receiver<Bytes>,
     piece: Bytes,
 }
 
-impl Read for Received {
+impl Read for ChannelReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty()
             && let Some(next) = self.pieces.blocking_recv()
@@ -72,14 +72,14 @@ pub(crate) struct DatabaseStream<'a> {
 /// Reads the keys of etcd databases, only one database at a time to limit memory use.
 pub(crate) struct KeyReader {
     pub(crate) env: Arc<Environment>,
-    reading_keys: tokio::sync::Mutex<()>,
+    read_lock: tokio::sync::Mutex<()>,
 }
 
 impl KeyReader {
     pub(crate) fn new(env: Arc<Environment>) -> Self {
         KeyReader {
             env,
-            reading_keys: tokio::sync::Mutex::default(),
+            read_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -102,7 +102,7 @@ impl KeyReader {
         wanted: &Wanted,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
-        let _turn = self.turn(job).await;
+        let _guard = self.turn(job).await;
         job.set_step("waiting for a follower to start a snapshot");
         let donors = pod.map_or(Donors::Healthy, Donors::Only);
         let snapshot = self.env.cluster.snapshot(donors, job.initiator()).await;
@@ -120,7 +120,7 @@ impl KeyReader {
         job.set_step(
             "waiting until the scheduler has read a database for another request",
         );
-        job.wait_for(self.reading_keys.lock()).await
+        job.wait_for(self.read_lock.lock()).await
     }
 
     pub(crate) async fn read_keys(
@@ -166,10 +166,10 @@ pub(crate) fn spawn_parser(
     mpsc::Sender<Bytes>,
     impl Future<Output = Result<Database, KeyspaceError>>,
 ) {
-    let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
+    let (sender, pieces) = mpsc::channel(BUFFERED_CHUNKS);
     wanted.is_checked = true;
     let parsed = spawn_thread(move || {
-        let mut data = Received {
+        let mut data = ChannelReader {
             pieces,
             piece: Bytes::new(),
         };

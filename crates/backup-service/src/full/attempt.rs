@@ -17,17 +17,17 @@ use crate::state::{Attempt, Preemption};
 use parking_lot::MappedMutexGuard;
 
 /// How long to wait for a cancelled backup to stop.
-const CANCELED_WITHIN: Duration = Duration::from_secs(20);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the report of a failed backup waits for the deletion of its files. After that, the
 /// deletion continues in the background.
-const DISCARDED_WITHIN: Duration = Duration::from_secs(5);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 const INTERRUPTED: &str = "the scheduler restarted, or a standby took over";
 
 /// A new backup's ID, and the exclusive right to write that backup. Its job is already registered,
 /// so the backup can be cancelled before it runs.
 #[derive(Debug)]
-pub(crate) struct Reservation {
+pub(crate) struct ReservedBackup {
     pub(crate) backup: Backup,
     job: RegisteredJob,
 }
@@ -60,7 +60,7 @@ impl FullBackups {
         &self,
         by: &str,
         parent: &Job,
-    ) -> Result<Reservation, BackupError> {
+    ) -> Result<ReservedBackup, BackupError> {
         self.reserve_for(&BackupRequest {
             parent: parent.clone(),
             ..BackupRequest::regular(by)
@@ -70,17 +70,17 @@ impl FullBackups {
     pub(super) fn reserve_for(
         &self,
         request: &BackupRequest,
-    ) -> Result<Reservation, BackupError> {
+    ) -> Result<ReservedBackup, BackupError> {
         let (catalog, now_ms) = (self.repository.catalog(), self.env.now_ms());
         // Register the job under the state lock, so that nobody can see the ID before the job
         // exists.
         self.change_attempt(|attempt| {
-            let backup = attempt.enter(request, &catalog, now_ms)?;
+            let backup = attempt.begin(request, &catalog, now_ms)?;
             let job = self
                 .env
                 .jobs
                 .register(JobKind::Backup(backup.id.clone()), &request.parent);
-            Ok(Reservation { backup, job })
+            Ok(ReservedBackup { backup, job })
         })
     }
 
@@ -99,7 +99,7 @@ impl FullBackups {
         });
         if let Some(id) = preempted {
             self.env.jobs.cancel(&JobKind::Backup(id.clone()));
-            let _ = timeout(CANCELED_WITHIN, self.copy_ended(&id)).await;
+            let _ = timeout(CANCEL_TIMEOUT, self.copy_ended(&id)).await;
         }
     }
 
@@ -126,10 +126,10 @@ impl FullBackups {
     /// backup as complete.
     pub(crate) async fn supervise<F: Future<Output = Result<Manifest, BackupError>>>(
         &self,
-        reservation: Reservation,
+        reservation: ReservedBackup,
         write: impl FnOnce(Backup, Job) -> F,
     ) -> Result<Manifest, BackupError> {
-        let Reservation { backup, job } = reservation;
+        let ReservedBackup { backup, job } = reservation;
         let id = backup.id.clone();
         let unfinished = self.repository.begin_backup(&id);
         self.env.persist().await;
@@ -188,7 +188,7 @@ impl FullBackups {
                 warn!(id, %error, "cannot delete the files of a failed backup");
             }
         });
-        let _ = timeout(DISCARDED_WITHIN, discarded).await;
+        let _ = timeout(DISCARD_TIMEOUT, discarded).await;
     }
 
     /// Marks the running backup as failed, and logs an event. A backup that was preempted by
@@ -253,7 +253,7 @@ impl FullBackups {
         }
         let was_running = self.is_running();
         self.env.jobs.cancel(&JobKind::Backup(id.to_owned()));
-        let failed = timeout(CANCELED_WITHIN, self.copy_ended(id))
+        let failed = timeout(CANCEL_TIMEOUT, self.copy_ended(id))
             .await
             .map_err(|_| BackupError::Busy(id.to_owned()))?;
         if was_running && failed.is_some() {
@@ -270,10 +270,10 @@ impl FullBackups {
             return error;
         };
         let attempt = self.state();
-        let is_it = |backup: &&Backup| backup.id == *id;
+        let has_id = |backup: &&Backup| backup.id == *id;
         let cause = if attempt.cancelled.as_ref() == Some(id) {
             Some(BackupError::Canceled.to_string())
-        } else if attempt.interrupted.iter().any(|backup| is_it(&backup)) {
+        } else if attempt.interrupted.iter().any(|backup| has_id(&backup)) {
             Some(INTERRUPTED.to_owned())
         } else {
             // The listing that missed the backup may already have turned it from an interrupted
@@ -281,7 +281,7 @@ impl FullBackups {
             attempt
                 .backup
                 .iter()
-                .find(is_it)
+                .find(has_id)
                 .and_then(|backup| backup.error.clone())
         };
         match cause {
@@ -323,7 +323,7 @@ impl FullBackups {
 fn is_lack_of_space(error: &BackupError) -> bool {
     // The error codes of MinIO and Ceph, the reason phrase of HTTP status 507, and file system
     // errors.
-    const SIGNS: [&str; 6] = [
+    const NO_SPACE_MESSAGES: [&str; 6] = [
         "storagefull",
         "quotaexceeded",
         "insufficientcapacity",
@@ -335,14 +335,14 @@ fn is_lack_of_space(error: &BackupError) -> bool {
         BackupError::NoSpace { .. } | BackupError::DiskLimit { .. } => true,
         BackupError::Store(error) => {
             let text = error.to_string().to_lowercase();
-            SIGNS.iter().any(|sign| text.contains(sign))
+            NO_SPACE_MESSAGES.iter().any(|sign| text.contains(sign))
         }
         _ => false,
     }
 }
 
 impl Attempt {
-    fn enter(
+    fn begin(
         &mut self,
         request: &BackupRequest,
         catalog: &Catalog,

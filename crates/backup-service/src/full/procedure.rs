@@ -9,7 +9,7 @@ use etcd_backup::manifest::FORMAT;
 use etcd_backup::{Manifest, Store, StoreError};
 use tokio::sync::oneshot;
 
-use super::attempt::Reservation;
+use super::attempt::ReservedBackup;
 use super::{FullBackups, steps};
 use crate::cluster::Donors;
 use crate::decision::SpaceClaim;
@@ -123,7 +123,7 @@ impl FullBackups {
     async fn run(
         self: Arc<Self>,
         request: BackupRequest,
-        reservation: Reservation,
+        reservation: ReservedBackup,
     ) -> Result<StoredBackup, BackupError> {
         let (repository, env) = (&self.repository, &self.env);
         let mut location = String::new();
@@ -194,7 +194,7 @@ impl FullBackups {
 
                 // 5. Compare the new backup with earlier ones. If it has lost data, retention must
                 //    not let it displace them.
-                steps::assess_doubt(&self, &store, &mut manifest).await;
+                steps::check_for_data_loss(&self, &store, &mut manifest).await;
                 Ok(())
             });
             if let Err(error) = Box::pin(copied).await {

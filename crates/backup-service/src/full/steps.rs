@@ -21,7 +21,7 @@ use futures_util::stream::BoxStream;
 
 /// Checks whether a new backup seems to have lost data compared with earlier backups. Records the
 /// result in `manifest.doubt`, and the last revision before the loss in `manifest.intact_revision`.
-pub(super) async fn assess_doubt(
+pub(super) async fn check_for_data_loss(
     backups: &FullBackups,
     store: &Store,
     manifest: &mut Manifest,

@@ -6,17 +6,17 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use zstd::stream::raw::{Decoder, Operation};
 
-type Pieces = BoxStream<'static, Result<Bytes, String>>;
+type ByteStream = BoxStream<'static, Result<Bytes, String>>;
 
 /// The first bytes of a zstd frame (RFC 8878, section 3.1.1).
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The maximum size of a decompressed chunk. It bounds memory use, because a few bytes of input can
 /// expand to megabytes.
-const OUTPUT_BYTES: usize = 128 << 10;
+const MAX_CHUNK_BYTES: usize = 128 << 10;
 
 /// Decompresses a stream that starts with a zstd frame, and passes any other stream through
 /// unchanged. A truncated frame is not detected here, but by the snapshot's checksum.
-pub(super) async fn decompress_zstd(mut data: Pieces) -> Result<Pieces, String> {
+pub(super) async fn decompress_zstd(mut data: ByteStream) -> Result<ByteStream, String> {
     let mut head = Vec::new();
     while head.len() < ZSTD_MAGIC.len() {
         let Some(piece) = data.try_next().await? else {
@@ -41,12 +41,12 @@ pub(super) async fn decompress_zstd(mut data: Pieces) -> Result<Pieces, String> 
 struct ZstdReader {
     decoder: Decoder<'static>,
     input: Bytes,
-    rest: Pieces,
+    rest: ByteStream,
 }
 
 impl ZstdReader {
     async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        let mut output = vec![0; OUTPUT_BYTES];
+        let mut output = vec![0; MAX_CHUNK_BYTES];
         loop {
             let status = self
                 .decoder
@@ -105,11 +105,11 @@ mod tests {
 
     #[tokio::test]
     async fn zstd_is_decompressed_in_small_pieces_and_other_data_is_unchanged() {
-        let data = vec![7; 3 * OUTPUT_BYTES + 5];
+        let data = vec![7; 3 * MAX_CHUNK_BYTES + 5];
         let compressed = zstd::bulk::compress(&data, 0).unwrap();
         for piece_bytes in [1, 3, 1 << 20] {
             let pieces = read(&compressed, piece_bytes).await.unwrap();
-            assert!(pieces.iter().all(|piece| piece.len() <= OUTPUT_BYTES));
+            assert!(pieces.iter().all(|piece| piece.len() <= MAX_CHUNK_BYTES));
             assert!(pieces.concat() == data);
             for plain in [&b""[..], b"ab", b"a snapshot"] {
                 assert_eq!(read(plain, piece_bytes).await.unwrap().concat(), plain);

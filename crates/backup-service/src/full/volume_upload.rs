@@ -89,7 +89,7 @@ impl FullBackups {
 
     /// Deletes earlier uploads of the same data that could not be read back, after the data has
     /// been stored again. Those duplicates would otherwise displace other safety backups.
-    async fn discard_unread(&self, origin: &UploadOrigin) {
+    async fn discard_duplicate_uploads(&self, origin: &UploadOrigin) {
         let mut earlier = self.env.state().unread_uploads.clone();
         earlier.retain(|(other, _)| other == origin);
         for (_, id) in earlier {
@@ -145,7 +145,7 @@ impl FullBackups {
                 Ok(manifest)
             };
             let manifest = self.supervise(reservation, stored).await?;
-            self.discard_unread(&origin).await;
+            self.discard_duplicate_uploads(&origin).await;
             if let Some(error) = read_error {
                 self.env.state().unread_uploads.push((origin, manifest.id));
                 return Err(error);
