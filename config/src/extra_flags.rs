@@ -128,7 +128,10 @@ pub fn excludes_http2(flags: &[Flag]) -> bool {
 fn cipher_suites(flags: &[Flag]) -> Option<&str> {
     // If a flag is given twice, etcd uses the last value.
     let flag = flags.iter().rfind(|flag| flag.name == "cipher-suites")?;
-    Some(flag.value.as_str()).filter(|suites| !suites.is_empty())
+    if flag.value.is_empty() {
+        return None;
+    }
+    Some(flag.value.as_str())
 }
 
 impl Flag {
@@ -223,9 +226,12 @@ impl Flag {
                 "{safeguard} protects the data and the clients, and cannot be disabled"
             ));
         }
-        instead_of_flag(name, &self.value).map_or(Ok(()), |instead| {
-            Err(format!("--{} cannot be passed on: {instead}", self.name))
-        })
+        match instead_of_flag(name, &self.value) {
+            Some(instead) => {
+                Err(format!("--{} cannot be passed on: {instead}", self.name))
+            }
+            None => Ok(()),
+        }
     }
 }
 

@@ -256,8 +256,12 @@ pub(super) fn meant(name: &str, value: &Json) -> Option<String> {
 /// Returns what to do instead of a flag that is not allowed in `etcd.extra_flags`, or `None` if the
 /// flag is allowed.
 pub(crate) fn instead_of_flag(flag: &str, value: &str) -> Option<String> {
-    advice_for_setting(&flag.replace('-', "_"), value)
-        .filter(|instead| ![USE_EXTRA_FLAGS, OMIT_FLAG].contains(&instead.as_str()))
+    let advice = advice_for_setting(&flag.replace('-', "_"), value)?;
+    let is_allowed = [USE_EXTRA_FLAGS, OMIT_FLAG].contains(&advice.as_str());
+    if is_allowed {
+        return None;
+    }
+    Some(advice)
 }
 
 fn advice_for_setting(name: &str, value: &str) -> Option<String> {

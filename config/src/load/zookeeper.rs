@@ -43,11 +43,12 @@ pub(super) fn mistake(option: &str, value: &Json) -> Option<&'static str> {
 }
 
 fn url_of<'a>(option: &str, value: &'a Json) -> Option<&'a str> {
+    if !URL_OPTIONS.contains(&option) {
+        return None;
+    }
     let only = match value.as_array().map(Vec::as_slice) {
         Some([only]) => only,
         _ => value,
     };
-    only.as_str()
-        .map(str::trim)
-        .filter(|_| URL_OPTIONS.contains(&option))
+    only.as_str().map(str::trim)
 }
