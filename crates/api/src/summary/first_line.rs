@@ -36,9 +36,8 @@ impl ServiceStatus {
         let replaced = self
             .slowest()
             .filter(|(pod, waiting)| self.is_being_replaced(pod, waiting));
-        let plan = self
-            .moving_plan()
-            .filter(|_| activity.is_some() && replaced.is_none());
+        let shows_plan = activity.is_some() && replaced.is_none();
+        let plan = if shows_plan { self.moving_plan() } else { None };
         // The summary describes a replacement with its causes. Those belong in the rows below the
         // first line, so only the step is shown here.
         let activity = activity.map(|activity| match replaced {
@@ -78,7 +77,10 @@ impl ServiceStatus {
         let stopped = self.pods.iter().find(|pod| !pod.healthy);
         let reason = if let Some(condition) = &line.condition {
             condition.cause.clone()
-        } else if let Some(pod) = stopped.filter(|_| is_down && is_planned(conditions)) {
+        } else if let Some(pod) = stopped
+            && is_down
+            && is_planned(conditions)
+        {
             format!(
                 "clients cannot write while {} is out of service for planned work",
                 pod.name
@@ -87,8 +89,7 @@ impl ServiceStatus {
             "clients cannot write".to_owned()
         } else if self.has_quorum()
             && voters.healthy == voters.all
-            && let Some(fault) = deciding_fault(conditions, verdict)
-                .or(most_urgent(conditions).filter(|_| verdict == Verdict::Attention))
+            && let Some(fault) = condition_behind_verdict(conditions, verdict)
         {
             format!("{}; {health}", short_label(fault))
         } else {
@@ -110,6 +111,16 @@ impl ServiceStatus {
 /// Whether planned work explains all conditions, which means that none of them is a fault.
 pub(super) fn is_planned(conditions: &[Condition]) -> bool {
     !conditions.iter().any(Condition::is_fault)
+}
+
+fn condition_behind_verdict(
+    conditions: &[Condition],
+    verdict: Verdict,
+) -> Option<&Condition> {
+    match deciding_fault(conditions, verdict) {
+        None if verdict == Verdict::Attention => most_urgent(conditions),
+        fault => fault,
+    }
 }
 
 /// Returns the most urgent fault that causes `verdict` on its own. `degraded` is the last choice,
