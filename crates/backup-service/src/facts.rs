@@ -138,14 +138,9 @@ impl BackupFacts {
     /// verified.
     #[must_use]
     pub fn is_newest_verified(&self) -> Option<bool> {
-        Some(
-            self.catalog
-                .newest_backup()?
-                .verified
-                .as_ref()?
-                .error
-                .is_none(),
-        )
+        let newest = self.catalog.newest_backup()?;
+        let verification = newest.verified.as_ref()?;
+        Some(verification.error.is_none())
     }
 
     /// Whether the archive at this path or URL is known to be missing from the backup stores.

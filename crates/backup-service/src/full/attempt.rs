@@ -295,10 +295,10 @@ impl FullBackups {
     /// Reports the backup that the previous scheduler was taking as failed, once a listing shows
     /// that the store does not have it.
     pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
-        let interrupted = self
-            .state()
-            .interrupted
-            .take_if(|_| catalog.listing().has_backups_listed);
+        if !catalog.listing().has_backups_listed {
+            return;
+        }
+        let interrupted = self.state().interrupted.take();
         if let Some(backup) = interrupted
             && catalog
                 .get(&backup.id)
