@@ -77,10 +77,11 @@ impl Change {
     }
 
     fn bytes(&self) -> u64 {
-        self.to.or(self.from).map_or(0, |it| match self.to {
-            Some(_) => it.stored_bytes,
-            None => it.stored_bytes - it.value_bytes,
-        })
+        match (self.to, self.from) {
+            (Some(put), _) => put.stored_bytes,
+            (None, Some(deleted)) => deleted.stored_bytes - deleted.value_bytes,
+            (None, None) => 0,
+        }
     }
 }
 
@@ -429,10 +430,10 @@ impl Restore<'_> {
                 key: key.clone(),
                 mod_revision: change.from.map_or(0, |it| it.mod_revision),
                 value: change.to.map(value).transpose()?,
-                lease: change
-                    .to
-                    .filter(|_| !change.drops_lease)
-                    .map_or(0, |it| it.lease),
+                lease: match change.to {
+                    Some(version) if !change.drops_lease => version.lease,
+                    _ => 0,
+                },
             })
         });
         let written = transact(&writes.collect::<io::Result<Vec<_>>>()?)?;

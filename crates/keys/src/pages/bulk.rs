@@ -28,6 +28,13 @@ pub(crate) fn damaged() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "the database is damaged")
 }
 
+fn child_page(branch: &[u8], element_at: usize, depth: u8) -> io::Result<u64> {
+    if depth >= DEPTH_LIMIT {
+        return Err(damaged());
+    }
+    u64_at(branch, element_at + 8).ok_or_else(damaged)
+}
+
 pub(crate) struct Reader<'a> {
     file: &'a File,
     meta: Meta,
@@ -41,12 +48,11 @@ impl<'a> Reader<'a> {
                 .map(|()| Meta::read(&page))
         };
         let first = meta_at(0)?.ok_or_else(damaged)?;
-        let newer =
-            meta_at(first.page_size)?.filter(|it| it.transaction > first.transaction);
-        Ok(Reader {
-            file,
-            meta: newer.unwrap_or(first),
-        })
+        let meta = match meta_at(first.page_size)? {
+            Some(second) if second.transaction > first.transaction => second,
+            _ => first,
+        };
+        Ok(Reader { file, meta })
     }
 
     pub(crate) fn page_size(&self) -> usize {
@@ -95,8 +101,7 @@ impl<'a> Reader<'a> {
         }
         let step = elements(&page).count().div_ceil(CHILDREN_PER_BRANCH).max(1);
         for at in elements(&page).step_by(step) {
-            let child = u64_at(&page, at + 8).filter(|_| depth < DEPTH_LIMIT);
-            self.sample_below(child.ok_or_else(damaged)?, depth + 1, visit)?;
+            self.sample_below(child_page(&page, at, depth)?, depth + 1, visit)?;
         }
         Ok(())
     }
@@ -119,8 +124,7 @@ impl<'a> Reader<'a> {
         }
         let (branch, mut count) = (self.page(number)?, 0);
         for at in elements(&branch) {
-            let child = u64_at(&branch, at + 8).filter(|_| depth < DEPTH_LIMIT);
-            count += self.count_below(child.ok_or_else(damaged)?, depth + 1)?;
+            count += self.count_below(child_page(&branch, at, depth)?, depth + 1)?;
         }
         Ok(count)
     }
@@ -155,9 +159,7 @@ impl<'a> Reader<'a> {
     fn walk(&self, page: &[u8], depth: u8, visit: Visit<'_>) -> io::Result<()> {
         for at in elements(page) {
             if u16_at(page, 8) == Some(BRANCH) {
-                let child = u64_at(page, at + 8)
-                    .filter(|_| depth < DEPTH_LIMIT)
-                    .ok_or_else(damaged)?;
+                let child = child_page(page, at, depth)?;
                 self.walk(&self.page(child)?, depth + 1, visit)?;
             } else {
                 let (key, value, _) = pair(page, at).ok_or_else(damaged)?;
