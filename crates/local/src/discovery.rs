@@ -130,7 +130,10 @@ fn parse_task(state: &Value, framework: &str, task: &Value) -> Option<Task> {
 
 fn vip_key(framework: &str, label: &Value) -> Option<VipKey> {
     let is_vip = matches!(text(&label["key"]).get(..3), Some("VIP" | "vip"));
-    let (name, port) = text(&label["value"]).rsplit_once(':').filter(|_| is_vip)?;
+    if !is_vip {
+        return None;
+    }
+    let (name, port) = text(&label["value"]).rsplit_once(':')?;
     let name = dns_name(&format!("{name}.{framework}.l4lb.thisdcos.directory"));
     Some((name, port.parse().ok()?))
 }

@@ -133,7 +133,7 @@ fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
     }
     let kind = message.get(at..at + TYPE_A_CLASS_IN.len())?;
     let found = zone.resolve(&labels.join("."), Instant::now());
-    let address = found.filter(|_| kind == TYPE_A_CLASS_IN);
+    let address = if kind == TYPE_A_CLASS_IN { found } else { None };
 
     const AUTHORITATIVE_RESPONSE: u8 = 0x85;
     const NXDOMAIN: u8 = 3;

@@ -51,8 +51,12 @@ fn release_required_by(options: &Value, is_new: bool) -> Option<&str> {
     if text("uri").is_some() {
         return None;
     }
-    let with_v2 = (is_new && options["etcd"]["enable_v2"] == true).then_some("3.5");
-    text("version").or(with_v2).map(etcd::release_of)
+    let needs_v2 = is_new && options["etcd"]["enable_v2"] == true;
+    match text("version") {
+        Some(version) => Some(etcd::release_of(version)),
+        None if needs_v2 => Some(etcd::release_of("3.5")),
+        None => None,
+    }
 }
 
 /// Returns the releases to include in addition to the default, one for each minor version. Minor
