@@ -307,11 +307,11 @@ fn is_unfinished(
     let resize = own.and_then(|placement| placement.resize.as_ref());
     match kind {
         OperationKind::Reserve => {
-            slot.is_some_and(Slot::is_to_be_replaced) && attempts.count > 1
-                || slot.is_some()
-                    && placement.is_none_or(|placement| {
-                        placement.stage != PlacementStage::Confirmed
-                    })
+            let is_retried_for_replacement =
+                slot.is_some_and(Slot::is_to_be_replaced) && attempts.count > 1;
+            let is_unconfirmed = placement
+                .is_none_or(|placement| placement.stage != PlacementStage::Confirmed);
+            is_retried_for_replacement || slot.is_some() && is_unconfirmed
         }
         OperationKind::Launch => {
             own.is_some() && !(model.runs(pod) && model.task(pod).is_some())

@@ -139,7 +139,9 @@ pub(crate) fn note_returned(model: &mut Model, pod: SlotName) {
     let is_switching =
         model.state.is_restoring() && model.state.lifecycle() != Lifecycle::Joining;
     let is_needed = model.observed.without_quorum_since.is_some() && !is_switching;
-    if let Some(slot) = model.state.slots_mut().get_mut(pod).filter(|_| is_needed) {
+    if let Some(slot) = model.state.slots_mut().get_mut(pod)
+        && is_needed
+    {
         slot.note(|notes| notes.host_gone = false);
     }
 }

@@ -173,12 +173,11 @@ fn why_not_healthy(draft: &Draft<'_>) -> Option<Cause> {
     let votes = |pod: &SlotName| state.slots().get(*pod).is_some_and(Slot::votes);
     let mut slots = state.slots().iter();
     let busy = slots.find(|(index, pod)| is_changing_membership(*index, pod));
-    let busy = busy.map(|(index, _)| Cause::JoiningOrLeaving(index.current()));
-    busy.or_else(|| {
-        draft
-            .wanted_pods()
-            .find(|pod| !votes(pod))
-            .map(Cause::NotVoter)
-    })
-    .or_else(|| giving_back::unproved(draft))
+    if let Some((index, _)) = busy {
+        return Some(Cause::JoiningOrLeaving(index.current()));
+    }
+    if let Some(pod) = draft.wanted_pods().find(|pod| !votes(pod)) {
+        return Some(Cause::NotVoter(pod));
+    }
+    giving_back::unproved(draft)
 }

@@ -240,7 +240,8 @@ fn track_round(draft: &mut Draft<'_>) {
             is_settled &= !is_uncompacted;
         }
     }
-    draft.state.maintenance_mut().reclaim.round = (!is_settled).then_some(automatic);
+    draft.state.maintenance_mut().reclaim.round =
+        if is_settled { None } else { Some(automatic) };
 }
 
 /// Whether the rest of the automatic round would pause members for no benefit, for example after

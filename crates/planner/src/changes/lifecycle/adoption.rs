@@ -134,11 +134,10 @@ fn adopt_with_quorum(
     let mut volumes: Vec<Volume> = found_volumes(found).collect();
     volumes.sort_by_key(|volume| {
         let is_unreachable = volume.placement().address.is_empty();
-        Reverse(
-            task_on(found, volume)
-                .filter(|_| is_unreachable)
-                .map(|task| task.since),
-        )
+        match task_on(found, volume) {
+            Some(task) if is_unreachable => Reverse(Some(task.since)),
+            _ => Reverse(None),
+        }
     });
     assign_slots(state, newest, volumes, target, now, |member, volume| {
         let task = volume.as_ref().and_then(|volume| task_on(found, volume));
@@ -439,7 +438,9 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     for slot in old.slots().values() {
         let noted = slot.noted_cluster();
         let is_of_other_cluster = noted.is_some_and(|it| it != answer.cluster_id);
-        if let Some(volume) = slot.volume().filter(|_| is_of_other_cluster) {
+        if let Some(volume) = slot.volume()
+            && is_of_other_cluster
+        {
             learned.change_volume(volume.id(), Volume::mark_unread);
         }
     }

@@ -95,8 +95,9 @@ pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
         choice.doubt.is_some() || matches!(choice.step, Step::Recover { .. })
     };
     let volumes = ranking.iter().filter(|copy| {
-        let is_read = copy.access == Access::Readable
-            || copy.access == Access::NotRead && copy.position.is_some();
+        let has_known_position =
+            copy.access == Access::NotRead && copy.position.is_some();
+        let is_read = copy.access == Access::Readable || has_known_position;
         is_read && copy.volume().is_some() && !copy.is_empty()
     });
     let relevant = volumes.take(if has_choice { usize::MAX } else { 1 });

@@ -159,8 +159,10 @@ fn source(
     if slot.and_then(Slot::volume).is_some() && !is_passed_over {
         return Some(current);
     }
-    let next = reachable.first().copied().filter(|_| has_all_writes);
-    next.or(restore.rollback_sources.first()).copied()
+    match reachable.first() {
+        Some(next) if has_all_writes => Some(**next),
+        _ => restore.rollback_sources.first().copied(),
+    }
 }
 
 fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {

@@ -39,16 +39,20 @@ pub(crate) fn record_clusters(model: &mut Model) {
             continue;
         }
         let noted = model.state.slots()[pod].noted_cluster();
-        let answered = model
-            .readings(pod)
-            .filter(|answer| noted != Some(answer.cluster_id()))
-            .zip(model.running(pod))
-            .map(|(answer, launch)| Holds {
-                cluster_id: answer.cluster_id(),
-                started_ms: model.to_calendar(launch.issued).0,
-                members: None,
-            });
-        let holds = reported.map(|(_, holds)| holds).or(answered);
+        let answered = match (model.readings(pod), model.running(pod)) {
+            (Some(answer), Some(launch)) if noted != Some(answer.cluster_id()) => {
+                Some(Holds {
+                    cluster_id: answer.cluster_id(),
+                    started_ms: model.to_calendar(launch.issued).0,
+                    members: None,
+                })
+            }
+            _ => None,
+        };
+        let holds = match reported {
+            Some((_, holds)) => Some(holds),
+            None => answered,
+        };
         if let Some(slot) = model.state.slots_mut().get_mut(pod)
             && holds.is_some()
         {

@@ -72,9 +72,8 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
             || copy.access == Access::Readable && copy.cluster.is_none()
     };
     let lacks_backups = model.inventory.backups == StoredBackups::Pending;
-    if other_clusters::awaits_list(model)
-        || may_wait && (lacks_backups || ranking.iter().any(is_pending))
-    {
+    let is_reading = || lacks_backups || ranking.iter().any(is_pending);
+    if other_clusters::awaits_list(model) || may_wait && is_reading() {
         return Selection::Pending;
     }
 
