@@ -1,10 +1,12 @@
-//! What people bring from other tools: their files, and their words for commands.
+//! Advice for users who come from other etcd tools: about the backup files of these tools, and
+//! about their command names.
 
 use std::path::Path;
 
 use crate::failure::Failure;
 
-/// Files that are no snapshot, by a part of their names, and what to do with them.
+/// Files that cannot be imported as a snapshot. Each entry has a substring of the file name, and
+/// the advice to print.
 const NO_SNAPSHOTS: [(&str, &str); 2] = [
     (
         "Incr-",
@@ -22,7 +24,8 @@ const DATA_DIRECTORY: &str = "it is from a data directory, whose WAL may have ne
                               Start an etcd on a copy of it: `etcd --data-dir=COPY --force-new-cluster`. Then \
                               import what `etcdctl snapshot save` gives";
 
-/// Why a directory, or a database beside its log, is not imported.
+/// Returns why `path` cannot be imported if it is a directory, or a database file inside an etcd
+/// data directory that also has a WAL.
 fn by_its_place(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
     let path = path.canonicalize().ok()?;
     let member = path
@@ -39,11 +42,12 @@ fn by_its_place(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
     )
 }
 
-/// Checks by its name and place whether a file can be imported. Returns a warning, if there is one.
+/// Checks by its name and location whether a file can be imported. Returns a warning if the file
+/// may lack the newest writes. `is_plain_copy` means that the file is a copy of `member/snap/db`.
 ///
 /// # Errors
 ///
-/// If it is no snapshot, with what to do.
+/// If the file is not a snapshot. The message says what to do instead.
 pub(crate) fn judge_file(
     path: &str,
     is_plain_copy: bool,
@@ -65,7 +69,7 @@ pub(crate) fn judge_file(
     })
 }
 
-/// Words of other tools, and what does it here.
+/// Command names of other tools, each with advice on the equivalent in this CLI.
 const WORDS: [(&str, &str); 9] = [
     (
         "ui",
@@ -96,7 +100,8 @@ const WORDS: [(&str, &str); 9] = [
     ),
 ];
 
-/// The same for words after `member` or `pod`.
+/// Subcommand names of other tools that users type after `member` or `pod`, each with advice on the
+/// equivalent in this CLI.
 const OF_MEMBERS: [(&str, &str); 3] = [
     (
         "remove",
@@ -109,7 +114,8 @@ const OF_MEMBERS: [(&str, &str); 3] = [
     ("promote", "The scheduler promotes learners by itself."),
 ];
 
-/// What does here what a word of another tool does there, after other words.
+/// Returns advice on this CLI's equivalent if `word` is a command name of another tool. `before`
+/// are the arguments that precede `word`.
 pub(crate) fn here(before: &[impl AsRef<str>], word: &str) -> Option<&'static str> {
     let of_members = ["member", "members", "pod", "pods"];
     let known: &[_] = match before.last() {

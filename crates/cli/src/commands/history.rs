@@ -1,4 +1,4 @@
-//! `backup history`: when keys were put or deleted.
+//! `backup history`: lists when keys were put or deleted, according to the continuous backup.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,5 @@
-//! Answers about keys, which the scheduler sends line by line.
+//! Reads the scheduler's responses about keys, which are streamed as one JSON object (`KeyLine`)
+//! per line.
 
 use etcd_api::keys::KeyLine;
 
@@ -8,7 +9,8 @@ use crate::failure::Failure;
 use crate::output::one_line;
 use crate::output::terminal::progress;
 
-/// Asks, shows what the answer waits for, and hands on all other lines.
+/// Sends the request and passes each data line of the streamed response to `take`. Until the first
+/// data line arrives, the scheduler's progress messages are shown on the terminal.
 pub(crate) async fn ask(
     client: &Client,
     request: &Request,
@@ -52,7 +54,8 @@ pub(crate) async fn ask(
     ended
 }
 
-/// The same for an answer with one line that counts.
+/// Sends a request whose streamed response has a single line of interest, and returns the value
+/// that `pick` extracts from that line.
 pub(crate) async fn one<T>(
     client: &Client,
     request: &Request,

@@ -1,4 +1,5 @@
-//! `backup keys`, `get` and `diff`. The scheduler reads the backups in its store. Files are read here.
+//! `backup keys`, `backup get` and `backup diff`. Backups in the store are read by the scheduler,
+//! while local snapshot files are read by the CLI itself.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Cursor, Read, Write};
@@ -24,10 +25,10 @@ use crate::failure::Failure;
 use crate::output::terminal::progress;
 use crate::output::{Output, Paint, Tone, one_line, pretty};
 
-/// Bytes that temporary files leave to others.
+/// The disk space, in bytes, that temporary files must leave free.
 const STAYS_FREE: u64 = 64 << 20;
 
-/// What is wanted of a backup.
+/// A query about the keys in a backup.
 pub(super) enum Look {
     Keys(ListBackupKeys),
     Value(GetBackupKey),
@@ -35,7 +36,9 @@ pub(super) enum Look {
 }
 
 impl Look {
-    /// `backup diff ID /app/` names a prefix: no file ends with a slash.
+    /// Builds the query for `backup diff`. A second argument that ends with a slash, as in `backup
+    /// diff ID /app/`, cannot be a file name, so it is taken as a key prefix to compare with the
+    /// live cluster.
     pub(super) fn diff(mut request: DiffBackup) -> Self {
         if request.prefix.is_none() && request.other.ends_with('/') {
             request.prefix = Some(std::mem::replace(&mut request.other, NOW.to_owned()));
@@ -43,7 +46,8 @@ impl Look {
         Look::Diff(request)
     }
 
-    /// The backup or file, and what it is compared with.
+    /// Returns the name of the backup or file to read, followed for a diff by the name of the other
+    /// side.
     fn sources(&mut self) -> Vec<&mut String> {
         match self {
             Look::Keys(request) => vec![&mut request.id],
@@ -52,7 +56,8 @@ impl Look {
         }
     }
 
-    /// The request for the scheduler, and the keys and their limit for a file.
+    /// Returns the request to send if the scheduler answers the query, and the key filter and
+    /// result limit to apply if the CLI reads a local file.
     fn query(&self) -> (Request, Wanted, Option<u64>) {
         let below = |prefix: &Option<String>, values| {
             Wanted::of(prefix.as_deref().unwrap_or_default(), None, values)
@@ -77,7 +82,7 @@ impl Look {
     }
 }
 
-/// Looks into one backup, or compares two.
+/// Lists the keys of a backup, prints one value, or compares two backups, depending on the query.
 pub(super) async fn look(
     mut look: Look,
     moment: &Moment,
@@ -149,7 +154,8 @@ fn is_file(name: &str) -> bool {
     name != NOW && is_elsewhere(name)
 }
 
-/// A download, for a thread that may wait.
+/// Adapts an asynchronous download to `Read`. Reading blocks, so use it only on a thread for
+/// blocking work.
 pub(crate) struct Downloaded(
     BoxStream<'static, Result<Vec<u8>, Failure>>,
     Cursor<Vec<u8>>,
@@ -174,7 +180,8 @@ impl Read for Downloaded {
     }
 }
 
-/// The keys of a file, or of what it is compared with.
+/// Reads the keys from `name`, which is a local file, the ID of a stored backup, or `now` for a new
+/// snapshot of the live cluster.
 pub(crate) async fn read(
     client: impl Fn() -> Result<Client, Failure>,
     name: &str,
@@ -202,7 +209,7 @@ pub(crate) async fn read(
     parse(data, &shown, wanted).await
 }
 
-/// Reads a snapshot or archive on another thread.
+/// Parses a snapshot or a backup archive on a thread for blocking work.
 pub(crate) async fn parse(
     data: impl Read + Send + 'static,
     name: &str,
@@ -222,7 +229,8 @@ pub(crate) async fn parse(
     read.map_err(|why| Failure::NotDone(cannot(&why)))
 }
 
-/// A pipe gets the very bytes. A terminal gets none that could steer it.
+/// Returns the output of `backup get`. A pipe gets the exact bytes of the value. A terminal gets
+/// control characters escaped, so that a value cannot inject escape sequences.
 fn value(key: &ShownKey, output: &Output) -> Result<Vec<u8>, Failure> {
     let value = key.value.as_deref().unwrap_or_default();
     Ok(match (output.json, output.is_terminal) {
@@ -238,7 +246,7 @@ fn drawn(line: &KeyLine, paint: Paint) -> String {
         let (bytes, lease) = (size(key.value_bytes), lease.unwrap_or_default());
         format!("{bytes}, revision {}{lease}", key.mod_revision)
     };
-    // A key with its versions, and their values below it.
+    // Formats a key with the size and revision of each version, and the values on the lines below.
     let row = |mark: String, versions: &[&ShownKey]| {
         let all: Vec<String> = versions.iter().map(|it| facts(it)).collect();
         let all = paint.tone(Tone::Faint, &format!("({})", all.join(" -> ")));

@@ -1,4 +1,4 @@
-//! `logs`: what a pod's etcd writes, also across restarts.
+//! `logs`: prints the log of a pod's etcd, and can follow it across restarts.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,11 @@ use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::Output;
 
-/// Between two questions while there is nothing new.
+/// How long `logs --follow` waits between two requests while there are no new lines.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A restart of the scheduler, or of an agent, takes less time.
+/// How long `logs --follow` keeps retrying while it gets no response. This is longer than a restart
+/// of the scheduler or of an agent takes.
 const AWAY_FOR: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
@@ -26,11 +27,11 @@ pub(crate) struct LogsArgs {
     request: GetPodLog,
 }
 
-/// Shows the last lines, and with `--follow` new ones as they come.
+/// Prints the last lines of the log, and with `--follow` new lines as they are written.
 ///
 /// # Errors
 ///
-/// If the scheduler or the agent does not answer, or the output fails.
+/// If the scheduler or the agent does not respond, or the output cannot be written.
 pub(crate) async fn show(
     client: &Client,
     args: &LogsArgs,
@@ -80,14 +81,15 @@ fn print(log: &Log, output: &Output) -> Result<(), Failure> {
         return Ok(());
     }
     if output.json {
-        // Plain data with names for keys can always be written.
+        // Serialization cannot fail, because `Log` is plain data with string keys.
         return output.print(&serde_json::to_string(log).unwrap_or_default());
     }
     let lines = log.lines.iter().map(|line| format!("{line}\n"));
     output.write(&lines.collect::<String>())
 }
 
-/// Waits for a scheduler or an agent that is away.
+/// Reads the next part of the log, and retries for up to `AWAY_FOR` while the scheduler or the
+/// agent is unreachable.
 async fn read_patiently(client: &Client, request: &Request) -> Result<Log, Failure> {
     let started = Instant::now();
     let mut is_told = false;

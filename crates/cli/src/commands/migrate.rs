@@ -1,4 +1,5 @@
-//! `migrate`: an import of another cluster's snapshot, its restore, and a comparison of both clusters.
+//! `migrate`: imports a snapshot of another etcd cluster (the source), restores it into this
+//! service, and compares both clusters.
 
 mod arguments;
 mod members;
@@ -36,7 +37,8 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::output::terminal::confirm;
 
-/// Counting keys takes a snapshot, for which clients of the source would have to wait.
+/// The preview counts this service's keys only if its database is at most this large. Counting
+/// requires a snapshot, and the source's clients would have to wait while a large one is read.
 const COUNTED_BYTES: u64 = 64 << 20;
 
 const INTERRUPTED: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
@@ -51,18 +53,18 @@ struct Migrated {
     comparison: Comparison,
     v2: String,
     members: MemberReport,
-    /// The ID of the backup with this service's former data.
+    /// The ID of the backup that holds this service's data from before the migration.
     safety_backup: Option<String>,
     endpoints: Vec<String>,
 }
 
-/// The source as it was imported.
+/// The state of the source cluster at the time when its snapshot was imported.
 struct Snapshot {
     import: Backup,
     database: Database,
     v2: v2::Keys,
     grants: BTreeSet<(String, String)>,
-    /// The revision at which its members were equal.
+    /// The revision at which the source's members were found to have equal data.
     equal_at: i64,
     begun: Instant,
 }
@@ -125,7 +127,8 @@ async fn read_service(client: &Client) -> Result<Database, Failure> {
     keys::read(|| Ok(client.clone()), NOW, &Wanted::default()).await
 }
 
-/// `None` if no member answers.
+/// Returns the revision, size and key count of this service's current data, or `None` if no member
+/// responds.
 async fn contents(client: &Client) -> Option<Contents> {
     let diagnostic = client.call(&GetDiagnostic {}).await.ok()?;
     let members = diagnostic.status.into_iter().map(|member| member.status);
@@ -143,7 +146,8 @@ async fn contents(client: &Client) -> Option<Contents> {
     })
 }
 
-/// Returns whether to go on.
+/// Shows the preview and, unless this is a dry run, asks for confirmation. Returns whether the
+/// migration should proceed.
 async fn show_preview(
     members: &Members,
     destination: &Destination,
@@ -188,7 +192,9 @@ async fn show_preview(
     Ok(true)
 }
 
-/// Makes the checks of the preview again, since `--yes` has none and a question may wait for long.
+/// Imports a snapshot of the source into the backup store. It repeats the checks of the preview,
+/// because `--yes` skips the preview, and the source may have changed while the confirmation prompt
+/// was waiting.
 async fn import(
     client: &Client,
     members: &Members,
@@ -234,7 +240,9 @@ async fn import(
     })
 }
 
-/// Keeps `debug dismiss-migration` from ending the warning. The migration does not depend on it.
+/// Keeps reporting to the scheduler that the migration is running, so that `debug
+/// dismiss-migration` cannot clear the warning about an incomplete migration. Errors are ignored,
+/// because the migration does not depend on the heartbeats.
 async fn send_heartbeats(client: &Client) -> ! {
     loop {
         let _ = client.ask(&Request::of(&SendMigrationHeartbeat {})).await;
@@ -265,7 +273,8 @@ async fn restore(
     if !was_incomplete
         && matches!(started, Err(Failure::Refused(_) | Failure::NotRestored(_)))
     {
-        // Nothing has changed.
+        // The restore failed before it changed any data, so clear the warning about an incomplete
+        // migration.
         end_heartbeats(client).await;
         client
             .ask(&Request::of(&DismissMigration { dry_run: false }))
@@ -276,7 +285,8 @@ async fn restore(
     super::operations::until_succeeded(client, &operation, waiting).await
 }
 
-/// Also copies the v2 keys, once the copy has been read without them.
+/// Compares the restored cluster with the source. It also copies the v2 keys, but only after it has
+/// read the restored data, so that they do not show up as differences.
 async fn compare(
     client: &Client,
     members: &Members,

@@ -1,4 +1,5 @@
-//! `operation`, and `--wait`, which polls the operation that its command has started.
+//! The `operation` command, and the `--wait` flag, which polls the operation that a command has
+//! started.
 
 use std::time::{Duration, Instant};
 
@@ -19,10 +20,11 @@ use crate::output::progress::{Progress, Row};
 use crate::output::table::{self, Cell};
 use crate::output::{Paint, Tone, one_line, phases, utc};
 
-/// The first probes, a member's start and an election take less.
+/// How long `--wait` without `--timeout` waits for the members to serve. This is longer than the
+/// first probes, a member's start and a leader election take.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 
-/// The limit for the first deployment.
+/// How long `--wait` without `--timeout` waits for the initial deployment.
 const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Subcommand)]
@@ -55,7 +57,8 @@ pub(super) async fn run(
     }
 }
 
-/// Causes and waiting reasons are too long for a cell, and follow the table.
+/// Formats operations as a table. Causes and waiting reasons are too long for a cell, so they are
+/// printed below the table.
 fn format(operations: &[Operation], paint: Paint) -> String {
     if operations.is_empty() {
         return "No change has been asked for yet.".to_owned();
@@ -90,7 +93,8 @@ fn state_cell(state: OperationState) -> Cell {
     }
 }
 
-/// With `--wait`, stays until the operation of an accepted command has succeeded.
+/// If `--wait` is set, waits until the operation that an accepted command has started has
+/// succeeded.
 pub(super) async fn wait_if(
     wait: Wait,
     answer: &Answer,
@@ -108,9 +112,12 @@ pub(super) async fn wait_if(
     .await
 }
 
+/// Polls the operation and shows its progress until it has succeeded.
+///
 /// # Errors
 ///
-/// When the operation has another result, pauses for an operator, the time is over, or the scheduler stays away.
+/// If the operation ends without success or pauses for an operator, the time limit is reached, or
+/// the scheduler stays unreachable.
 pub(super) async fn until_succeeded(
     client: &Client,
     id: &str,
@@ -149,21 +156,23 @@ pub(super) async fn until_succeeded(
     })
     .await?;
     if !waiting.json {
-        // The operation has succeeded, whether or not the status can be read.
+        // The operation has succeeded, so a failure to read the status must not fail the command.
         let status = client.read(&status_request()).await.ok();
         eprintln!("{}", conclusion(id, &waiting.plan, status.as_ref()));
     }
     Ok(())
 }
 
-/// Stays while a restore checks and stages its data. If that fails, nothing has changed.
+/// Waits while a restore validates and stages its backup, which ends when the members begin to
+/// stop. If the restore fails during this stage, the cluster is unchanged.
 pub(super) async fn until_members_stop(
     client: &Client,
     id: &str,
     waiting: &Waiting,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
-    // A large backup takes long to stage, and `--timeout` limits only `--wait`.
+    // There is no time limit here: staging a large backup takes long, and `--timeout` applies only
+    // to `--wait`.
     let mut display = Progress::new(waiting.json, waiting.verbose);
     wait::look_again(&mut display, async || {
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
@@ -184,7 +193,8 @@ pub(super) async fn until_members_stop(
     .await
 }
 
-/// `None` once the operation has succeeded.
+/// Returns the progress of a running operation, `None` if it has succeeded, or an error if it has
+/// ended in any other way.
 fn progress(operation: Operation) -> Result<Option<OperationProgress>, Failure> {
     let (id, state) = (operation.id, operation.state);
     let cause = operation
@@ -217,7 +227,8 @@ fn rows(status: &ServiceStatus, progress: &OperationProgress) -> Vec<Row> {
     rows
 }
 
-/// What is left if the wait ends early.
+/// Returns the message for a wait that times out or is interrupted, which says that the operation
+/// continues.
 fn late(id: &str, plan: &str) -> String {
     match plan {
         "" => format!("operation {id} continues"),
@@ -227,7 +238,8 @@ fn late(id: &str, plan: &str) -> String {
     }
 }
 
-/// Other pods may stay in the plan for much longer than the operation.
+/// Returns the final message after the operation has succeeded. It calls the plan complete only if
+/// the plan has no work left, since work on other pods can go on long after this operation.
 fn conclusion(id: &str, plan: &str, status: Option<&ServiceStatus>) -> String {
     let mut plans = status.iter().flat_map(|status| &status.plans);
     let headline = status

@@ -1,4 +1,5 @@
-//! Decides where a command may write a file, and ends such a command cleanly on a signal.
+//! Validates the path of a command's output file, and removes the unfinished file if a signal
+//! interrupts the command.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -6,14 +7,15 @@ use std::{fs, io};
 use crate::commands::snapshot::cannot_write;
 use crate::failure::Failure;
 
-/// Linux follows no more links in one path.
+/// The most symbolic links that Linux follows in one path.
 const MAX_LINKS: usize = 40;
 
-/// The path to rename a finished file to: `path`, or the end of its symbolic links.
+/// Returns the path to rename a finished file to: `path` itself, or its final target if it is a
+/// symbolic link.
 ///
 /// # Errors
 ///
-/// If something other than a regular file is there, which the rename would destroy.
+/// If the path exists and is not a regular file, because the rename would destroy it.
 pub(crate) fn resolve_target(path: &Path) -> Result<PathBuf, Failure> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => {}
@@ -26,7 +28,8 @@ pub(crate) fn resolve_target(path: &Path) -> Result<PathBuf, Failure> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(cannot_write(path, error)),
     }
-    // `canonicalize` fails for a link whose file does not exist yet.
+    // Follow the links by hand, because `canonicalize` fails for a link whose target does not exist
+    // yet.
     let mut target = path.to_owned();
     for _ in 0..=MAX_LINKS {
         match fs::read_link(&target) {
@@ -38,21 +41,25 @@ pub(crate) fn resolve_target(path: &Path) -> Result<PathBuf, Failure> {
     Err(cannot_write(path, error))
 }
 
-/// Why stdout, pipes and devices are refused.
+/// The part of an error message that explains why stdout, pipes and devices are refused as an
+/// output file.
 pub(crate) const ONLY_FILES: &str = "This command creates its file only once the data is complete, so name a regular \
     file. To stream a snapshot, use GET /v1/snapshot";
 
-/// Runs a command until SIGINT or SIGTERM. It is then dropped, which deletes its unfinished file.
+/// Runs `command` until it finishes or SIGINT or SIGTERM arrives. On a signal the future is
+/// dropped, which deletes its unfinished file.
 ///
 /// # Errors
 ///
-/// If the command fails, or a signal interrupts it. `what` names the unsaved file in that message.
+/// If the command fails, or a signal interrupts it. `what` names the unsaved file in the message
+/// about the interruption.
 pub(crate) async fn interruptible(
     what: &str,
     command: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     tokio::select! {
-        // The handlers are installed by the first poll, which must come before the file exists.
+        // Poll the signals first: their first poll installs the handlers, which must happen before
+        // the command creates its file.
         biased;
         Ok(()) = tokio::signal::ctrl_c() => {}
         Some(()) = sigterm() => {}

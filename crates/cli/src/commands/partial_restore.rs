@@ -1,4 +1,4 @@
-//! `restore --prefix`: some keys come back, while the cluster serves.
+//! `restore --prefix`: restores selected keys from a backup while the cluster keeps serving.
 
 use std::time::Instant;
 
@@ -22,7 +22,8 @@ use crate::output::progress::{Progress, Row};
 use crate::output::terminal::confirm;
 use crate::output::{Output, one_line};
 
-/// A preview names so many keys for each reason, so that its counts stay on the screen.
+/// The most keys that a preview lists per category, so that the counts do not scroll off the
+/// screen.
 const NAMED_IN_PREVIEW: usize = 10;
 
 #[derive(Debug, Subcommand)]
@@ -59,7 +60,8 @@ pub(super) async fn run(
     context.output.data(&restore, drawn)
 }
 
-/// Shows the preview, and after a confirmation waits for the restore.
+/// Shows a preview of the partial restore, asks for confirmation, starts the restore and waits for
+/// it to end.
 pub(crate) async fn restore(
     client: &Client,
     mut request: RestoreKeys,
@@ -136,7 +138,7 @@ pub(crate) async fn restore(
     }
 }
 
-/// Also across a restart of the scheduler.
+/// Polls the partial restore until it has ended, also across a restart of the scheduler.
 async fn until_ended(
     client: &Client,
     mut restore: PartialRestore,
@@ -200,7 +202,8 @@ pub(crate) fn drawn(restore: &PartialRestore) -> String {
     text
 }
 
-/// One line for each count, with the names of keys that need a look.
+/// Formats one line per category of keys (added, overwritten and so on) with its count, followed by
+/// the names of keys that the operator should review.
 fn counted(keys: &Tally, named_at_most: usize) -> String {
     let line = |count: u64, what: &dyn std::fmt::Display| format!("{count:>9} {what}\n");
     let writes = [

@@ -1,4 +1,4 @@
-//! `plan`: shows and controls plans, with the sentences of the DC/OS SDK's CLI.
+//! `plan`: shows and controls plans. Its messages are worded like those of the DC/OS SDK's CLI.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,7 +112,7 @@ pub(crate) struct PlanPart {
     part: Part,
 }
 
-/// What can be told to a plan, a phase or a step.
+/// A control command that applies to a plan, a phase or a step.
 #[derive(Clone, Copy)]
 pub(super) enum Verb {
     Pause,
@@ -200,7 +200,7 @@ pub(super) async fn run(
     control(&target.plan.name, target.part, verb, context).await
 }
 
-/// `plan status PLAN` and `update status`.
+/// Prints a plan as a tree, for `plan status PLAN` and `update status`.
 pub(super) async fn show(plan: &str, context: &Context<'_>) -> Result<(), Failure> {
     let answer = deployment::read_plan(&context.client()?, plan).await?;
     let output = context.output;
@@ -247,7 +247,8 @@ pub(super) async fn control(
     }
 }
 
-/// Sends a command to a plan. If it changes nothing, the error says why.
+/// Sends a control command for a plan. If the scheduler responds that there is nothing to do, the
+/// returned error explains why, based on the plan's status.
 pub(super) async fn send(
     client: &Client,
     plan: &str,

@@ -14,7 +14,7 @@ use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::tree;
 
-/// The plan that shows the work on single pods.
+/// The name of the plan that shows the progress of work on individual pods.
 pub(super) const PLAN: &str = "recovery";
 
 #[derive(Debug, Subcommand)]
@@ -153,7 +153,8 @@ pub(super) async fn dry_run(
     accepted::print(context.output, &answer, sentence, Hint::DryRun)
 }
 
-/// Sends a command, confirms it with `sentence`, and with `--wait` stays until the pod has changed.
+/// Sends a pod command and prints `sentence` as confirmation. With `--wait`, it then waits until
+/// the operation has succeeded.
 async fn submit(
     request: &Request,
     sentence: &str,

@@ -24,7 +24,7 @@ pub(crate) struct ReseedArgs {
     wait: Wait,
 }
 
-/// What `--dry-run --json` prints.
+/// The JSON output of `reseed --dry-run --json`.
 #[derive(Serialize)]
 struct Preview<'a> {
     message: String,
@@ -53,7 +53,8 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     );
 
     if args.request.dry_run {
-        // The ranking matters most when the command is refused, so it comes first.
+        // Print the ranked data copies before the scheduler validates the request, because the
+        // operator needs them most when the request is refused.
         let preview = Preview {
             message: consequences,
             candidates: copies,
@@ -80,7 +81,8 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     operations::wait_if(args.wait, &answer, "restore", context).await
 }
 
-/// The warning if a readable copy ranks before the best one of this pod.
+/// Returns a warning if another readable copy of the data is newer than the newest one of `pod`.
+/// `copies` are sorted newest first.
 fn newer_than(copies: &[Candidate], pod: &str) -> Option<String> {
     let mut readable = copies.iter().filter(|copy| copy.obstacle.is_none());
     let best = readable.clone().next()?;

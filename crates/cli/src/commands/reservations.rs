@@ -1,4 +1,5 @@
-//! `debug reservations`: those of the service, those that no service uses, and those that one may need.
+//! `debug reservations`: lists the service's Mesos reservations, and finds and releases unused
+//! ones. An unused reservation is "in doubt" if some service may still need it.
 
 use clap::Args;
 use etcd_api::debug::UnusedReservation;
@@ -42,7 +43,7 @@ pub(crate) struct ReservationsArgs {
     dry_run: bool,
 }
 
-/// Shows or frees reservations.
+/// Lists the reservations, or with `--release` releases the unused ones.
 pub(crate) async fn run(
     client: &Client,
     args: &ReservationsArgs,
@@ -54,7 +55,8 @@ pub(crate) async fn run(
         return release(client, found, args, output).await;
     }
     output.print(&laid_out(&client.ask(&Request::of(&args.request)).await?))?;
-    // Programs read the output as it was before there was more to say.
+    // Unused reservations are reported on stderr, so that stdout stays compatible with scripts that
+    // parse it.
     match client.call(&idle).await {
         Ok(found) => {
             let (in_doubt, unused) = parted(found);
@@ -69,7 +71,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// Those that are in doubt, and the others.
+/// Splits unused reservations into those that a service may still need (first) and the rest
+/// (second).
 fn parted(
     found: Vec<UnusedReservation>,
 ) -> (Vec<UnusedReservation>, Vec<UnusedReservation>) {
@@ -134,7 +137,8 @@ async fn release(
     output.print(&format!("{table}These reservations are free now."))
 }
 
-/// The reservations with these ids, and those of frameworks with these ids.
+/// Returns the reservations whose own ID or framework ID is in `ids`. Fails if an ID matches no
+/// reservation.
 fn named(
     found: Vec<UnusedReservation>,
     ids: &[&str],
@@ -172,7 +176,8 @@ fn drawn(found: &[UnusedReservation], now: u64) -> String {
     table::drawn(HEADS, found.iter().map(|it| cells(it, now)), Paint::Plain)
 }
 
-/// With what an operator has to name.
+/// Formats reservations as a table that includes the reservation and framework IDs, which an
+/// operator passes to `--release`.
 fn drawn_with_ids(found: &[UnusedReservation], now: u64) -> String {
     let [agent, role, made_for, volume, age] = HEADS;
     let heads = [

@@ -28,10 +28,10 @@ use crate::output::Output;
 use crate::output::terminal::{confirm, progress};
 use crate::output::utc;
 
-/// The plan that restores data.
+/// The name of the plan that shows the progress of a restore.
 const PLAN: &str = "restore";
 
-/// Brings the cluster back to a backup, after a confirmation.
+/// Restores the whole cluster from a backup, after showing a preview and asking for confirmation.
 async fn restore(
     client: &Client,
     args: &RestoreArgs,
@@ -64,7 +64,7 @@ async fn restore(
                     .iter()
                     .filter(|checked| !checked.etcd_version.is_empty())
                     .map(|checked| {
-                        // A database names only its minor version.
+                        // A database file records only the minor version of etcd, so drop the ".0".
                         let version = checked.etcd_version.trim_end_matches(".0");
                         format!("It is from etcd {version}.\n")
                     }),
@@ -93,7 +93,8 @@ async fn restore(
             );
             notes += &leased_keys(counts.as_ref(), request.drop_leased_keys);
             if is_moment(&backup.id) && !request.drop_leased_keys {
-                // Reading its keys has built it.
+                // Counting the keys above made the scheduler build the recovery point, so its
+                // metadata is available.
                 notes +=
                     &unknown_ttls(&get(client, &backup.id).await?).unwrap_or_default();
             }
@@ -143,7 +144,8 @@ async fn restore(
     let begun = format!("The members are being restored from backup {id}.");
     let waits = args.wait.is_set;
     if waits && !output.json {
-        // A pipe such as `| tail` would show stdout after the result.
+        // Use stderr, because a pipe such as `| tail` would show this line after the result if it
+        // went to stdout.
         eprintln!("{begun}");
     } else {
         output.data(&told, |_| {
@@ -181,7 +183,8 @@ fn describe_users(request: &Restore, checked: Option<&RestoreCheck>) -> String {
     }
 }
 
-/// Names the users that the newest restore has taken from its backup. The restore does not depend on it.
+/// Prints which etcd users the latest restore has taken from its backup. Errors are ignored,
+/// because the restore does not depend on this.
 pub(crate) async fn print_restored_users(client: &Client) {
     let Ok(list) = client.call(&ListEvents::default()).await else {
         return;
@@ -195,7 +198,8 @@ pub(crate) async fn print_restored_users(client: &Client) {
     }
 }
 
-/// Only the scheduler knows whether the volumes have data to save.
+/// Describes what the restore does with the cluster's current data. This relies on the scheduler's
+/// check, because only the scheduler knows whether the volumes have data to save.
 fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
     match checked.map(|checked| checked.remarks) {
         remarks if without_saving => {
@@ -208,8 +212,11 @@ fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
     }
 }
 
-/// Starts the restore of a stored backup, and returns the answer and its operation once the members stop for it. `warns` prints the scheduler's remarks,
-/// for an operator who has not seen them in a preview.
+/// Starts the restore of a stored backup, and waits until the members begin to stop for it. Returns
+/// the scheduler's response and the operation ID.
+///
+/// If `warns` is set, the scheduler's remarks are printed, for an operator who has not seen them in
+/// a preview.
 pub(crate) async fn start(
     client: &Client,
     request: &Restore,
@@ -226,7 +233,8 @@ pub(crate) async fn start(
     Ok((told, operation.to_owned()))
 }
 
-/// Deletes the data that could not be saved after a restore, after a confirmation.
+/// `backup discard-kept-data`: after a confirmation, deletes the data from before a restore that
+/// could not be saved as a backup.
 pub(crate) async fn discard(
     client: &Client,
     request: &DiscardKeptData,
@@ -265,7 +273,8 @@ fn unknown_ttls(moment: &Backup) -> Option<String> {
     ))
 }
 
-/// Has the scheduler make the checks of the real run, on a stored backup or else on the given file.
+/// Asks the scheduler to run the checks of a real restore on the stored backup `id`, or, without an
+/// `id`, on the file that `restore` names. Returns `None` if the token lacks the permission.
 async fn check(
     client: &Client,
     restore: &Restore,
@@ -312,7 +321,8 @@ fn describe_contents(counts: &KeyCounts) -> String {
     }
 }
 
-/// A backup that cannot be read is refused later, with a better reason.
+/// Counts the keys in a backup. Returns `None` if the backup cannot be read, because a later check
+/// refuses it with a better message.
 async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
     let request = count_request(id);
     let counts = key_lines::one(client, &request, |line| match line {
@@ -335,7 +345,8 @@ fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
     }
 }
 
-/// What a backup has, and what the service has now.
+/// Describes the backup's revision, key count and any failed verification, and the service's
+/// current revision.
 fn preview(backup: &Backup, left: &Diagnostic) -> String {
     let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
     let tested =

@@ -1,4 +1,4 @@
-//! `stop` and `start`.
+//! `stop` and `start`: stop all members of the cluster, and start them again.
 
 use clap::Args;
 use etcd_api::Message;
@@ -66,6 +66,6 @@ async fn submit(
             format!("{message}\nSee the progress with `status`.")
         }
     })?;
-    // No plan stands for a stop or a start.
+    // The plan name is empty, because no plan shows the progress of a stop or a start.
     operations::wait_if(wait, &answer, "", context).await
 }

@@ -1,4 +1,4 @@
-//! `state`: recovers the scheduler's CAs and options.
+//! `state`: recovers the scheduler's CAs and options from the copy in the backup store.
 
 use clap::Subcommand;
 use etcd_api::requests::state::{ConfirmCredentialsKept, IgnoreStateCopy, RestoreState};
@@ -45,7 +45,7 @@ pub(super) async fn run(
             accepted::ask_dry_run(&request, context).await
         }
         StateCommand::Ignore { request, yes } => {
-            // Without an address, nothing is asked.
+            // Fail before the confirmation prompt if the scheduler's address is not configured.
             context.client()?;
             if !yes.is_set {
                 terminal::confirm(

@@ -1,4 +1,4 @@
-//! `status`, once or with `--watch`, and `plan status` without a name.
+//! `status`, `status --watch`, and `plan status` without a plan name.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,8 @@ fn page(status: &ServiceStatus, output: &Output) -> String {
     overview::status(status, output.paint, output.verbose, columns)
 }
 
-/// Redraws a terminal. Anything else gets the status again after each change.
+/// `status --watch`: redraws the status on a terminal. For a pipe, a file or JSON output, it prints
+/// the status again after each change.
 pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failure> {
     let client = &client.for_polling();
     let redraws = output.redraws && !output.json;
@@ -74,7 +75,8 @@ pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failur
     Ok(())
 }
 
-/// What counts as a change. Texts, ages, sizes and lag differ all the time.
+/// Returns the parts of the status whose change makes `status --watch` print it again. Texts, ages,
+/// sizes and lag are left out, because they change constantly.
 fn fingerprint(status: &ServiceStatus) -> Value {
     let conditions = &status.conditions;
     let conditions = conditions.iter().map(|condition| {
@@ -99,18 +101,20 @@ fn fingerprint(status: &ServiceStatus) -> Value {
     conditions.chain(pods).chain(plans).collect()
 }
 
-/// The last line has the time, which shows that a screen is outdated while a request hangs.
+/// Clears the terminal and prints `text`. The last line shows the current time, so that the user
+/// notices an outdated screen while a request hangs.
 fn redraw(output: &Output, text: &str) -> Result<(), Failure> {
     let terminal = Term::stdout();
     let text = wrap::to_fit(&terminal, text);
-    // More rows would scroll the verdict out of sight.
+    // Cut the text to the terminal's height, or the verdict in the first line would scroll out of
+    // sight.
     let height = usize::from(terminal.size().0).saturating_sub(1);
     let rows: Vec<&str> = text.lines().take(height).collect();
     let now = utc::text(utc::now());
     output.write(&format!("{CLEAR_SCREEN}{}\n-- {now} -- ", rows.join("\n")))
 }
 
-/// The tree of each plan that has work.
+/// Prints each plan that has unfinished work, as a tree of phases and steps.
 pub(crate) async fn active_plans(
     client: &Client,
     output: &Output,

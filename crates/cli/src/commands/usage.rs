@@ -1,4 +1,4 @@
-//! `usage`: which prefixes fill the database.
+//! `usage`: shows how much of the database each key prefix takes.
 
 use etcd_api::keys::{KeyLine, PrefixUsage, Usage, size};
 use etcd_api::requests::keys::GetUsage;
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::output::table::{self, Cell};
 use crate::output::{Output, Paint};
 
-/// Columns of a bar for 100 %.
+/// The width, in terminal columns, of a bar that represents 100 %.
 const BAR: f64 = 20.0;
 
 pub(crate) async fn show(
@@ -26,7 +26,8 @@ pub(crate) async fn show(
     output.data(&usage, |it| drawn(it, output.is_terminal))
 }
 
-/// The present values are dark, old revisions light.
+/// Draws a bar for a prefix's share of the database: dark for current values, and light for old
+/// revisions.
 fn bar(it: &PrefixUsage) -> String {
     let all = (it.share * BAR).round();
     let now = (all * it.bytes as f64 / it.all_bytes().max(1) as f64).round();

@@ -1,11 +1,12 @@
-//! `volume list`.
+//! `volume list`: formats the service's volumes and the copies of data on them.
 
 use etcd_api::volumes::{CopyCustody, ServiceVolume, VolumeCopy, VolumeOwner};
 
 use crate::output::table::{self, Cell};
 use crate::output::{Paint, Tone};
 
-/// One row for each copy of the data. The reason why a volume or replaced data stays is too long for a cell, and follows.
+/// Formats the volumes as a table with one row for each copy of the data. The reason why a volume
+/// or replaced data is retained is too long for a cell, so it is printed below the table.
 pub(crate) fn format(volumes: &[ServiceVolume], paint: Paint) -> String {
     let heads = ["HOST", "POD", "STATE", "CONTENTS", "CUSTODY"];
     let mut text = table::drawn(heads, volumes.iter().flat_map(rows), paint);

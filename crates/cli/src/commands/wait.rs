@@ -1,4 +1,4 @@
-//! The loop of `--wait`, which shows on the error output how the service is meanwhile.
+//! The polling loop of `--wait`, which shows the service's progress on stderr.
 
 pub(crate) mod recovery;
 
@@ -8,44 +8,47 @@ use crate::commands::deployment::in_one_line;
 use crate::failure::Failure;
 use crate::output::progress::{Progress, Row};
 
-/// Time between two requests. The scheduler answers from memory.
+/// The time between two polls. It can be short, because the scheduler responds from memory.
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
 
-/// A restart of the scheduler takes less time.
+/// How long a wait keeps retrying while the scheduler is unreachable. This is longer than a restart
+/// of the scheduler takes.
 pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
 
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// How to wait.
+/// The settings of a `--wait`: which plan to show, the time limit and the output format.
 #[derive(Debug)]
 pub(crate) struct Waiting {
-    /// The plan that shows the progress.
+    /// The name of the plan whose progress is shown.
     pub(crate) plan: String,
-    /// For how long, if there is a limit.
+    /// The time limit of the wait, or `None` for no limit.
     pub(crate) at_most: Option<Duration>,
-    /// Only the exit code tells how it ended.
+    /// Whether `--json` is set, which suppresses the progress display and the final message, so
+    /// that only the exit code reports the result.
     pub(crate) json: bool,
-    /// All reasons are shown.
+    /// Whether to show all waiting reasons, including routine ones.
     pub(crate) verbose: bool,
 }
 
-/// What was found at one look.
+/// The result of one poll.
 pub(crate) enum Look<Done> {
-    /// What was waited for.
+    /// The wait has succeeded.
     Done(Done),
-    /// It takes longer. The rows say why.
+    /// The wait continues. The rows show the progress and the waiting reasons.
     Waits(Vec<Row>),
-    /// It will not come.
+    /// The awaited result will never come, so the wait ends with this error.
     Failed(Failure),
 }
 
-/// Looks again and again, and says on the error output what is waited for. `late` says what is left
-/// if the time is over.
+/// Polls with `look` until it reports success or failure, and shows the progress on stderr. `late`
+/// is the part of the error message that describes the unfinished work after a timeout or Ctrl-C.
 ///
 /// # Errors
 ///
-/// When it will not come, the time is over, or the scheduler stays away.
+/// If the awaited work fails, the time limit is reached, the user presses Ctrl-C, or the scheduler
+/// stays unreachable.
 pub(crate) async fn until<Done>(
     waiting: &Waiting,
     late: &str,
@@ -68,10 +71,11 @@ pub(crate) async fn until<Done>(
             })
         }
     };
-    // The handler stays installed, so Ctrl-C would do nothing from here on.
+    // tokio never removes its SIGINT handler, so without this task Ctrl-C would have no effect for
+    // the rest of the command.
     tokio::spawn(async {
         if tokio::signal::ctrl_c().await.is_ok() {
-            // A command with a handler of its own ends first.
+            // Give a command with its own Ctrl-C handler the time to exit first.
             tokio::time::sleep(LOOK_AGAIN).await;
             std::process::exit(INTERRUPTED);
         }
@@ -82,7 +86,8 @@ pub(crate) async fn until<Done>(
     ended
 }
 
-/// Polls until `look` is done or fails. It sets no time limit, and no handler for Ctrl-C.
+/// Polls with `look` until it reports success or failure. Unlike `until`, it has no time limit and
+/// installs no handler for Ctrl-C.
 pub(crate) async fn look_again<Done>(
     progress: &mut Progress,
     mut look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,

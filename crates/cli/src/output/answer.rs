@@ -4,19 +4,18 @@ use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
 
-/// A successful answer.
 #[derive(Debug)]
 pub(crate) struct Answer {
-    /// The URL of the request.
+    /// The URL of the request, for error messages.
     pub(crate) url: String,
-    /// The body.
     pub(crate) body: String,
     /// The ID of the operation that the request has started.
     pub(crate) operation: Option<String>,
 }
 
 impl Answer {
-    /// The ID of the operation, for a request that has to start one.
+    /// Returns the ID of the operation that the request has started, or an error if the response
+    /// has none.
     pub(crate) fn operation_id(&self) -> Result<&str, Failure> {
         self.operation.as_deref().ok_or_else(|| Failure::NotUnderstood {
             url: self.url.clone(),
@@ -24,7 +23,7 @@ impl Answer {
         })
     }
 
-    /// Parses the body.
+    /// Parses the body as JSON.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         serde_json::from_str(&self.body).map_err(|error| Failure::NotUnderstood {
             url: self.url.clone(),

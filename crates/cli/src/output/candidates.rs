@@ -1,11 +1,11 @@
-//! The copies of the data that are left in an outage, as a table.
+//! Formats the table of the data copies from which a cluster can be recovered during an outage.
 
 use etcd_conditions::{Candidate, Condition};
 
 use super::table::{self, Cell};
 use super::{Paint, one_line};
 
-/// The copies that a list of conditions names, the newest first.
+/// Returns the data copies, newest first, from the first condition that lists any.
 pub(crate) fn of(conditions: &[Condition]) -> &[Candidate] {
     let mut lists = conditions.iter().map(|condition| &condition.candidates);
     lists
@@ -13,7 +13,8 @@ pub(crate) fn of(conditions: &[Condition]) -> &[Candidate] {
         .map_or(&[], Vec::as_slice)
 }
 
-/// Whether the operator has to choose among them.
+/// Whether any data copy comes with a recovery command, which means that the operator has to choose
+/// a copy.
 pub(crate) fn have_commands(candidates: &[Candidate]) -> bool {
     candidates
         .iter()

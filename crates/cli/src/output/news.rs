@@ -1,4 +1,4 @@
-//! What is new in a plan, line by line.
+//! Turns successive states of a plan into lines that report only what has changed.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,11 @@ use etcd_api::PlanInfo;
 
 use crate::output::one_line;
 
-/// Parts go to and fro between these statuses while they wait for an offer.
+/// The statuses between which a plan, phase or step alternates while it waits for an offer.
 const COME_AND_GO: [&str; 3] = ["PENDING", "PREPARED", "IN_PROGRESS"];
 
-/// How the parts of a plan were, and what was told since one of them went on.
+/// Tracks the last seen state of a plan, and the lines that were printed since it last made
+/// progress.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     last: Parts,
@@ -17,8 +18,9 @@ pub(crate) struct News {
 }
 
 impl News {
-    /// A line for each part that has changed. What comes and goes is told once, until
-    /// something else happens.
+    /// Returns a line for the plan and for each phase or step that has changed since the last call.
+    /// While a step only alternates between the statuses of waiting for an offer, each line is
+    /// returned just once.
     pub(crate) fn of(&mut self, name: &str, plan: &PlanInfo) -> Vec<String> {
         let now = parts(name, plan);
         if went_on(&self.last, &now) {
@@ -31,12 +33,13 @@ impl News {
     }
 }
 
-/// Lines that were told.
+/// The lines that were already printed, so that repetitions can be suppressed.
 #[derive(Debug, Default)]
 pub(crate) struct Told(BTreeSet<String>);
 
 impl Told {
-    /// Whether the line says more than other numbers. `2 of 3` counts as more.
+    /// Records the line, and returns whether it differs from all earlier lines in more than its
+    /// numbers. The numbers in a count such as `2 of 3` do make a line new.
     pub(crate) fn is_new(&mut self, line: &str) -> bool {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_of = |place: usize| words.get(place) == Some(&"of");
@@ -49,13 +52,15 @@ impl Told {
     }
 }
 
-/// Names such as etcd-1 and 10.0.0.1 are no numbers.
+/// Whether the word is a number, ignoring surrounding punctuation. Names such as etcd-1 and
+/// 10.0.0.1 are not numbers.
 fn is_number(word: &str) -> bool {
     let word = word.trim_matches(|letter: char| !letter.is_alphanumeric());
     !word.is_empty() && word.bytes().all(|letter| letter.is_ascii_digit())
 }
 
-/// The plan with only the reasons of parts that wait for an operator or a suitable offer, or have failed.
+/// Removes the waiting reasons of all steps, except of those that wait for an operator or a
+/// suitable offer, or have failed.
 pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
     let filter = |status: &str, reason: &mut Option<String>| {
         reason
@@ -66,7 +71,8 @@ pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
     }
     plan
 }
-/// Each part of a plan with its status and waiting reason, in the plan's order.
+/// The path and the state (status and waiting reason) of a plan and of each of its phases and
+/// steps, in the plan's order.
 type Parts = Vec<(String, String)>;
 
 fn parts(name: &str, plan: &PlanInfo) -> Parts {
@@ -89,7 +95,8 @@ fn parts(name: &str, plan: &PlanInfo) -> Parts {
     parts
 }
 
-/// Changed parts first, then removed ones.
+/// Returns a line for each new or changed part of the plan, followed by a line for each removed
+/// part.
 fn changes(before: &Parts, now: &Parts) -> Vec<String> {
     let new = now.iter().filter(|part| !before.contains(part));
     let new = new.map(|(part, state)| format!("{part}: {state}"));
@@ -99,7 +106,8 @@ fn changes(before: &Parts, now: &Parts) -> Vec<String> {
         .collect()
 }
 
-/// Whether a part has taken another status than those that come and go.
+/// Whether the plan has made progress: some part has changed to a status that is not in
+/// `COME_AND_GO`.
 fn went_on(before: &Parts, now: &Parts) -> bool {
     let statuses = |parts: &Parts| {
         let parts = parts.iter().map(|(part, state)| {
@@ -207,7 +215,7 @@ mod tests {
         }
         let other = waits("PREPARED", "no offer is suitable (port 2379 is in use)");
         assert_eq!(news.of("p", &other).len(), 1);
-        // After a launch the same is news again.
+        // After a launch, a line that was suppressed before is reported again.
         assert_eq!(news.of("p", &waits("STARTING", "starting etcd")).len(), 1);
         assert_eq!(news.of("p", &received).len(), 1);
     }

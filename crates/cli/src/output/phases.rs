@@ -1,4 +1,4 @@
-//! The rows of the progress display for a status.
+//! Converts the service's status into the rows of the progress display.
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{ClusterState, PodStatus, RestorePhase, Role, Waiting};
@@ -7,7 +7,8 @@ use etcd_conditions::{Code, Pod};
 
 use super::progress::{Row, progress_of};
 
-/// A row for each member. The service and the plan get one while they wait.
+/// Returns a progress row for each member, preceded by a row each for the service and for `plan`
+/// while they have a waiting reason.
 pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
     let row = |name: &str, waiting: &Waiting| {
         Row::new(name, progress_of(&waiting.code), &waiting.text)
@@ -17,7 +18,8 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
         .plans
         .iter()
         .filter(|summary| summary.name == plan && summary.has_work());
-    // A restore announces its safety backup before the members that upload it have started.
+    // A restore reports that it waits for its safety backup even before the members that upload it
+    // have started. Hide that reason until the cluster has formed.
     let has_begun = |waiting: &&Waiting| {
         waiting.code != "saving_replaced_data"
             || status.cluster.state == ClusterState::Formed
@@ -37,7 +39,9 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
         .collect()
 }
 
-/// A pod's waiting reason knows only the offers. Its condition also has the role's quota.
+/// Returns the row for a pod that is blocked by the quota of the service's Mesos role. The text
+/// comes from the pod's condition, because its waiting reason mentions only the offers and not the
+/// quota.
 fn under_quota(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
     let conditions = &status.conditions;
     let quota = conditions

@@ -11,11 +11,12 @@ use super::news::Told;
 use super::terminal::screen;
 use super::{Output, one_line, utc, wrap};
 
-/// A phase that lasts this long is shown with its reason.
+/// Once a row has been busy for this long, its waiting reason is shown as well.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_secs(30);
 const REDRAWS_PER_SECOND: u8 = 20;
 
-/// What a waiting reason means during planned work. The code of a later release is exceptional.
+/// Returns how the progress display classifies the waiting reason with this code. An unknown code
+/// from a later release counts as exceptional.
 pub(crate) fn progress_of(code: &str) -> WaitProgress {
     match Code::named(code).category() {
         Category::Waiting(progress) => progress,
@@ -25,7 +26,7 @@ pub(crate) fn progress_of(code: &str) -> WaitProgress {
     }
 }
 
-/// The state of a member, a plan or the scheduler.
+/// One row of the progress display, which shows the state of a member, a plan or the scheduler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) name: String,
@@ -49,7 +50,8 @@ impl Row {
         Row::new(name, WaitProgress::Working(phase), reason)
     }
 
-    /// On DC/OS, each update restarts the scheduler.
+    /// Returns the row for an unreachable scheduler. It counts as routine work, because every
+    /// update on DC/OS restarts the scheduler.
     pub(crate) fn scheduler_away(reason: &str) -> Self {
         Row::working("scheduler", "reconnecting", reason)
     }
@@ -75,7 +77,8 @@ impl Row {
 struct RowState {
     row: Row,
     phase_since: Instant,
-    /// A member that keeps crashing changes its phase often, and is slow nevertheless.
+    /// When the row was last idle. Slowness is measured from this time and not from `phase_since`,
+    /// because a member that keeps crashing changes its phase often.
     busy_since: Instant,
     printed_phase: Option<&'static str>,
     printed_reasons: Told,
@@ -114,7 +117,8 @@ impl RowState {
             && (verbose || is_slow || self.row.kind == Some(WaitProgress::Exceptional))
     }
 
-    /// What a pipe has not been told yet.
+    /// Returns the line to print in line-by-line mode, or `None` if the row's phase and reason have
+    /// already been printed.
     fn new_line(&mut self, shows_reason: bool) -> Option<String> {
         let (Row { name, reason, .. }, phase) = (&self.row, self.row.phase());
         let is_new_phase = match self.row.kind {
@@ -170,7 +174,7 @@ impl RowState {
         let reason = shows_reason
             .then(|| wrap::to_fit(&screen(), &format!("\n    {}", self.row.reason)));
         bar.set_message(reason.unwrap_or_default());
-        // The rate limit would leave the last rows as they were.
+        // Bypass indicatif's rate limit, which would leave the last rows outdated.
         bar.force_draw();
     }
 }
@@ -181,12 +185,14 @@ enum Target {
     Terminal(MultiProgress),
 }
 
-/// Hidden unless the screen is a terminal that can redraw.
+/// Returns where the progress bars are drawn. The target is hidden unless the output is a terminal
+/// that can redraw.
 fn draw_target() -> ProgressDrawTarget {
     ProgressDrawTarget::term(screen(), REDRAWS_PER_SECOND)
 }
 
-/// Clears its rows when it is dropped. Lines go to stderr.
+/// The progress display. On a terminal it redraws its rows, and clears them when it is dropped.
+/// Otherwise it prints lines to stderr.
 pub(crate) struct Progress {
     target: Target,
     verbose: bool,
@@ -201,7 +207,7 @@ impl Progress {
         let target = if json {
             Target::Hidden
         } else if verbose || terminal.is_hidden() {
-            // The requests that `--verbose` prints would tear rows apart.
+            // `--verbose` prints each request, which would garble rows that are redrawn.
             Target::Lines
         } else {
             Target::Terminal(MultiProgress::with_draw_target(terminal))
@@ -218,15 +224,16 @@ impl Progress {
         Progress::new(output.json, output.verbose)
     }
 
-    /// For commands that print nothing to a pipe while they work.
+    /// Creates a progress display that prints nothing unless the output is a terminal.
     pub(crate) fn on_terminal_only() -> Self {
         Progress::new(draw_target().is_hidden(), false)
     }
 
-    /// Replaces all rows.
+    /// Shows `rows` in place of all current rows.
     pub(crate) fn show(&mut self, rows: Vec<Row>) {
         if let Target::Terminal(bars) = &self.target {
-            // A narrowed window has wrapped the rows, so their number is not known any more.
+            // A window that was made narrower has wrapped the rows, so the number of lines to erase
+            // is unknown. Clear the whole screen.
             let (_, columns) = screen().size();
             if columns < std::mem::replace(&mut self.columns, columns) {
                 let _ = bars.suspend(|| screen().clear_screen());
@@ -237,7 +244,8 @@ impl Progress {
         }
     }
 
-    /// Ends the display with the reasons of all that is still waiting.
+    /// Ends the display after an unsuccessful wait, and prints the reasons of all rows that are
+    /// still waiting.
     pub(crate) fn abandon(mut self) {
         if !matches!(self.target, Target::Hidden) {
             self.clear();
@@ -248,7 +256,8 @@ impl Progress {
         }
     }
 
-    /// Returns the lines for a pipe.
+    /// Updates the rows, and redraws them on a terminal. Returns the lines to print in line-by-line
+    /// mode.
     fn update(&mut self, rows: Vec<Row>, now: Instant) -> Vec<String> {
         if rows.len() != self.rows.len()
             || rows.iter().any(|row| !self.rows.contains_key(&row.name))
@@ -305,7 +314,8 @@ impl Drop for Progress {
 mod tests {
     use super::*;
 
-    /// The lines for one member that has these waiting codes at these seconds.
+    /// Returns the progress lines that are printed for one member. `codes` lists its waiting code
+    /// at each given second.
     fn lines(verbose: bool, codes: &[(u64, &str)]) -> Vec<String> {
         let mut progress = Progress {
             target: Target::Lines,

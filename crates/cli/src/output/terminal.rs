@@ -1,4 +1,5 @@
-//! What needs somebody at a terminal: a question, and a line that moves.
+//! Interactive terminal output: confirmation prompts, and a progress line that is overwritten in
+//! place.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -7,8 +8,9 @@ use console::Term;
 use crate::called_as::Call;
 use crate::failure::Failure;
 
-/// Where questions and progress appear. The Python `dcos` client relays stderr through a pipe, line by line,
-/// and leaves only stdout on the terminal.
+/// Returns the stream for prompts and progress, which is normally stderr. It is stdout under the
+/// Python `dcos` client, which relays stderr line by line through a pipe and leaves only stdout on
+/// the terminal.
 pub(super) fn screen() -> Term {
     let is_relayed =
         !io::stderr().is_terminal() && Call::new(std::env::args_os()).module.is_some();
@@ -19,12 +21,12 @@ pub(super) fn screen() -> Term {
     }
 }
 
-/// Whether somebody can read a question and answer it.
+/// Whether both input and output are a terminal, so that a user can answer a prompt.
 pub(crate) fn can_ask() -> bool {
     io::stdin().is_terminal() && screen().is_term()
 }
 
-/// Says what would be lost, and waits for a yes.
+/// Prints what would be lost and the question, and returns an error unless the user answers yes.
 pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
     let gave_up = |why: &str| Failure::GaveUp(why.to_owned());
     if !io::stdin().is_terminal() {
@@ -34,7 +36,7 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
     }
     let mut screen = screen();
     let text = super::wrap::to_fit(&screen, &format!("{loses}\n{question} [yes/no]"));
-    // A relay holds back an unfinished line.
+    // A client that relays the output line by line would hold back a prompt without a line break.
     let end = if screen.is_term() { ' ' } else { '\n' };
     write!(screen, "{text}{end}")?;
     screen.flush()?;
@@ -46,14 +48,14 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
     }
 }
 
-/// One line on the screen that the next one replaces.
+/// Shows `text` as a progress line that the next call overwrites. Does nothing without a terminal.
 pub(crate) fn progress(text: &str) {
     let mut screen = screen();
     if screen.is_term() {
-        // Of a line that wraps, only the last row could be replaced.
+        // Truncate the text, because only the last row of a wrapped line could be overwritten.
         let room = usize::from(screen.size().1) - 1;
         let text: String = text.chars().take(room).collect();
-        // A screen that cannot be written to misses nothing.
+        // Write errors are ignored, because the progress line is not essential.
         let _ = screen.clear_line().and_then(|()| write!(screen, "{text}"));
         let _ = screen.flush();
     }

@@ -1,14 +1,15 @@
-//! Wraps text between words. A terminal would break it anywhere.
+//! Wraps text at word boundaries, whereas a terminal would break lines in the middle of a word.
 //!
-//! `textwrap` would replace only `rows`, with as many lines of options. The hanging indent and the rule for commands
-//! would stay ours, and its indent is the same for all rows, while a long command needs a smaller one to fit.
+//! The `textwrap` crate would replace only the function `rows`, and need as many lines for its
+//! options. The hanging indent and the rule that commands are never split would remain here.
+//! `textwrap` also indents all rows equally, while a long command needs a smaller indent to fit.
 
 use console::{Term, measure_text_width};
 
-/// A hanging indent leaves at least this many columns.
+/// The fewest columns that a hanging indent must leave for the text.
 const NARROWEST: usize = 24;
 
-/// The text for a stream. Only a terminal gets it wrapped.
+/// Wraps `text` to the width of `stream` if that is a terminal, and otherwise returns it unchanged.
 pub(crate) fn to_fit(stream: &Term, text: &str) -> String {
     columns(stream).map_or_else(|| text.to_owned(), |columns| wrap(text, columns, ""))
 }
@@ -17,7 +18,8 @@ pub(crate) fn columns(stream: &Term) -> Option<usize> {
     stream.size_checked().map(|(_, columns)| columns.into())
 }
 
-/// `continuation` ends each row of a line but the last, as a shell needs it.
+/// Wraps each line of `text` to `columns`. `continuation`, such as a shell's backslash, is appended
+/// wherever a line is broken.
 pub(crate) fn wrap(text: &str, columns: usize, continuation: &str) -> String {
     let lines = text.split('\n').map(|line| {
         if measure_text_width(line) <= columns {
@@ -29,7 +31,8 @@ pub(crate) fn wrap(text: &str, columns: usize, continuation: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Continues below the last column of a table, or the text of a list item.
+/// Returns the indent for the continuation rows of `line`, which aligns them with the last column
+/// of a table or the text of a list item.
 fn hanging_indent(line: &str, columns: usize) -> usize {
     let indent = match line.rfind("  ") {
         Some(gap) => measure_text_width(&line[..gap]) + 2,
@@ -58,10 +61,11 @@ fn rows(line: &str, columns: usize) -> Vec<String> {
     rows
 }
 
-/// A command in backticks counts as one word, so that nobody copies half of it. One that is wider than the terminal gets a
-/// row of its own, which the terminal continues without a line break.
+/// Splits a line into words. A command in backticks counts as one word, so that nobody copies half
+/// of it. A command that is wider than the terminal gets its own row, which the terminal wraps
+/// without inserting a line break.
 fn words(line: &str) -> impl Iterator<Item = &str> {
-    // A backtick without a partner begins no command.
+    // An unmatched backtick does not begin a command.
     let mut paired = line.matches('`').count() / 2 * 2;
     line.split_inclusive(move |letter| {
         if letter == '`' {

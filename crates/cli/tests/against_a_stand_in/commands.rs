@@ -1,5 +1,5 @@
-//! Commands that change something: they wait for a scheduler that starts, and, if asked to, until
-//! all is done.
+//! Tests of commands that change the service: they retry while the scheduler is starting, and with
+//! `--wait` they wait until their work is done.
 
 use std::net::TcpListener;
 use std::thread;
@@ -36,7 +36,8 @@ fn a_snapshot_that_is_not_there_is_named() {
     assert_eq!(ended.code, 64);
 }
 
-/// Only if it has not arrived: others may be carried out already.
+/// A command is retried only if it has not reached the scheduler, which might otherwise have
+/// executed it already.
 #[test]
 fn a_command_waits_for_a_scheduler_that_starts() {
     let taken = response("200 OK", JSON, r#"{"pod": "etcd-0", "tasks": []}"#);
@@ -48,14 +49,16 @@ fn a_command_waits_for_a_scheduler_that_starts() {
     assert_eq!((ended.code, told), (0, 1), "{}", ended.error);
     assert_eq!(stand_in.asked().len(), 2);
 
-    // It may have arrived, and data must not be replaced twice.
+    // A restore is not retried after a 502: it may have reached the scheduler, and data must not be
+    // replaced twice.
     let stand_in = StandIn::answering(&[&away]);
     let ended = run(&format!("plan start restore --url {}", stand_in.url()), &[]);
     assert!(!ended.error.contains("Trying again"), "{}", ended.error);
     assert_ne!(ended.code, 0);
     assert!(stand_in.asked()[0].starts_with("POST "));
 
-    // Nothing listens there yet.
+    // A refused connection is retried: the mock scheduler starts to listen only after the CLI's
+    // first attempt.
     let free = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = free.local_addr().unwrap().to_string();
     drop(free);
@@ -75,7 +78,8 @@ fn a_command_waits_for_a_scheduler_that_starts() {
     assert_eq!(ended.code, 69);
 }
 
-/// A status in which this plan has one step. The scheduler has been connected since then.
+/// Returns a status response in which `plan` has one step, of which `complete` are done. `since_ms`
+/// is when the scheduler connected to Mesos.
 pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
     let body = format!(
         r#"{{"service": "etcd", "version": "1", "at_ms": 0,
@@ -89,7 +93,8 @@ pub(crate) fn status(plan: &str, complete: u32, since_ms: u32) -> String {
     response("200 OK", JSON, &body)
 }
 
-/// A change of options that was taken, and a file with the options.
+/// Returns the scheduler's response to an accepted change of options, and a file with these
+/// options.
 pub(crate) fn change() -> (String, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"etcd": {"heartbeat_interval": 200}}"#).unwrap();
@@ -105,12 +110,13 @@ pub(crate) fn plan(errors: &str) -> String {
     response("200 OK", JSON, &plan)
 }
 
-/// The reply to a command that has started operation 7.
+/// Adds the header to `reply` which reports that the command has started operation 7.
 pub(crate) fn started(reply: &str) -> String {
     reply.replacen("\r\n", "\r\noperation-id: 7\r\n", 1)
 }
 
-/// Operation 7 with these further fields.
+/// Returns a response that describes operation 7 in `state`. `fields` is appended to its JSON
+/// object.
 pub(crate) fn operation(state: &str, fields: &str) -> String {
     let body = format!(
         r#"{{"id": "7", "request": "", "author": "", "started_at_ms": 1, "state": "{state}"{fields}}}"#
@@ -148,7 +154,8 @@ fn a_command_stays_until_its_operation_has_succeeded() {
     assert_eq!((ended.code, &error["code"]), (75, &"gave_up".into()));
 }
 
-/// The scheduler has the options already, so the CLI asks for the operation that rolls them out.
+/// If the scheduler already has the options, the CLI asks for the operation that is rolling them
+/// out, and waits for that.
 #[test]
 fn an_update_without_changes_follows_the_first_deployment() {
     let (unchanged, file) = change();
@@ -207,7 +214,8 @@ fn refused(code: &str, why: &str) -> String {
     response("409 Conflict", JSON, &body)
 }
 
-/// A script deletes the host after exit code 0.
+/// Scripts delete the host as soon as `agent drain --wait` exits with 0, so it must not succeed
+/// earlier.
 #[test]
 fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     let answer = r#"{"host":"10.0.0.3","message":"10.0.0.3 may be deleted"}"#;
@@ -231,14 +239,15 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
             assert!(really.starts_with(asked), "{really}");
         }
     };
-    // Another host comes first.
+    // At first the drain is refused, because a pod is still moving off another host. The CLI
+    // retries it.
     let (look, busy) = ("GET /v1/status", status("recovery", 0, 1));
     let asked = [drain, drain, ask, look, ask, look, ask];
     let answers = [&first, &yes, &moves, &busy, &moves, &busy, &yes];
     check(&answers, 0, &asked, "10.0.0.3 may be deleted");
-    // No pod was there.
+    // The drain is refused, but the host has no pod, so it may be deleted.
     check(&[&stays, &yes], 0, &[drain, ask], "may be deleted");
-    // No other agent has room.
+    // The pod stays on the host, because no other agent has capacity for it.
     check(
         &[&yes, &moves, &busy, &stays],
         1,
@@ -271,7 +280,8 @@ fn a_host_may_be_deleted_if_the_scheduler_says_so() {
     }
 }
 
-/// Schedulers of the SDK had a cache. Scripts may still ask for it.
+/// Schedulers built on the DC/OS SDK had a state cache, and existing scripts may still run the
+/// command that refreshes it.
 #[test]
 fn no_cache_is_asked_for() {
     for words in ["debug state refresh_cache", "debug state refresh-cache"] {
@@ -306,7 +316,8 @@ fn backup_create_waits_for_a_takeover_and_reports_the_interruption() {
     );
 }
 
-/// The manual has it right after the scheduler's start, which then still waits for the lock.
+/// The manual runs `state restore` right after the scheduler's start, when the scheduler is still a
+/// standby that waits for its lock.
 #[test]
 fn the_dry_run_of_state_restore_waits_for_the_lock() {
     let standing_by = response(

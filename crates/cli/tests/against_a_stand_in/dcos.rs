@@ -1,4 +1,5 @@
-//! Commands through DC/OS. One stand-in answers for Admin Router, Cosmos, Marathon and the scheduler.
+//! Tests of commands that go through DC/OS. One mock server responds for Admin Router, Cosmos,
+//! Marathon and the scheduler.
 
 use serde_json::json;
 
@@ -9,7 +10,8 @@ use crate::{JSON, TEXT};
 const OLD: &str = "2027-01-02T10:00:00.000Z";
 const CURRENT: &str = "2027-01-02T11:00:00.000Z";
 
-/// Marathon's app, with a task of this version.
+/// Returns Marathon's response for the scheduler's app, with one running task of the given app
+/// version.
 fn app(version: &str, is_healthy: bool) -> String {
     let app = json!({"app": {
         "instances": 1, "versionInfo": {"lastConfigChangeAt": CURRENT}, "healthChecks": [{}],
@@ -30,7 +32,8 @@ fn described() -> String {
     ok(r#"{"package": {"version": "1"}, "userProvidedOptions": {"node": {"count": 5}}}"#)
 }
 
-/// Runs the CLI, which has to ask for each of the answers.
+/// Runs the CLI against a mock DC/OS that gives `answers` in order, and asserts that all were
+/// requested. Returns the result and the requests.
 fn through_dcos(words: &str, answers: &[&String]) -> (Ended, Vec<String>) {
     let stand_in = StandIn::answering(answers);
     let url = stand_in.url();
@@ -87,7 +90,9 @@ fn an_update_waits_for_the_health_check_and_then_for_the_new_scheduler() {
     assert_eq!(ended.error.matches(waits).count(), 1, "{}", ended.error);
 }
 
-/// The old scheduler calls its own update complete. One 503 does not cost the preview either.
+/// The old scheduler reports its own, earlier update as complete, so the CLI must wait for a
+/// scheduler with another Mesos connection time. The test also checks that a single 503 does not
+/// suppress the preview.
 #[test]
 fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
     let (changed, file) = change();
@@ -125,7 +130,8 @@ fn without_marathon_the_new_scheduler_is_told_by_its_connection() {
     );
 }
 
-/// Where DC/OS keeps the options, the previous ones have to come from there.
+/// On DC/OS the options are stored in Cosmos, so `update cancel` has to send the previous options
+/// through Cosmos.
 #[test]
 fn a_step_back_through_dcos() {
     let (changed, _) = change();

@@ -1,4 +1,4 @@
-//! `events`: the last ones, and gaps.
+//! Tests of `events`: `--tail`, and the marker for lost events.
 
 use serde_json::{Value, json};
 

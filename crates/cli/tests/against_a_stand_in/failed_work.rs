@@ -1,4 +1,5 @@
-//! Each command that waits exits with an error and its cause when its work fails, or is not reported as done.
+//! Checks that every command that waits exits with an error and prints the cause if its work fails,
+//! or is never reported as done.
 
 #[path = "failed_work/replies.rs"]
 mod replies;
@@ -8,14 +9,17 @@ mod rows;
 use crate::reference;
 use crate::stand_in::{response, run, with_handler};
 
-/// A command, what the scheduler answers, and what the error has to say.
+/// A test case: a command, the scheduler's responses, and the cause that the error message must
+/// contain.
 struct Row {
     command: &'static str,
-    /// What follows the command's name. `FILE` is a new file, and `SNAPSHOT` one that exists.
+    /// The command's arguments. `FILE` is replaced by the path of a new file, and `SNAPSHOT` by
+    /// that of an existing file.
     arguments: String,
     cause: &'static str,
     is_on_dcos: bool,
-    /// The method and path of a request, with its replies in order. The last one is repeated.
+    /// The responses for each route (method and path), in order. The last response of a route is
+    /// repeated.
     routes: Vec<(String, Vec<String>)>,
 }
 
@@ -30,7 +34,7 @@ impl Row {
         }
     }
 
-    /// Sets the replies of a route, in place of earlier ones.
+    /// Sets the responses of a route, overriding any that were set before.
     fn on(mut self, route: &str, replies: impl Into<Vec<String>>) -> Self {
         self.routes.insert(0, (route.to_owned(), replies.into()));
         self
@@ -49,7 +53,8 @@ impl Row {
         })
     }
 
-    /// Runs the command, and describes how it has ended if that is wrong.
+    /// Runs the command. Returns a description of the result unless the command has failed as
+    /// expected.
     fn mismatch(mut self) -> Option<String> {
         let directory = tempfile::tempdir().unwrap();
         let [file, snapshot] =
@@ -88,7 +93,8 @@ impl Row {
 
 #[test]
 fn each_waiting_command_fails_with_the_cause() {
-    // The commands mostly sleep between their requests. Starting all at once would starve the other tests.
+    // Run the cases in parallel, since the commands mostly sleep between requests. Starting all at
+    // once would starve the other tests.
     const AT_ONCE: usize = 8;
     let (mut rows, mut mismatches) = (rows::all().into_iter(), Vec::new());
     while rows.len() > 0 {
@@ -101,7 +107,8 @@ fn each_waiting_command_fails_with_the_cause() {
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
-/// The commands that end with the answers to their requests, or follow a stream until they are interrupted.
+/// The commands that need no test case, because they exit as soon as they have a response, or
+/// follow a stream until they are interrupted.
 const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan pause, \
     plan force-complete, pod list, pod status, pod info, agent list, \
     agent may-delete, volume list, operation list, update history, member list, endpoints, tls status, tls authority, tls issue, tls export-ca, events, \

@@ -1,4 +1,5 @@
-//! `logs`: lines as they are, and a reader that is not led astray by restarts.
+//! Tests of `logs`: lines are printed unchanged, and `--follow` continues correctly across
+//! restarts.
 
 use std::process::{Command, Stdio};
 
@@ -20,7 +21,7 @@ fn a_log_is_followed_over_restarts() {
         response("503 Service Unavailable", TEXT, ""),
         part(&[], "y/0", [true, true]),
         part(&["b"], "y/2", [false, false]),
-        // Ends the test.
+        // This error makes `logs --follow` exit, which ends the test.
         response("404 Not Found", TEXT, "Pod etcd-1 not found"),
     ]);
     let words = "logs etcd-1 --follow --lines 1 --executor --url";
@@ -55,7 +56,7 @@ fn without_lines_somebody_is_told_where_to_look() {
     assert!(ended.error.contains(told), "{}", ended.error);
 }
 
-/// Also while nothing new is written.
+/// `logs --follow` exits when its stdout is closed, even while there are no new lines to write.
 #[test]
 fn a_reader_that_goes_away_ends_it() {
     let stand_in = StandIn::answering(&[part(&[], "x", [false, false])]);

@@ -1,11 +1,12 @@
-//! A scheduler before 2.0.0 gets no changing request, while its package can still be upgraded.
+//! The CLI sends no mutating request to a scheduler older than 2.0.0, but can still upgrade its
+//! DC/OS package.
 
 use serde_json::json;
 
 use crate::stand_in::{Ended, StandIn, response, run, with_handler, with_release};
 use crate::{JSON, TEXT, samples};
 
-/// What a scheduler and Cosmos answer. Marathon does not show the app.
+/// Responds as the scheduler and Cosmos would. Marathon denies access to the scheduler's app.
 fn reply(request: &str) -> Vec<u8> {
     let target = request.split(' ').nth(1).unwrap();
     let path = target.split('?').next().unwrap();
@@ -27,7 +28,8 @@ fn reply(request: &str) -> Vec<u8> {
     response("200 OK", JSON, &body.to_string()).into_bytes()
 }
 
-/// Runs a command against a scheduler of this version. Also returns its requests, without those that only read.
+/// Runs a command against a mock scheduler of the given version. Returns the result, and the
+/// requests that were not read-only.
 fn run_against(version: &str, url_variable: &str, words: &str) -> (Ended, Vec<String>) {
     let mut changing = Vec::new();
     let handler = |request: &str| {

@@ -1,15 +1,17 @@
-//! The HTTP requests of each command line. Schedulers of other releases and proxies see them, so they change only by
-//! addition.
+//! Snapshot test of the HTTP requests that each command line sends. Proxies and schedulers of other
+//! releases depend on these requests, so they may only be extended.
 
 use etcd_api::backups::{Backup, BackupState};
 
 use crate::stand_in::{response, run, with_handler};
 use crate::{JSON, reference, samples};
 
-/// Each command line follows `$ `, and its requests follow it. `DIR` is an empty directory.
+/// The expected requests. A line that starts with `$ ` is a command line, and the lines after it
+/// are its requests. `DIR` stands for an empty directory.
 const RECORDED: &str = include_str!("requests.txt");
 
-/// Answers the reads with which commands prepare their request, and refuses all else, which ends the command.
+/// Responds to the reads that commands make before their main request. Every other request gets a
+/// 400, which ends the command.
 fn reply(request: &str) -> String {
     let backup = Backup {
         id: "7".to_owned(),
@@ -54,7 +56,8 @@ fn each_command_sends_its_recorded_requests() {
 
 #[test]
 fn each_command_that_sends_a_request_is_recorded() {
-    // These send a new key or a file, or need Cosmos or another cluster.
+    // These commands are not recorded: they send a new key, a file or no request at all, or need
+    // Cosmos or another cluster.
     let unrecorded = [
         "tls issue",
         "backup import",

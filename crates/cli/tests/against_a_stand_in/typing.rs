@@ -1,4 +1,5 @@
-//! What people type from habit, and what their shells have set.
+//! Tests of shell completion, proxy variables, and mistakes that users make out of habit, such as
+//! wrong addresses and the commands of other tools.
 
 use std::process::Command;
 
@@ -9,7 +10,8 @@ use crate::{JSON, TEXT, against};
 fn bash_completes_each_word() {
     let script = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&script, run("completion bash", &[]).out).unwrap();
-    // As bash does it at a tab: with the function that is registered for the program.
+    // Simulate the Tab key as bash handles it, by calling the completion function that is
+    // registered for the binary.
     let tab = r#". "$0"; COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1))
         registered=$(complete -p "$1"); registered=${registered#*-F }
         ${registered%% *} "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}""#;
@@ -46,13 +48,14 @@ fn a_star_in_no_proxy_counts_for_addresses_too() {
     }
 }
 
-/// Exit code 1 would say "not healthy", and 0 that a member is being replaced.
+/// An address that is not a scheduler's needs its own exit code: 1 from `health` would mean "not
+/// healthy", and 0 from `pod replace` that the member is being replaced.
 #[test]
 fn a_wrong_address_ends_with_76() {
     let redirect =
         "HTTP/1.1 302 Found\r\nlocation: https://else/\r\ncontent-length: 0\r\n\r\n";
     for answer in [
-        // A member of etcd, a master of Mesos, and web servers.
+        // The responses of an etcd member, a Mesos master, and ordinary web servers.
         &response("404 Not Found", TEXT, "404 page not found\n"),
         &response("404 Not Found", TEXT, ""),
         &response("404 Not Found", "text/html", "<html>"),
@@ -115,7 +118,7 @@ fn a_dry_run_of_another_version_starts_nothing() {
     assert!(ended.out.starts_with("Dry run: nothing"), "{}", ended.out);
 }
 
-/// Nothing is sent, so no half import can stay.
+/// The files are refused before anything is uploaded, so no partial import can be left behind.
 #[test]
 fn files_that_are_no_snapshots_are_refused_by_both_commands() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,11 +1,13 @@
-//! Names the real command for a word or flag that exists, but elsewhere.
+//! Suggests the right command when the user types a subcommand or flag that belongs to another
+//! command or tool.
 
 use clap::error::{ContextKind, ErrorKind};
 
 use super::grammar;
 use crate::foreign;
 
-/// A better message than clap's, which suggests only by spelling. `words` are the arguments as typed.
+/// Returns a more helpful message than clap's, which only suggests similar spellings, or `None` if
+/// there is no better advice. `words` are the arguments as typed.
 pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<String> {
     if error.kind() == ErrorKind::UnknownArgument
         && error.get(ContextKind::InvalidArg)?.to_string() == "--wait"
@@ -22,7 +24,8 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
     Some(format!("unrecognized subcommand '{word}'. {advice}"))
 }
 
-/// The words of each command and group below `group`, which is typed as `words`.
+/// Returns the full name, such as `pod replace`, of every command and command group below `group`.
+/// `words` is the full name of `group` itself.
 fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
     let mut all = Vec::new();
     for command in group.get_subcommands() {
@@ -30,7 +33,7 @@ fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
             .trim_start()
             .to_owned();
         all.push(words.clone());
-        // It only repeats `config`.
+        // The subcommands of `debug config` duplicate those of `config`.
         if words != "debug config" {
             all.extend(commands_below(command, &words));
         }
@@ -38,7 +41,9 @@ fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
     all
 }
 
-/// After a group, the commands of other groups would mislead: `pod delete` is not `backup delete`.
+/// Suggests the commands whose name is `word`. Subcommands of a group are suggested only if `word`
+/// was the first argument. After a group they would mislead: a user who types `pod delete` does not
+/// want `backup delete`.
 fn commands_named(word: &str, is_first: bool) -> Option<String> {
     let commands: Vec<String> = commands_below(&grammar(), "")
         .into_iter()

@@ -1,4 +1,5 @@
-//! The groups of the main help, and the examples of common commands.
+//! Groups the commands under headings in the top-level `--help`, and adds usage examples to the
+//! help of common commands.
 
 use clap::Command;
 
@@ -20,7 +21,8 @@ const GROUPS: [(&str, &str); 6] = [
     ("About this CLI", "version completion manual"),
 ];
 
-/// Each is shown in the help of its command, and of the command's group.
+/// Example command lines. Each appears in the help of its command and in the help of the parent
+/// command.
 const EXAMPLES: &[&str] = &[
     "status",
     "status --watch",
@@ -51,10 +53,12 @@ const MAIN_EXAMPLES: [&str; 3] = [
     "update start --options=options.json --wait",
 ];
 
-/// The start of an example's line.
+/// The text that precedes each example in the help: a line break, the indent and the name of the
+/// binary.
 pub(crate) const EXAMPLE_PREFIX: &str = "\n  dcos-etcd ";
 
-/// Adds the examples to the help of each command below `group`, which is typed as `words`.
+/// Adds the examples to the help of each command below `group`. `words` is the full name of
+/// `group`, such as `debug pod`.
 pub(super) fn with_examples(group: Command, words: &str) -> Command {
     group.mut_subcommands(|command| {
         let words = format!("{words} {}", command.get_name());
@@ -77,7 +81,8 @@ fn examples(words: &str) -> Option<String> {
     (!lines.is_empty()).then(|| format!("Examples:{lines}"))
 }
 
-/// clap has no groups for subcommands.
+/// Lists the subcommands under the headings of `GROUPS` in the top-level help. This takes a custom
+/// template, because clap cannot group subcommands.
 pub(super) fn with_groups(program: Command) -> Command {
     let width = program
         .get_subcommands()

@@ -1,4 +1,5 @@
-//! The manual: its commands parse, its links resolve, and its CLI reference matches the grammar.
+//! Tests of the documentation: its CLI commands parse, its links resolve, and its CLI reference
+//! matches the clap definitions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Files below a directory with this ending.
+/// Returns all files below `directory` that have the given extension, sorted.
 fn files(directory: &Path, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
@@ -45,7 +46,9 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.into_iter().map(read).collect()
 }
 
-/// etcdctl refuses a flag whose variable is set, and `docs/operations/connect.md` exports them.
+/// `docs/operations/connect.md` exports etcdctl's environment variables for the endpoints and
+/// certificates. etcdctl rejects a flag whose variable is also set, so no documented command may
+/// use these flags.
 #[test]
 fn etcdctl_gets_its_cluster_from_variables() {
     for (path, page) in pages() {
@@ -58,7 +61,8 @@ fn etcdctl_gets_its_cluster_from_variables() {
     }
 }
 
-/// The arguments of each call of the CLI in code blocks and inline code.
+/// Returns the arguments of each CLI invocation in the code blocks and inline code of a Markdown
+/// page.
 fn calls(page: &str) -> Vec<Vec<String>> {
     let page = page
         .replace("\\\n", " ")
@@ -146,7 +150,7 @@ fn every_link_resolves_with_its_anchor() {
 }
 
 fn argument_table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    // In the order of `--help`.
+    // List the arguments in the same order as `--help`.
     let mut arguments: Vec<&Arg> = arguments.filter(|it| it.get_id() != "help").collect();
     arguments.sort_by_key(|it| (!it.is_positional(), it.get_display_order()));
     let rows: String = arguments

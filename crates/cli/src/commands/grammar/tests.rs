@@ -1,4 +1,5 @@
-//! What the grammar accepts and refuses. `tests/against_a_stand_in/requests.rs` has the requests of each command.
+//! Tests which command lines the parser accepts and rejects. The HTTP requests that each command
+//! sends are tested in `tests/against_a_stand_in/requests.rs`.
 
 use super::*;
 use crate::arguments::{Since, since};
@@ -90,7 +91,7 @@ fn times_and_options_are_understood() {
 #[test]
 fn the_grammar_is_sound() {
     grammar().debug_assert();
-    // An argument with the id of a common option would take its place.
+    // A subcommand's argument with the same ID as a global option would override that option.
     let (grammar, mut commands) = (grammar(), Vec::new());
     commands.extend(grammar.get_subcommands());
     while let Some(command) = commands.pop() {

@@ -1,4 +1,5 @@
-//! Finds all voters of the source, and compares each with the one that gives the snapshot.
+//! Finds all voters of the source cluster, and compares the data of each with that of the reference
+//! member, from which the snapshot is taken.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +13,19 @@ use super::v2;
 use crate::failure::Failure;
 use crate::output::one_line;
 
-/// A lease or v2 key that lives only between two readings looks like a difference.
+/// How often a member is compared before a difference is reported. A short-lived lease or v2 key
+/// that exists only between two reads looks like a difference.
 const ATTEMPTS: usize = 3;
 
 pub(super) struct Members {
-    /// Gives the snapshot.
+    /// The member from which the snapshot is taken, and with which the other members are compared.
     pub(super) reference: Source,
     reference_id: u64,
     pub(super) cluster_id: u64,
     pub(super) version: String,
-    /// The URLs of `--from` that have answered, by member ID.
+    /// The URLs from `--from` that responded, by member ID.
     given: BTreeMap<u64, Source>,
-    /// Names or IDs.
+    /// The member names or IDs from `--skip-members`.
     skipped: Vec<String>,
 }
 
@@ -40,7 +42,8 @@ fn is_named(member: &Member, name: &str) -> bool {
 }
 
 impl Members {
-    /// The reference is the first member of `--from` that answers and is not skipped.
+    /// Connects to the URLs in `--from`, and chooses as the reference member the first one that
+    /// responds and is not skipped.
     pub(super) async fn find(args: &MigrateArgs) -> Result<Self, Failure> {
         let skipped = args
             .skip_members
@@ -109,7 +112,10 @@ impl Members {
         })
     }
 
-    /// Keys are not hashed again if they were equal at `equal_at`, and the source is still at that revision.
+    /// Compares every voter that is not skipped with the reference member.
+    ///
+    /// `equal_at` is a revision at which an earlier comparison found equal keys. If the source is
+    /// still at that revision, the keys are not hashed again.
     pub(super) async fn compare(
         &self,
         args: &MigrateArgs,
@@ -138,9 +144,11 @@ impl Members {
         Ok(report)
     }
 
-    /// The first URL at which this very member answers.
+    /// Returns the first URL at which `member` itself responds. Its URL from `--from` is tried
+    /// before its advertised client URLs.
     async fn reach(&self, member: &Member) -> Result<Source, Failure> {
-        // Credentials must not go over a connection without TLS.
+        // If the reference member uses TLS, skip http URLs, so that credentials are never sent in
+        // plain text.
         let is_secure = self.reference.url().starts_with("https:");
         let advertised = member
             .client_urls
@@ -216,13 +224,16 @@ async fn read(source: &Source, args: &MigrateArgs) -> Result<MemberReading, Fail
 async fn hash(source: &Source, revision: i64) -> Result<KvHash, Failure> {
     let member = source.connect().await?;
     Ok(match member.hash_kv(revision).await {
-        // Before 3.5, etcd refuses the revision of the last compaction even if it is the newest.
+        // Before 3.5, etcd refuses to hash at the revision of the last compaction, even if that is
+        // the newest revision. Revision 0 selects the newest.
         Err(EtcdError::Compacted) => member.hash_kv(0).await?,
         hash => hash?,
     })
 }
 
-/// Hashes also differ during a compaction and between versions of etcd, so snapshots confirm a difference.
+/// Returns whether two members have the same keys at `revision`. etcd's hashes can also differ
+/// during a compaction and between etcd versions, so a mismatch is confirmed by comparing
+/// snapshots.
 async fn have_same_keys(
     [one, other]: [&Source; 2],
     revision: i64,

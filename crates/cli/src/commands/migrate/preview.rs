@@ -1,4 +1,5 @@
-//! What the source has, and which options the service needs for it.
+//! The preview of `migrate`: what the source cluster contains, and which options this service needs
+//! to take over that data.
 
 use std::{fmt, io};
 
@@ -22,20 +23,20 @@ pub(super) struct Preview {
     v2_keys: usize,
     v2: String,
     members: MemberReport,
-    /// What this service holds now.
+    /// This service's current data, which the migration replaces.
     replaces: Option<Contents>,
-    /// Without these changes, the migration is refused.
+    /// Changes that the operator must make first. The migration is refused while there are any.
     pub(super) required: Vec<String>,
-    /// Without these, clients of the source would fail.
+    /// Recommended changes, without which clients of the source would fail after the migration.
     advised: Vec<String>,
 }
 
-/// This service before the migration.
+/// The state of this service before the migration.
 pub(super) struct Destination {
     pub(super) service: ServiceStatus,
-    /// The section `etcd`.
+    /// The `etcd` section of the service's options.
     pub(super) options: Value,
-    /// `None` if it cannot be read.
+    /// A summary of the service's current data, or `None` if no member responds.
     pub(super) contents: Option<Contents>,
 }
 
@@ -49,7 +50,7 @@ impl Destination {
 pub(super) struct Contents {
     pub(super) revision: i64,
     pub(super) database_bytes: u64,
-    /// Only of a small database.
+    /// The number of keys. `None` if they were not counted, as in a large database.
     pub(super) keys: Option<u64>,
 }
 
@@ -73,7 +74,8 @@ pub(super) fn describe_replaced(contents: Option<&Contents>) -> String {
     )
 }
 
-/// What keeps the source's members from being copied.
+/// Returns the error message that blocks the migration if members of the source differ or could not
+/// be compared.
 pub(super) fn member_obstacle(members: &MemberReport) -> Option<String> {
     (!members.problems.is_empty()).then(|| {
         format!(

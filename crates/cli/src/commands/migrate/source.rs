@@ -1,4 +1,4 @@
-//! The cluster that is migrated. Nothing here changes its data.
+//! Read-only access to the source cluster of a migration.
 
 use std::time::{Duration, Instant};
 
@@ -19,12 +19,13 @@ use crate::commands::{backup, variable};
 use crate::failure::Failure;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(300);
-/// Reads fail while the source elects a leader.
+/// How long reads are retried while the source has no quorum, since they fail during a leader
+/// election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const PIECES_IN_FLIGHT: usize = 64;
 
-/// One member.
+/// The URL and credentials of one member of the source cluster.
 #[derive(Clone)]
 pub(super) struct Source(Access);
 
@@ -35,7 +36,8 @@ impl From<EtcdError> for Failure {
 }
 
 impl Source {
-    /// One for each URL of `--from`.
+    /// Returns a `Source` for each URL in `--from`, with the TLS settings and credentials from the
+    /// other arguments.
     pub(super) fn all(args: &MigrateArgs) -> Result<Vec<Self>, Failure> {
         let trust = match args.cacert.as_deref() {
             Some(file) => Trust::File(file.into()),
@@ -79,14 +81,15 @@ impl Source {
         let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
         let sources = urls.map(|url| {
             let (scheme, rest) = url.split_once("://").unwrap_or((default_scheme, url));
-            // Clients of the v2 API are configured with a path.
+            // Drop any path, since the URLs that clients of the v2 API are configured with contain
+            // one.
             let host = rest.split(['/', '?', '#']).next().unwrap_or(rest);
             template.at(format!("{scheme}://{host}"))
         });
         Ok(sources.collect())
     }
 
-    /// Another member, with the same credentials.
+    /// Returns a `Source` for the member at `url`, with the same credentials as `self`.
     pub(super) fn at(&self, url: String) -> Self {
         Source(Access {
             url,
@@ -98,7 +101,8 @@ impl Source {
         &self.0.url
     }
 
-    /// The member has applied every acknowledged write when this returns.
+    /// Connects to the member and performs a linearizable read, so the member has applied every
+    /// acknowledged write when this returns.
     pub(super) async fn connect(&self) -> Result<MemberClient, Failure> {
         let member = Box::pin(self.0.connect()).await?;
         let deadline = Instant::now() + ELECTION_TIMEOUT;
@@ -123,12 +127,14 @@ impl Source {
         .boxed())
     }
 
-    /// Through a snapshot, since a range over all keys would fill the member's memory.
+    /// Reads all data of the member. This uses a snapshot, because a range request over all keys
+    /// could exhaust the member's memory.
     pub(super) async fn read(&self) -> Result<Database, Failure> {
         parse(self.snapshot().await?).await
     }
 
-    /// Stores a snapshot as an import, and reads it on its way.
+    /// Uploads a snapshot of the member to the scheduler as an imported backup, and parses the same
+    /// stream locally during the upload.
     pub(super) async fn import(
         &self,
         client: &Client,
@@ -137,7 +143,8 @@ impl Source {
         let pieces = self.snapshot().await?.and_then(move |piece| {
             let sender = sender.clone();
             async move {
-                // The reader reports its own error.
+                // The send fails only if the parser has stopped, and the parser reports its own
+                // error.
                 let _ = sender.send(Ok(piece.clone())).await;
                 Ok(piece)
             }
@@ -149,7 +156,7 @@ impl Source {
         Ok((imported?, database?))
     }
 
-    /// The JSON of all v2 keys. `None` if the v2 API is not served.
+    /// Returns all v2 keys as JSON, or `None` if the member does not serve the v2 API.
     pub(super) async fn v2_tree(&self) -> Result<Option<Vec<u8>>, Failure> {
         let builder = etcd_resolver::http_client()
             .no_proxy()

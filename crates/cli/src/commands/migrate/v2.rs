@@ -1,4 +1,4 @@
-//! The source's keys of the v2 API, which no snapshot has.
+//! Reads and copies the source cluster's v2 API keys, which etcd snapshots do not contain.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -15,7 +15,8 @@ use crate::client::Client;
 use crate::client::request::Request;
 use crate::failure::Failure;
 
-/// A batch is one transaction, within etcd's default limits.
+/// The most v2 keys that are copied in one batch. A batch is written as one transaction, so it must
+/// stay within etcd's default limits.
 const BATCH_KEYS: usize = 100;
 const BATCH_BYTES: usize = 512 << 10;
 const REQUEST_OVERHEAD_BYTES: usize = 128;
@@ -36,7 +37,7 @@ struct Tree {
 }
 
 enum Destination {
-    /// The source has no v2 API.
+    /// The source does not serve the v2 API, so there is nothing to copy.
     NotServed,
     Skipped,
     V2,
@@ -45,7 +46,8 @@ enum Destination {
 
 pub(super) struct Keys {
     destination: Destination,
-    /// Directories sort before their keys. Each has the seconds until it or a directory above it expires.
+    /// All v2 keys and directories by path, so a directory sorts before its keys. Each node comes
+    /// with the seconds until it or one of its parent directories expires.
     nodes: BTreeMap<String, (Node, Option<i64>)>,
     read_at: Instant,
 }
@@ -110,13 +112,14 @@ impl Keys {
         })
     }
 
-    /// The key and the size in a request of each that becomes a v3 key.
+    /// Returns each v2 key that will become a v3 key, with the number of bytes that it takes in a
+    /// request.
     pub(super) fn v3_sizes(&self) -> impl Iterator<Item = (&str, u64)> {
         self.nodes.iter().filter_map(|(key, (node, _))| {
             let Destination::V3Prefix(prefix) = &self.destination else {
                 return None;
             };
-            // The transaction has the key twice.
+            // The key is counted twice, because the transaction contains it twice.
             let bytes = 2 * (prefix.len() + key.len())
                 + node.value.as_ref()?.len()
                 + REQUEST_OVERHEAD_BYTES;
@@ -124,7 +127,7 @@ impl Keys {
         })
     }
 
-    /// Why they have no place in the service.
+    /// Returns why the v2 keys cannot be copied to this service, or `None` if they can.
     pub(super) async fn obstacle(
         &self,
         source: &MemberClient,
@@ -184,14 +187,16 @@ impl Keys {
         Ok(())
     }
 
-    /// Adds what was written or deleted until a later reading.
+    /// Adds to `findings` each v2 key that was written or deleted between this read of the source
+    /// and the `later` one.
     pub(super) fn add_changes(&self, later: &Keys, findings: &mut Findings) {
         let written = later.nodes.iter().filter(|(key, (node, _))| {
             self.nodes
                 .get(*key)
                 .is_none_or(|(before, _)| before.modified_index != node.modified_index)
         });
-        // TTLs are rounded up.
+        // etcd rounds TTLs up, so a missing key that had one second left may have expired and does
+        // not count as deleted.
         let deleted = self.nodes.iter().filter(|(key, (_, lifetime))| {
             !later.nodes.contains_key(*key)
                 && self.remaining(*lifetime).is_none_or(|seconds| seconds > 1)

@@ -11,7 +11,7 @@ use crate::arguments::moment::{self, At};
 use crate::commands::{Context, partial_restore};
 use crate::failure::Failure;
 
-/// The arguments that only a restore of keys has.
+/// The arguments that apply only to a partial restore (`--prefix` or `--all-keys`).
 const FOR_KEYS: [&str; 8] = [
     "prefix",
     "all_keys",
@@ -23,7 +23,7 @@ const FOR_KEYS: [&str; 8] = [
     "unchanged_since",
 ];
 
-/// The arguments that only a restore of the cluster has.
+/// The arguments that apply only to a restore of the whole cluster.
 const FOR_CLUSTER: [&str; 5] = [
     "delete_old_data",
     "without_saving_present_data",
@@ -43,7 +43,8 @@ const FOR_CLUSTER: [&str; 5] = [
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("keys").args(["prefix", "all_keys"]),
-    // The two kinds never mix, since one of them would be dropped in silence.
+    // Arguments for a partial restore conflict with those for a full restore. Otherwise one set
+    // would be silently ignored.
     mut_args = |arg| match arg.get_id().as_str() {
         "prefix" => arg.conflicts_with_all(FOR_CLUSTER),
         "with_leased" => arg.conflicts_with("drop_leased_keys"),
@@ -119,7 +120,10 @@ pub(crate) async fn run(
 }
 
 impl RestoreArgs {
-    /// `--revision` selects the data only if nothing else does. Otherwise it names a dry run.
+    /// Builds the request for a partial restore.
+    ///
+    /// `--revision` is ambiguous. It selects the revision to restore if neither a backup nor `--at`
+    /// is given. Otherwise it means `--unchanged-since`, the revision that a dry run has printed.
     fn request_for_keys(&self) -> Result<RestoreKeys, Failure> {
         let time = self.at.time.as_ref();
         let (data_revision, preview_revision) =

@@ -1,4 +1,4 @@
-//! The commands of `update`, and the dispatch to them.
+//! The subcommands and arguments of `update`, and their dispatch.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `update history`.
+//! `update history`: formats the past changes of options.
 
 use etcd_api::operations::OptionsUpdate;
 

@@ -1,4 +1,5 @@
-//! `update start --wait`: finds the operation that rolls out the accepted options.
+//! `update start --wait`: finds the operation that rolls out the accepted options, and waits for
+//! it.
 
 use std::time::Instant;
 
@@ -15,17 +16,20 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::output::progress::Row;
 
-/// Who has accepted the options.
+/// How the new options of `update start` were accepted, which determines what `--wait` waits for.
 pub(crate) enum Accepted {
-    /// The scheduler, as this operation.
+    /// The scheduler accepted the options, and started the operation with this ID.
     ByScheduler(String),
-    /// The scheduler has them already. Their rollout may still run.
+    /// The scheduler already had these options. Their rollout may still be in progress.
     Unchanged,
-    /// The scheduler validates them only at its next start.
+    /// DC/OS's package manager accepted the options. The scheduler validates them only at its next
+    /// start.
     ByCosmos {
-        /// Set if DC/OS restarts the scheduler. The answers of the old one do not count.
+        /// How to recognize the new scheduler, if DC/OS restarts it. Responses from the old
+        /// scheduler must be ignored.
         restart: Option<Restart>,
-        /// The target that has to change, if the preview has shown changes.
+        /// The ID of the target configuration before the update, if the preview showed changes. The
+        /// options have arrived once the scheduler reports another ID.
         old_target_id: Option<String>,
     },
 }
@@ -57,7 +61,8 @@ pub(super) async fn wait(
         Ok(Look::Done(polling.call(&AwaitTarget {}).await?.id))
     });
     let id = match id.await {
-        // `--package-version` is the one update that is sent to 1.7.0, which has no operations.
+        // Scheduler 1.7.0 has no operations, so watch the plan instead. `--package-version` is the
+        // only update that is sent to that release.
         Err(Failure::SchedulerTooOld { .. }) => {
             return watch::plan(client, &waiting.plan, waiting.at_most, output).await;
         }
@@ -75,7 +80,8 @@ pub(super) async fn wait(
     operations::until_succeeded(client, &id, &rest).await
 }
 
-/// `None` once a scheduler runs with the options that Cosmos has accepted.
+/// Returns `None` once a scheduler runs with the options that Cosmos has accepted. Until then,
+/// returns whether to keep waiting or to fail.
 async fn undelivered(
     client: &Client,
     restart: &mut Option<Restart>,
@@ -101,7 +107,7 @@ async fn undelivered(
     {
         return Ok(Some(Look::Failed(Failure::NotDone(refusal.to_string()))));
     }
-    // A scheduler that has just started shows no plan.
+    // A scheduler that has just started does not report the plan yet.
     let plan = status.plans.iter().find(|plan| plan.name == "update");
     let target_id = plan.and_then(|plan| plan.operation.as_deref());
     if target_id.is_some() && target_id != old_target_id {

@@ -1,4 +1,5 @@
-//! Waits until a service is healthy after its state was restored, or until it needs an operator for that.
+//! `state restore --wait`: waits until the service is healthy, or until it needs an operator to
+//! become healthy.
 
 use std::time::{Duration, Instant};
 
@@ -15,12 +16,16 @@ use crate::failure::Failure;
 use crate::output::progress::Row;
 use crate::output::{one_line, phases};
 
-/// Hosts that have just returned and members that start look like faults for less time than this.
+/// How long the status must keep asking for an operator's action before the wait fails. Hosts that
+/// have just returned and members that are starting look like faults for a shorter time.
 const NEEDS_OPERATOR_AFTER: Duration = Duration::from_secs(45);
 
+/// Polls the status until the service is deployed and healthy.
+///
 /// # Errors
 ///
-/// When `status` has asked for an operator for some time, with its cause and next step.
+/// If the scheduler refuses its options, or `status` has asked for an operator's action for
+/// `NEEDS_OPERATOR_AFTER`. The error has the cause and the next step.
 pub(crate) async fn until_healthy(
     client: &Client,
     waiting: &Waiting,
@@ -41,7 +46,8 @@ pub(crate) async fn until_healthy(
             return Ok(Look::Done(status.headline()));
         }
         let conditions = &status.conditions;
-        // Refused options stay an error of the plan until an operator corrects them.
+        // Fail at once: refused options remain an error of the plan until an operator corrects
+        // them.
         if let Some(refusal) = conditions
             .iter()
             .find(|condition| condition.code == Code::OptionsRefused)
@@ -75,7 +81,8 @@ pub(crate) async fn until_healthy(
     Ok(())
 }
 
-/// Advice without any action only says that the scheduler is still at work.
+/// Whether any remedy of the condition has an action for the operator. Advice without an action
+/// only means that the scheduler is still working.
 fn has_command(condition: &Condition) -> bool {
     let mut remedies = condition.remedies.iter();
     remedies.any(|remedy| !remedy.actions.is_empty())

@@ -1,4 +1,5 @@
-//! The table of `status`: a row for each member, with its restarts, lag and cause.
+//! The member table of `status`: one row per member, with its restarts, its lag and the cause of
+//! any problem.
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::{MemberState, PodStatus, Role};
@@ -9,7 +10,8 @@ use super::{Said, role};
 use crate::output::table::{self, Cell};
 use crate::output::{Paint, Tone, one_line};
 
-/// `columns` is the width of the terminal, if there is one.
+/// Formats the member table. `columns` is the width of the terminal, or `None` if the output is not
+/// a terminal.
 pub(super) fn drawn(
     status: &ServiceStatus,
     said: &mut Said,
@@ -58,7 +60,7 @@ fn cause(pod: &PodStatus, condition: Option<&Condition>, said: &mut Said) -> Str
             .unwrap_or_default();
     };
     let text = said.explain(condition, &condition.cause);
-    // The outage already says why the scheduler gets no answer.
+    // During an outage, the lines above the table already explain why the scheduler's probes fail.
     let repeats = said.has_outage
         && condition.code == Code::NotHealthy
         && pod.probe_error.is_some();
@@ -74,7 +76,8 @@ fn state(status: &ServiceStatus, pod: &PodStatus, condition: Option<&Condition>)
         if pod.probed_at_ms.is_none() && !has_fault {
             return Cell::toned(Tone::Busy, "?");
         }
-        // It has survived a loss of quorum.
+        // The member responds to probes, and is unhealthy only because the cluster has lost its
+        // quorum.
         if pod.raft_index.is_some() && !status.pods.iter().any(|other| other.healthy) {
             return Cell::toned(Tone::Busy, "up");
         }
@@ -106,7 +109,8 @@ fn restarts(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
     })
 }
 
-/// For how long the member has not served, and what the scheduler does next.
+/// Returns a suffix such as " (for 45 s; replacement in 5 min)": how long the member has been out
+/// of service, and what the scheduler does next.
 fn timing(status: &ServiceStatus, pod: &PodStatus) -> String {
     let now = status.at_ms;
     let mut parts = Vec::new();

@@ -1,4 +1,4 @@
-//! The page of `status` in a terminal of 80 columns.
+//! Tests the output of `status` in a terminal with 80 columns.
 
 use etcd_api::status::{MemberHealth, MemberState, Waiting};
 use etcd_api::summary::bytes;
@@ -11,7 +11,7 @@ use crate::samples;
 
 const TIMEOUT: &str = "no connection to etcd: tcp connect error: deadline has elapsed";
 
-/// The page, which has to fit 24 lines together with the next prompt.
+/// Renders the status, and asserts that it fits an 80 by 24 terminal together with the next prompt.
 #[track_caller]
 fn screen(service: &ServiceStatus) -> String {
     let page = wrap::wrap(&status(service, Paint::Plain, false, Some(80)), 80, "");
@@ -46,7 +46,7 @@ fn serving() -> ServiceStatus {
     service
 }
 
-/// The member has not answered for 45 s.
+/// Changes the status so that member `number` has not responded for 45 s.
 fn silence(service: &mut ServiceStatus, number: usize, state: MemberState) {
     let pod = &mut service.pods[number];
     (pod.healthy, pod.leader, pod.probe_error) = (false, false, Some(TIMEOUT.to_owned()));

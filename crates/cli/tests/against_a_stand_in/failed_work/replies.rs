@@ -1,4 +1,4 @@
-//! The scheduler's replies, made of the API's types.
+//! Mock responses of the scheduler, built from the API's types.
 
 use etcd_api::backups::{Backup, BackupState};
 use etcd_api::configurations::{OptionChange, TargetChange};
@@ -29,14 +29,15 @@ pub(super) fn refused(status: &str, code: &str, message: &str) -> String {
     response(status, JSON, &serde_json::to_string(&problem).unwrap())
 }
 
-/// Three healthy members of cluster `c0` without any work, after this change.
+/// Returns the status response of cluster `c0` with three healthy members and no pending work,
+/// modified by `change`.
 pub(super) fn status(change: impl FnOnce(&mut ServiceStatus)) -> String {
     let mut status = samples::status();
     change(&mut status);
     ok(&status)
 }
 
-/// A plan whose steps are all complete.
+/// Returns the summary of a plan whose three steps are all complete.
 pub(super) fn summary(name: &str, state: &str, operation: &str) -> PlanSummary {
     PlanSummary {
         name: name.to_owned(),
@@ -62,7 +63,8 @@ pub(super) fn plan(state: &str, errors: &[&str], left_undone: &[&str]) -> String
     })
 }
 
-/// From target `old` to target `new`.
+/// Returns the response to a change of options that replaces the target configuration `old` with
+/// `new`.
 pub(super) fn target_change() -> String {
     ok(&TargetChange {
         target_id: "new".to_owned(),

@@ -1,4 +1,4 @@
-//! The ways in which the work of each waiting command fails.
+//! The test cases: for each command that waits, the ways in which its work can fail.
 
 use etcd_api::agents::{AgentCommandResult, MAY_PASS};
 use etcd_api::backups::BackupState::{Complete, Failed, Running};
@@ -43,7 +43,8 @@ fn options_refused() -> Condition {
     Condition::of_service(Code::OptionsRefused, "node.count is too low")
 }
 
-/// Each command whose `--wait` polls an operation, with each way in which that can end without success.
+/// Returns a case for each combination of a command whose `--wait` polls an operation, and a way in
+/// which the operation can end without success.
 fn operations() -> Vec<Row> {
     let commands = [
         ("pod restart", "etcd-0", "POST /v1/pod/etcd-0/restart"),
@@ -89,7 +90,7 @@ fn operations() -> Vec<Row> {
     let mut ends: Vec<(String, &str)> = ["failed", "cancelled", "superseded"]
         .map(|state| (operation(state, &format!(r#", "cause": "{cause}""#)), cause))
         .into();
-    // The scheduler was killed, and its state was lost.
+    // The operation is unknown, as after the scheduler was killed and lost its state.
     ends.push((
         refused("404 Not Found", "not_found", "There is no operation 7"),
         "no operation 7",
@@ -157,7 +158,8 @@ fn plans() -> Vec<Row> {
     ]
 }
 
-/// Cosmos accepts the options and Marathon starts a new task, but the plan `update` is complete for the old target.
+/// Returns cases in which Cosmos accepts the options and Marathon starts a new scheduler, but the
+/// plan `update` still reports the old target configuration as complete.
 fn updates_on_dcos() -> Vec<Row> {
     let version = "2027-01-02T10:00:00.000Z";
     let app = json!({"app": {
@@ -272,7 +274,7 @@ fn retained_volumes() -> Vec<Row> {
     )]
 }
 
-/// These wait while the scheduler builds or reads a database.
+/// Returns cases for the commands that wait while the scheduler builds or reads a database.
 fn reads() -> Vec<Row> {
     let cause = "a segment is missing";
     let building = KeyLine::Waiting("building the backup".to_owned());
@@ -301,7 +303,7 @@ fn reads() -> Vec<Row> {
     ]
 }
 
-/// Without `--wait`, the command stays until the members stop.
+/// Returns cases for `restore` without `--wait`, which still waits until the members stop.
 fn restores() -> Vec<Row> {
     let preparing = operation("running", r#", "progress": {"stage": "preparing"}"#);
     let row = |state, cause| {
@@ -370,7 +372,8 @@ fn recoveries() -> Vec<Row> {
             "not healthy yet",
             status(|status| status.pods.clear()),
         ),
-        // Its later steps need a real source, which the system tests have. Its restore is that of the rows above.
+        // The later steps of `migrate` need a real source cluster, so the system tests cover them.
+        // Its restore step is covered by the cases for `restore`.
         Row::new(
             "migrate",
             "--from http://127.0.0.1:1 --yes",
