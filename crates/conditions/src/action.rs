@@ -137,37 +137,37 @@ pub enum Action {
     Unknown,
 }
 
-/// How an action is typed.
+/// How an operator runs an action: with this project's CLI, with another command line, or by hand.
 enum Syntax {
-    /// The arguments of our CLI.
+    /// The arguments for `dcos-etcd`.
     Cli(String),
     Other(String),
     Manual,
 }
 
 impl Action {
-    /// Shows the log of a pod's etcd.
+    /// Returns the action that shows the log of a pod's etcd.
     #[must_use]
     pub fn logs(pod: SlotName) -> Self {
         let (pod, executor) = (Pod(pod), false);
         Action::ShowLogs { pod, executor }
     }
 
-    /// Shows the log of a pod's executor.
+    /// Returns the action that shows the log of a pod's executor.
     #[must_use]
     pub fn executor_logs(pod: SlotName) -> Self {
         let (pod, executor) = (Pod(pod), true);
         Action::ShowLogs { pod, executor }
     }
 
-    /// Replaces a pod's member on any agent.
+    /// Returns the action that replaces a pod's member, on any agent.
     #[must_use]
     pub fn replace(pod: SlotName) -> Self {
         let (pod, elsewhere) = (Pod(pod), false);
         Action::ReplacePod { pod, elsewhere }
     }
 
-    /// A command to a whole plan.
+    /// Returns the action that sends `command` to a whole plan, rather than to a phase or step.
     pub fn plan(command: PlanCommand, plan: impl fmt::Display) -> Self {
         Action::Plan {
             command,
@@ -177,7 +177,7 @@ impl Action {
         }
     }
 
-    /// `update start` with these options.
+    /// Returns the action that sets these options with `update start`.
     #[must_use]
     pub fn set(options: &[(&str, &str)]) -> Self {
         let owned =
@@ -187,7 +187,8 @@ impl Action {
         }
     }
 
-    /// The whole command line, where `cli` is how our CLI is called. `None` for a manual task.
+    /// Returns the full command line, or `None` for a manual task. `cli` is the name by which the
+    /// CLI is invoked, such as `dcos etcd`.
     #[must_use]
     pub fn command_line(&self, cli: &str) -> Option<String> {
         match self.syntax() {
@@ -309,7 +310,8 @@ impl Action {
     }
 }
 
-/// The command between backticks, without the name of our CLI. A manual task has no text.
+/// Writes the action's command in backticks, without the name of the CLI. Writes nothing for a
+/// manual task.
 impl fmt::Display for Action {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.syntax() {

@@ -1,4 +1,4 @@
-//! The copies of the data from which a cluster without service could continue.
+//! The copies of the data from which a cluster can be recovered after an outage.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,10 +31,11 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// The headings of the table that [`Candidate::cells`] has the rows of.
+    /// The column headings for the rows that [`Candidate::cells`] returns.
     pub const HEADINGS: [&str; 4] = ["DATA", "CLUSTER", "LAST ENTRY", "COMMAND"];
 
-    /// The row of this copy. `-` stands for what is not known.
+    /// Returns this copy's row in the table of recovery candidates. Unknown values are shown as
+    /// `-`.
     #[must_use]
     pub fn cells(&self) -> [String; 4] {
         let last_entry = match (&self.obstacle, self.term.zip(self.index)) {

@@ -1,4 +1,4 @@
-//! The table of all codes, in the order of urgency.
+//! The table of all condition codes, ordered from most to least urgent.
 
 use std::fmt;
 
@@ -12,21 +12,21 @@ use crate::Predicate::{self, Has, Is};
 use crate::Severity::{self, Info, Serious, Warning};
 use crate::Verdict::{self, Attention, Changing, Degraded, Down, Healthy};
 
-/// Where a condition comes from, and so where it is shown.
+/// The source of a condition, which determines where it is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Category {
-    /// A reason for which the service, a pod or a plan waits.
+    /// A reason why the service, a pod or a plan is waiting.
     Waiting(Progress),
-    /// An observation of the members.
+    /// An observation about the health of the members.
     Health,
     /// One of the `warnings` of `status`. It leaves the verdict unchanged.
     Notice,
-    /// A risk of the setup, which only `doctor` shows.
+    /// A risk in the service's configuration, which only `doctor` shows.
     Setup,
 }
 
 impl Category {
-    /// The label in the metrics.
+    /// Returns the category's label value in the metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -38,39 +38,41 @@ impl Category {
     }
 }
 
-/// What a waiting reason means during planned work.
+/// How the progress display presents a waiting reason during planned work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// An expected phase, with its name.
+    /// An expected phase of the work, with the name to display.
     Working(&'static str),
     /// An expected pause between phases.
     Pending,
-    /// Another pod or plan has the reason.
+    /// The pod or plan waits for another one, which reports the actual reason.
     Queued,
-    /// No part of routine work.
+    /// The wait is not part of routine work, so its reason is always shown.
     Exceptional,
 }
 
-/// A row of the table.
+/// The static properties of a condition code: one row of the `codes!` table.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration {
     /// The stable name in JSON and metrics.
     pub name: &'static str,
-    /// `None` if the check decides it.
+    /// The severity, or `None` if the check that raises the condition chooses it.
     pub severity: Option<Severity>,
-    /// The best verdict that is possible while the condition holds.
+    /// The best verdict that the service can have while the condition holds.
     pub impact: Verdict,
-    /// Where it is shown.
     pub category: Category,
-    /// How long it may last, if it is a waiting reason.
+    /// How long a wait for this reason may last before it is overdue. `None` if the code is not a
+    /// waiting reason.
     pub deadline: Option<Deadline>,
-    /// One line for the reference.
+    /// A one-line description for the reference documentation.
     pub meaning: &'static str,
-    /// What an event says of a pod or of the service. Each waiting reason and each fault has one.
+    /// The phrase with which events describe the pod or the service, such as "has damaged data".
+    /// Every waiting reason and every fault has one.
     pub predicate: Option<Predicate>,
 }
 
-// No waiting reason compiles without a deadline, and no fault without a predicate.
+// Checks at compile time that every waiting reason has a deadline, and that every waiting reason
+// and fault has a predicate for its events.
 const _: () = {
     assert!(
         Code::Unknown as usize == Code::ALL.len(),
@@ -101,10 +103,11 @@ macro_rules! codes {
         }
 
         impl Code {
-            /// Every code of this release, the most urgent first. `Unknown`, the last row, is none.
+            /// Every code of this release, the most urgent first. It excludes `Unknown`, the last
+            /// row of the table.
             pub const ALL: &[Code] = [$(Code::$code),+].split_last().unwrap().1;
 
-            /// Its row of the table.
+            /// Returns this code's row of the `codes!` table.
             #[must_use]
             pub const fn declaration(self) -> Declaration {
                 let (name, severity, impact, category, meaning) = match self {
@@ -121,7 +124,7 @@ macro_rules! codes {
                 Declaration { name, severity, impact, category, deadline, meaning, predicate }
             }
 
-            /// The code with this name.
+            /// Returns the code with this name, or `Unknown` if there is none.
             #[must_use]
             pub fn named(name: &str) -> Code {
                 match name {
@@ -134,7 +137,8 @@ macro_rules! codes {
 }
 
 impl Code {
-    /// The faults that fail a health check although all pods are healthy, since release 1.2.0.
+    /// The faults that make a health check fail even though all pods are healthy. This has applied
+    /// since release 1.2.0.
     pub const RISKS: [Code; 3] =
         [Code::UnmanagedMember, Code::PeerLinkDown, Code::DataDeleted];
 
@@ -144,7 +148,8 @@ impl Code {
         self.declaration().name
     }
 
-    /// The name in the findings of `doctor`, which has its own for one code.
+    /// Returns the code's name in the findings of `doctor`. It differs from [`Code::name`] only for
+    /// `NoStore`.
     #[must_use]
     pub const fn finding_name(self) -> &'static str {
         match self {
@@ -153,13 +158,13 @@ impl Code {
         }
     }
 
-    /// Where it is shown.
     #[must_use]
     pub const fn category(self) -> Category {
         self.declaration().category
     }
 
-    /// Whether it says that something does not work now. Planned work and risks are no faults.
+    /// Whether the code means that something is currently not working. Planned work and mere risks
+    /// are not faults.
     #[must_use]
     pub fn is_fault(self) -> bool {
         matches!(self.category(), Waiting(_) | Health)
@@ -167,7 +172,7 @@ impl Code {
     }
 }
 
-/// A name of another release is `Unknown`.
+/// An unknown name, as sent by another release, is deserialized as `Unknown`.
 impl<'de> Deserialize<'de> for Code {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer).map(|name| Code::named(&name))
@@ -181,7 +186,7 @@ impl fmt::Display for Code {
 }
 
 codes! {
-    // Causes of an outage, before their symptoms.
+    // Outages. Causes are listed before their symptoms.
     TooLittleMemory = "too_little_memory", Some(Warning), Degraded, Waiting(Exceptional) => Operator, "etcd was killed at its memory limit", Is("short of memory");
     SchedulerStalled = "scheduler_stalled", Some(Serious), Degraded, Health, "The scheduler's event loop hangs, so all that it reports is outdated", Has("a stalled scheduler");
     ClockSkew = "clock_skew", Some(Warning), Attention, Waiting(Exceptional) => Operator, "The clocks of the scheduler and of a member's host differ", Is("affected by clock skew");
@@ -293,7 +298,7 @@ codes! {
     SwitchingAuth = "switching_auth", Some(Info), Healthy, Waiting(Pending) => Fixed(60), "Authentication or the password of `root` does not match the options yet", Is("waiting for authentication to match the options");
     TryingOptions = "trying_options", Some(Info), Healthy, Waiting(Working("checking the options")) => Fixed(300), "A trial etcd is started with the new options or binaries", Is("testing the new options in a trial etcd");
     UpdateStopped = "update_stopped", Some(Info), Healthy, Waiting(Queued) => Operator, "The update has failed at another pod", Is("waiting for an update that has failed at another pod");
-    // Warnings of `status`.
+    // The warnings that `status` lists.
     Alarm = "alarm", Some(Info), Healthy, Notice, "etcd reports an alarm or an error", Has("an etcd alarm");
     OptionsRefused = "options_refused", Some(Warning), Healthy, Notice, "The scheduler has refused the options that it was started with";
     OptionsOverridden = "options_overridden", Some(Info), Healthy, Notice, "`update start` has changed an option that the options file also sets";
@@ -334,7 +339,8 @@ codes! {
     PartialRestore = "partial_restore", Some(Info), Healthy, Notice, "A prefix restore runs or has failed";
     UnsafeFlag = "unsafe_flag", Some(Serious), Healthy, Notice, "`etcd.extra_flags` has a flag that can stop all members, or has no effect";
     EtcdBugs = "etcd_bugs", None, Healthy, Notice, "This etcd has known data bugs. Serious if a patch release fixes them";
-    // The production check, in the order in which its commands work.
+    // The production readiness checks of `doctor`, ordered so that their remedies can be applied
+    // from top to bottom.
     LocalBackups = "local_backups", None, Healthy, Setup, "Backups are on the scheduler's host. Serious without `backup.store`";
     NoBackupSchedule = "no_backup_schedule", Some(Serious), Healthy, Setup, "No backups are scheduled";
     NoContinuousBackup = "no_continuous_backup", Some(Warning), Healthy, Setup, "Writes since the newest backup are only on the members";

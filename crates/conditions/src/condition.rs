@@ -1,4 +1,5 @@
-//! One statement about the service, and the verdict that follows from all of them.
+//! A condition, which is one statement about the service's state, and the overall verdict that
+//! follows from all conditions.
 
 use std::fmt;
 
@@ -21,13 +22,13 @@ pub enum Severity {
     /// Something does not work, or a failure would cost more than it has to.
     Warning,
     /// Clients are affected, data can be lost or exposed, or an outage is a matter of time.
-    // Also the fallback for a severity of a later release.
+    // Unknown severities from a later release are also deserialized as `Serious`.
     #[serde(other)]
     Serious,
 }
 
 impl Severity {
-    /// The word in JSON and metrics.
+    /// Returns the severity's name in JSON and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,7 +55,8 @@ pub enum Verdict {
     Down,
 }
 
-/// A verdict of a later release reads as `Degraded`, which fails `health` but claims no outage.
+/// An unknown verdict from a later release is deserialized as `Degraded`, which makes `health` fail
+/// but does not claim an outage.
 impl<'de> Deserialize<'de> for Verdict {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(match String::deserialize(deserializer)?.as_str() {
@@ -68,7 +70,8 @@ impl<'de> Deserialize<'de> for Verdict {
 }
 
 impl Verdict {
-    /// The worst impact of all conditions.
+    /// Returns the worst impact among the conditions. A condition that needs an operator counts as
+    /// at least `Attention`.
     #[must_use]
     pub fn of(conditions: &[Condition]) -> Verdict {
         let impact = |condition: &Condition| {
@@ -100,7 +103,7 @@ pub enum Subject {
     Plan(String),
 }
 
-/// A subject of a later release reads as the whole service.
+/// An unknown subject from a later release is deserialized as `Subject::Service`.
 impl<'de> Deserialize<'de> for Subject {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
@@ -168,7 +171,8 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// With the severity and impact of its row.
+    /// Creates a condition with the severity and impact that are declared for `code`. The severity
+    /// is `Warning` if the code declares none.
     pub fn new(
         code: Code,
         subject: impl Into<Subject>,
@@ -187,7 +191,7 @@ impl Condition {
         }
     }
 
-    /// About the whole service.
+    /// Creates a condition whose subject is the whole service.
     pub fn of_service(code: Code, cause: impl Into<String>) -> Self {
         Condition::new(code, Subject::Service, cause)
     }
@@ -199,14 +203,14 @@ impl Condition {
         self
     }
 
-    /// Sets the severity, unless the code's row fixes it.
+    /// Sets the severity, unless the condition's code declares a fixed one.
     #[must_use]
     pub fn with_severity(mut self, severity: Severity) -> Self {
         self.severity = self.code.declaration().severity.unwrap_or(severity);
         self
     }
 
-    /// The pod that it is about.
+    /// Returns the pod that the condition is about, or `None` if its subject is not a pod.
     #[must_use]
     pub fn pod(&self) -> Option<SlotName> {
         match self.subject {
@@ -215,7 +219,8 @@ impl Condition {
         }
     }
 
-    /// Whether it describes the current work or health, and not a risk.
+    /// Whether the condition describes current work or health, as opposed to a warning or a
+    /// configuration risk.
     #[must_use]
     pub fn is_current(&self) -> bool {
         matches!(
@@ -224,31 +229,33 @@ impl Condition {
         )
     }
 
-    /// Whether something does not work now.
+    /// Whether the condition means that something is currently not working.
     #[must_use]
     pub fn is_fault(&self) -> bool {
         self.is_current() && self.severity > Severity::Info
     }
 
-    /// Whether it is current and has remedies, even if they would be refused now.
+    /// Whether the condition is about current work or health and has remedies, even if the
+    /// scheduler would refuse them at present.
     #[must_use]
     pub fn needs_operator(&self) -> bool {
         self.is_current() && !self.remedies.is_empty()
     }
 
-    /// Whether an operator can follow its first remedy now, so that it can be the next step.
+    /// Whether the condition is about current work or health and an operator can apply its first
+    /// remedy at once, so that `status` can show it as the next step.
     #[must_use]
     pub fn has_next_step(&self) -> bool {
         self.is_current() && !accepted(&self.remedies).is_empty()
     }
 
-    /// Whether `health` fails while it holds.
+    /// Whether the `health` command fails while this condition holds.
     #[must_use]
     pub fn fails_health_check(&self) -> bool {
         !matches!(self.impact, Verdict::Healthy | Verdict::Attention)
     }
 
-    /// The cause as a sentence of its own.
+    /// Returns the cause as a standalone sentence, prefixed with the subject where that is needed.
     #[must_use]
     pub fn statement(&self) -> String {
         match &self.subject {
@@ -258,7 +265,8 @@ impl Condition {
         }
     }
 
-    /// The cause after its subject, unless that is the service.
+    /// Returns the cause prefixed with its subject, as in "etcd-0: ...". There is no prefix if the
+    /// subject is the whole service, or the cause already names it.
     #[must_use]
     pub fn labelled_cause(&self) -> String {
         match &self.subject {
@@ -273,14 +281,14 @@ impl Condition {
     }
 }
 
-/// The cause, then the advice.
+/// Writes the cause, followed by the advice from the remedies.
 impl fmt::Display for Condition {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&explanation(&self.cause, &self.remedies))
     }
 }
 
-/// The text as the start of a sentence. etcd and its pods keep their small letter.
+/// Capitalizes the first letter of `text`, unless it starts with "etcd", as pod names do.
 #[must_use]
 pub fn capitalized(mut text: String) -> String {
     if !text.starts_with("etcd")
@@ -315,7 +323,7 @@ mod tests {
             for action in &condition.remedies[0].actions {
                 assert_eq!(action.command_line("dcos-etcd"), None);
             }
-            // `health --json` prints it again.
+            // The condition must serialize again, because `health --json` prints it.
             assert!(serde_json::to_string(&condition).is_ok());
         }
     }

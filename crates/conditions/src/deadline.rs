@@ -3,24 +3,27 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Copying and loading a database on a slow disk.
+/// The extra time that a deadline allows per GiB of database, which is enough to copy and load it
+/// on a slow disk.
 const SECONDS_PER_GIB: u64 = 120;
 
-/// When a waiting reason becomes a fault. Numbers are seconds.
+/// How long a waiting reason may last before it is reported as a fault. The numbers are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// Never: it is a fault already, or waits for an operator's decision.
+    /// There is no deadline, because the reason is already a fault, or waits for an operator's
+    /// decision.
     Operator,
-    /// The same for every service.
+    /// A fixed time.
     Fixed(u64),
-    /// Longer for a larger database.
+    /// A base time, plus `SECONDS_PER_GIB` for each GiB of the database.
     BySize(u64),
-    /// After the grace period of a stop.
+    /// A base time, plus the grace period that a member gets for stopping.
     AfterGrace(u64),
 }
 
 impl Deadline {
-    /// The time for a service with this database and grace period. `None` if an operator is waited for.
+    /// Returns the allowed time for a service with this database size and stop grace period, or
+    /// `None` if there is no deadline.
     #[must_use]
     pub fn duration(
         self,
@@ -41,7 +44,7 @@ impl Deadline {
     }
 }
 
-/// For the reference.
+/// Formats the deadline for the reference documentation.
 impl fmt::Display for Deadline {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

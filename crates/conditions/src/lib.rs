@@ -1,7 +1,8 @@
-//! What holds for the service, how severe it is, and what an operator can do.
+//! Conditions: typed statements about the service's state, with their severity and what an operator
+//! can do about them.
 //!
-//! Checks produce a list of [`Condition`]s, and every interface filters and renders that
-//! list. Code reads the typed parts. The texts are only for people.
+//! The scheduler's checks produce a list of [`Condition`]s, and every interface filters and renders
+//! that list. Code should read only the typed fields. The texts are meant for people.
 
 mod action;
 mod candidate;

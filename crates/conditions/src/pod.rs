@@ -1,4 +1,4 @@
-//! A pod, written by its name.
+//! A pod reference that is serialized as the pod's name.
 
 use std::fmt;
 

@@ -1,18 +1,21 @@
-//! What an event says about a pod, or about the service, when a waiting reason or a fault begins and ends.
+//! The phrases with which events describe a pod or the service when a waiting reason or a fault
+//! begins or ends.
 
-/// The part of a sentence that follows its subject. The verb is separate, so that the end of a fault can negate it.
+/// The grammatical predicate of an event's sentence, such as "has damaged data" in "etcd-0 has
+/// damaged data". The verb is stored separately, so that it can be negated when the fault ends.
 ///
-/// A predicate has to be true of every use of its code. The particulars are in the event's `why`.
+/// A predicate must be true wherever its condition code is used. Specific details belong in the
+/// event's `why`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Predicate {
-    /// The words follow "is".
+    /// A phrase that follows "is".
     Is(&'static str),
-    /// The words follow "has".
+    /// A phrase that follows "has".
     Has(&'static str),
 }
 
 impl Predicate {
-    /// Says that it holds, as in "has damaged data".
+    /// Returns the phrase for a condition that holds, such as "has damaged data".
     #[must_use]
     pub fn affirmed(self) -> String {
         match self {
@@ -21,7 +24,7 @@ impl Predicate {
         }
     }
 
-    /// Says that it has ended, as in "no longer has damaged data".
+    /// Returns the phrase for a condition that has ended, such as "no longer has damaged data".
     #[must_use]
     pub fn ended(self) -> String {
         match self {

@@ -47,7 +47,8 @@ pub struct Remedy {
 }
 
 impl Remedy {
-    /// `text` names the commands among `actions` through their `Display`.
+    /// Creates a remedy. `text` should mention the commands among `actions`, formatted with their
+    /// `Display`.
     pub fn new(
         text: impl Into<String>,
         actions: impl IntoIterator<Item = Action>,
@@ -60,17 +61,17 @@ impl Remedy {
         }
     }
 
-    /// Advice without an action.
+    /// Creates a remedy that is only advice, without an action.
     pub fn manual(text: impl Into<String>) -> Self {
         Remedy::new(text, [])
     }
 
-    /// A sentence that ends with the command.
+    /// Creates a remedy whose text is `introduction` followed by the action's command.
     pub fn command(introduction: impl AsRef<str>, action: Action) -> Self {
         Remedy::new(format!("{} {action}", introduction.as_ref()), [action])
     }
 
-    /// Sets the precondition that the text states.
+    /// Sets the machine-readable form of the precondition that the remedy's text states.
     #[must_use]
     pub fn only_if(mut self, precondition: Precondition) -> Self {
         self.only_if = Some(precondition);
@@ -78,20 +79,23 @@ impl Remedy {
     }
 }
 
-/// The remedies before the first that would be refused. Each later one assumes that the earlier ones were tried.
+/// Returns the remedies that precede the first one that the scheduler would refuse. Later remedies
+/// are left out, because each assumes that the earlier ones were tried.
 #[must_use]
 pub fn accepted(remedies: &[Remedy]) -> &[Remedy] {
     let refused = remedies.iter().position(|remedy| remedy.refused.is_some());
     &remedies[..refused.unwrap_or(remedies.len())]
 }
 
-/// Why the first remedy that is not [`accepted`] would be refused.
+/// Returns the reason for the first remedy that the scheduler would refuse, or `None` if all are
+/// [`accepted`].
 #[must_use]
 pub fn refusal(remedies: &[Remedy]) -> Option<&str> {
     remedies.iter().find_map(|remedy| remedy.refused.as_deref())
 }
 
-/// The remedies up to the first that would be refused, and then the reason.
+/// Joins the texts of the remedies. The first remedy that the scheduler would refuse is replaced by
+/// the reason for the refusal, and ends the text.
 #[must_use]
 pub fn advice(remedies: &[Remedy]) -> String {
     let mut sentences = Vec::new();
@@ -104,7 +108,7 @@ pub fn advice(remedies: &[Remedy]) -> String {
     sentences.join(". ")
 }
 
-/// A cause, followed by its advice.
+/// Returns the cause, followed by the advice from the remedies.
 #[must_use]
 pub fn explanation(cause: &str, remedies: &[Remedy]) -> String {
     if remedies.is_empty() {
