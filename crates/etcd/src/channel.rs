@@ -1,4 +1,4 @@
-//! gRPC channels whose host names go through [`etcd_resolver`].
+//! gRPC channels that resolve host names with [`etcd_resolver`].
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// Whether a channel may open another connection, which could lead to another process.
+/// Tracks whether a channel may reconnect. A pinned channel keeps its existing connection, because
+/// a new one could reach another etcd process.
 #[derive(Debug, Default)]
 pub(crate) struct Pinning {
     is_pinned: AtomicBool,
@@ -24,7 +25,8 @@ impl Pinning {
     }
 }
 
-/// A channel that connects at its first call, and again after the connection broke, unless it is pinned.
+/// Returns a channel that connects on its first call. It reconnects after the connection breaks,
+/// unless it is pinned.
 pub(crate) fn connect_lazily(endpoint: &Endpoint, pinning: Arc<Pinning>) -> Channel {
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let pinning = Arc::clone(&pinning);

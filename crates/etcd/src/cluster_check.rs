@@ -1,14 +1,14 @@
-//! Makes sure that all answers to a client come from one cluster.
+//! Checks that all responses that a client receives come from the same etcd cluster.
 //!
-//! A channel reconnects silently, and an address can lead to another etcd from one call to the next: through a NAT
-//! rule, a reused IP address or a proxy.
+//! A channel reconnects silently, and an address can lead to another etcd from one call to the
+//! next: through a NAT rule, a reused IP address or a proxy.
 
 use std::sync::{Arc, OnceLock};
 
 use crate::EtcdError;
 use crate::member::{MemberClient, MemberStatus};
 
-/// The first fields of etcd's `ResponseHeader`.
+/// The cluster and member that sent a response: the first fields of etcd's `ResponseHeader`.
 #[derive(Clone, Copy, prost::Message)]
 pub(crate) struct Sender {
     #[prost(uint64, tag = 1)]
@@ -17,7 +17,7 @@ pub(crate) struct Sender {
     member_id: u64,
 }
 
-/// The result of a call.
+/// A response that may identify the cluster and member that sent it.
 pub(crate) trait HasSender {
     fn sender(&self) -> Option<Sender> {
         None
@@ -45,14 +45,16 @@ with_header! {
     UserChangePasswordResponse UserDeleteResponse UserGetResponse UserGrantRoleResponse UserListResponse
 }
 
-// The messages of a stream are checked as they arrive.
+// A stream has no header of its own. Its messages are checked as they arrive.
 impl HasSender for etcd_client::SnapshotStreaming {}
 impl<Message> HasSender for tonic::Streaming<Message> {}
-// The results of several calls, in `safe_compaction_revision` and `external`. Checked calls surround them.
+// Results that are combined from several calls, as in `external`, have no header. The calls before
+// and after them are checked.
 impl HasSender for bool {}
 impl<Item> HasSender for std::collections::BTreeSet<Item> {}
 
-/// The expected cluster ID, once it is known. The default accepts every cluster.
+/// Holds the cluster ID that responses must have, once that ID is known. The default value accepts
+/// every cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterCheck(Option<Arc<OnceLock<u64>>>);
 
@@ -62,7 +64,7 @@ impl ClusterCheck {
         endpoint: &str,
         answer: &impl HasSender,
     ) -> Result<(), EtcdError> {
-        // etcd leaves the header of some answers empty.
+        // etcd leaves the header of some responses empty, and these cannot be checked.
         let sender = answer.sender().filter(|sender| sender.cluster_id != 0);
         let (Some(expected), Some(sender)) = (&self.0, sender) else {
             return Ok(());
@@ -79,8 +81,9 @@ impl ClusterCheck {
 }
 
 impl MemberClient {
-    /// Turns each answer of another cluster into [`EtcdError::OtherCluster`]. Without an ID, the first answer
-    /// names the cluster.
+    /// Makes every response from a cluster other than `cluster_id` fail with
+    /// [`EtcdError::OtherCluster`]. With `None`, the first response determines the expected
+    /// cluster.
     #[must_use]
     pub fn bound_to(mut self, cluster_id: Option<u64>) -> Self {
         let expected = cluster_id.map_or_else(OnceLock::new, OnceLock::from);
@@ -88,8 +91,11 @@ impl MemberClient {
         self
     }
 
-    /// The member's status, and from then on no reconnection: later calls of this client and its clones reach the
-    /// process that has given it, or fail. For a call that changes something, a check of its answer is too late.
+    /// Disables reconnection, and returns the member's status. Later calls on this client and its
+    /// clones either reach the etcd process that returned this status, or fail.
+    ///
+    /// Use this before a mutating call. Checking the cluster ID in that call's response would be
+    /// too late, because the wrong cluster would already have been changed.
     ///
     /// # Errors
     ///

@@ -1,30 +1,31 @@
-//! How much was written between two readings of a member's metrics. The size of the database does not
-//! tell, since it reuses the pages that a compaction has freed.
+//! Estimates from a member's metrics how much was written between two readings. The size of the
+//! database does not show this, because etcd reuses the pages that a compaction has freed.
 
 use serde::{Deserialize, Serialize};
 
-/// What etcd allocates for a watch event besides its key and value: a `KeyValue`, an `Event` and slice headers.
+/// The bytes that etcd allocates for a watch event besides its key and value: a `KeyValue`, an
+/// `Event` and slice headers.
 pub const EVENT_BYTES: u64 = 300;
-/// etcd does not count the length of deleted keys. Few keys are longer.
+/// The assumed length of a deleted key, for which etcd has no metric. Few keys are longer.
 const DELETED_KEY_BYTES: u64 = 300;
 
-/// The counters of one etcd process.
+/// The write counters from the metrics of one etcd process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteCounters {
     /// When the process started, in milliseconds since 1970.
     pub started_ms: u64,
-    /// The member's revision.
     pub revision: i64,
     puts: u64,
     put_bytes: u64,
-    /// Requests, each of which can delete any number of keys.
+    /// The number of delete requests. Each can delete any number of keys.
     deletes: u64,
     keys: u64,
-    /// The writes in a snapshot from the leader are not counted.
+    /// The number of snapshots received from the leader. The other counters miss the writes in such
+    /// a snapshot.
     snapshots_received: u64,
 }
 
-/// The sum of a metric over all its labels.
+/// Returns the sum of a metric's samples over all labels, or `None` if the page lacks the metric.
 fn sum(page: &str, name: &str) -> Option<f64> {
     let samples = page
         .lines()
@@ -34,14 +35,14 @@ fn sum(page: &str, name: &str) -> Option<f64> {
     values.reduce(|total, value| total + value)
 }
 
-/// When the process with this `/metrics` page started, in milliseconds since 1970.
+/// Returns the process start time from a `/metrics` page, in milliseconds since 1970.
 #[must_use]
 pub fn started_ms(page: &str) -> Option<u64> {
     Some((sum(page, "process_start_time_seconds")? * 1000.0) as u64)
 }
 
 impl WriteCounters {
-    /// Reads a `/metrics` page. `None` if it lacks a counter.
+    /// Parses a `/metrics` page. Returns `None` if a required counter is missing.
     #[must_use]
     pub fn parse(page: &str) -> Option<Self> {
         let count = |name| sum(page, name).map(|value| value as u64);
@@ -57,7 +58,9 @@ impl WriteCounters {
         })
     }
 
-    /// The memory in bytes that all events since an earlier reading take. `None` if some were not counted.
+    /// Estimates the memory, in bytes, that the watch events of all writes since `earlier` take.
+    /// Returns `None` if the counters have missed writes, because etcd restarted or received a
+    /// snapshot.
     #[must_use]
     pub fn bytes_since(&self, earlier: &Self) -> Option<u64> {
         if self.started_ms != earlier.started_ms
@@ -69,7 +72,7 @@ impl WriteCounters {
         let mut bytes =
             self.put_bytes.checked_sub(earlier.put_bytes)? + puts * EVENT_BYTES;
         if self.deletes != earlier.deletes {
-            // Each put may have created a key.
+            // This is an upper bound, which assumes that each put has created a new key.
             let deleted = (earlier.keys + puts).saturating_sub(self.keys);
             bytes += deleted * (EVENT_BYTES + DELETED_KEY_BYTES);
         }

@@ -1,4 +1,4 @@
-//! Connects to a cluster that this project does not run, with the choices that `etcdctl` offers.
+//! Connects to an external etcd cluster, with the same TLS and authentication options as `etcdctl`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,22 +16,22 @@ use crate::{CallLimits, EtcdError, MemberClient};
 /// Which server certificates are accepted.
 #[derive(Clone)]
 pub enum Trust {
-    /// Those of the host's CAs.
+    /// Accepts certificates that are signed by a CA in the system's trust store.
     System,
-    /// Those of the CAs in a PEM file.
+    /// Accepts certificates that are signed by a CA in this PEM file.
     File(PathBuf),
-    /// All.
+    /// Accepts every certificate, without verification.
     Any,
 }
 
-/// How to reach one member.
+/// The URL, TLS settings and credentials for connecting to one member of an external cluster.
 #[derive(Clone)]
 pub struct Access {
-    /// Its client URL.
+    /// The member's client URL.
     pub url: String,
-    /// For `https://`.
+    /// Which server certificates to accept. Used only for `https://` URLs.
     pub trust: Trust,
-    /// For mTLS.
+    /// The client certificate and key for mTLS.
     pub identity: Option<ClientIdentity>,
     /// A user's name and password.
     pub user: Option<(String, String)>,
@@ -60,19 +60,20 @@ impl Access {
         verifier.map(Some).map_err(|error| self.error(error))
     }
 
-    /// Connects, and logs in if there is a user and v3 authentication is enabled. Its token expires after some
-    /// minutes.
+    /// Connects to the member, and logs in if a user is given and v3 authentication is enabled. The
+    /// auth token from the login expires after some minutes.
     ///
     /// # Errors
     ///
-    /// If a file cannot be used, or the login fails.
+    /// If a certificate or key file cannot be used, or the login fails.
     pub async fn connect(&self) -> Result<MemberClient, EtcdError> {
         if let Some((name, password)) = &self.user {
             match self
                 .open(ConnectOptions::new().with_user(name, password))
                 .await
             {
-                // As with etcdctl. The user may be one of the v2 API.
+                // Continue without a login, as etcdctl does. The user may exist only for the v2
+                // API.
                 Err(error)
                     if error.to_string().contains("authentication is not enabled") => {}
                 opened => return opened,
@@ -97,11 +98,12 @@ impl Access {
             .map(|client| client.bound_to(None))
     }
 
-    /// The same TLS settings for HTTP requests. `None` without TLS.
+    /// Returns a rustls configuration for HTTP requests to the member, with the TLS settings of the
+    /// gRPC connection. Returns `None` unless the URL is `https://`.
     ///
     /// # Errors
     ///
-    /// If a file cannot be used.
+    /// If a certificate or key file cannot be used.
     pub async fn tls_config(&self) -> Result<Option<ClientConfig>, EtcdError> {
         let Some(verifier) = self.verifier().await? else {
             return Ok(None);
@@ -114,11 +116,12 @@ impl Access {
 }
 
 impl MemberClient {
-    /// Each user and role, with its grants in a form that is only fit for comparing.
+    /// Returns every user with its roles, and every role with its permissions, as text that is only
+    /// suitable for comparisons.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If a request to etcd fails.
     pub async fn grants(&self) -> Result<BTreeSet<(String, String)>, EtcdError> {
         let mut auth = self.client.auth_client();
         let all = async {
@@ -140,11 +143,11 @@ impl MemberClient {
         self.bounded("user list", self.limits.hash, all).await
     }
 
-    /// The IDs of all leases.
+    /// Returns the IDs of all leases.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If the request to etcd fails.
     pub async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError> {
         let mut leases = self.client.lease_client();
         let list = self
@@ -157,11 +160,12 @@ impl MemberClient {
             .collect())
     }
 
-    /// The granted and the remaining seconds of a lease. The latter are negative if it has ended.
+    /// Returns the granted and the remaining TTL of a lease, in seconds. The remaining TTL is
+    /// negative if the lease has expired or was revoked.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If the request to etcd fails.
     pub async fn lease_seconds(&self, lease: i64) -> Result<(i64, i64), EtcdError> {
         let mut leases = self.client.lease_client();
         let answer = self
@@ -174,11 +178,11 @@ impl MemberClient {
         Ok((answer.granted_ttl(), answer.ttl()))
     }
 
-    /// Whether any key starts with a prefix.
+    /// Returns whether any key starts with `prefix`.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If the request to etcd fails.
     pub async fn has_prefix(&self, prefix: &str) -> Result<bool, EtcdError> {
         let options = GetOptions::new().with_prefix().with_count_only();
         let mut kv = self.client.kv_client();

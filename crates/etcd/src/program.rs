@@ -1,4 +1,4 @@
-//! An etcd program that says its version, and the checksums of programs.
+//! Reads the version of an etcd binary, and computes the checksums of binaries.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -10,15 +10,15 @@ use aws_lc_rs::digest::{Context, SHA256};
 use etcd_keys::positioned::FileExt;
 use etcd_launch::{EtcdVersion, Sha256};
 
-/// A program that takes longer to tell its version is no etcd.
+/// The time limit for `etcd --version`. A binary that takes longer is not etcd.
 const VERSION_LIMIT: Duration = Duration::from_secs(10);
 
-/// Asks the program for its version. `None` if it ends well, but names no version that we
-/// can read.
+/// Runs the binary with `--version`. Returns `None` if it exits successfully, but prints no version
+/// that can be parsed.
 ///
 /// # Errors
 ///
-/// Why it does not run, for example because it lacks a library.
+/// If the binary does not run, for example because a library is missing.
 pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
     const ENOEXEC: i32 = 8;
     let mut command = tokio::process::Command::new(etcd);
@@ -26,7 +26,8 @@ pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
     let output = async {
         loop {
             match command.output().await {
-                // A child that began while we copied the program holds it open for a moment.
+                // A child process that was forked while the binary was being copied keeps it open
+                // for writing for a short time (ETXTBSY), so retry.
                 Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
@@ -53,14 +54,15 @@ pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
     Err(format!("`--version` exited with {}: {line}", output.status))
 }
 
-/// Large enough to keep a disk busy, small enough for the processor's cache.
+/// The buffer size for copying: large enough to keep a disk busy, and small enough for the CPU
+/// cache.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Copies a whole file, wherever it was read up to, and computes its checksum meanwhile.
+/// Copies the whole file, regardless of its current read position, and returns its SHA-256.
 ///
 /// # Errors
 ///
-/// When it cannot be read, or the copy not be written.
+/// If the file cannot be read, or the copy cannot be written.
 pub fn copy_and_sum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
     let mut sum = Context::new(&SHA256);
     let mut chunk = vec![0; CHUNK_BYTES];
@@ -78,11 +80,11 @@ pub fn copy_and_sum(from: &File, to: &mut impl Write) -> io::Result<Sha256> {
     Ok(sum.into())
 }
 
-/// The checksum of a whole file, wherever it was read up to.
+/// Returns the SHA-256 of the whole file, regardless of its current read position.
 ///
 /// # Errors
 ///
-/// When it cannot be read.
+/// If the file cannot be read.
 pub fn checksum(file: &File) -> io::Result<Sha256> {
     copy_and_sum(file, &mut io::sink())
 }
@@ -119,7 +121,7 @@ mod tests {
         let etcd = directory.path().join("etcd");
         write_program(&etcd, "#!/bin/sh\necho etcd Version: 3.5.30\n").unwrap();
         let open = File::options().append(true).open(&etcd).unwrap();
-        // The question is polled first, and finds the file open.
+        // `version_of` is polled first, so its first attempt finds the file still open for writing.
         let (version, ()) = tokio::join!(biased; version_of(&etcd), async { drop(open) });
         assert_eq!(version, Ok(Some(EtcdVersion::new(3, 5, 30))));
     }

@@ -1,8 +1,8 @@
-//! Which servers are taken for members: those whose certificate is known itself, or is signed by a
-//! known authority.
+//! Verifies the server certificates of members. A certificate is accepted if it is itself among the
+//! trusted certificates, or is signed by a trusted CA.
 //!
-//! From etcd 3.6 on, a member that signs for itself has a certificate for authorities. rustls refuses
-//! such a certificate from a server, although it is the one that is known.
+//! From etcd 3.6 on, a member's self-signed certificate is marked as a CA certificate. rustls's own
+//! verifier rejects a CA certificate from a server, even if exactly that certificate is trusted.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ use crate::member::ClientIdentity;
 #[derive(Debug)]
 struct Known {
     certificates: Vec<CertificateDer<'static>>,
-    /// `None` accepts every certificate.
+    /// Verifies the chain of any certificate that is not in `certificates`. `None` accepts every
+    /// certificate.
     signed: Option<Arc<WebPkiServerVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -37,11 +38,12 @@ pub(crate) enum Verification {
     Skipped,
 }
 
-/// Trusts the certificates of a PEM file.
+/// Returns a verifier that trusts the certificates in `pem`, both as CAs and as server
+/// certificates.
 ///
 /// # Errors
 ///
-/// Why there is nothing to trust.
+/// If the PEM data is invalid or has no usable certificate.
 pub fn in_certificates(pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
     verifier(pem, Verification::Required)
 }
@@ -71,14 +73,15 @@ pub(crate) fn verifier(
     }))
 }
 
-/// The TLS of a client with these files, for calls to a member over HTTP. `None` if they cannot be
-/// used.
+/// Returns the rustls configuration for HTTP requests to a member, or `None` if the certificate and
+/// key files cannot be used.
 pub async fn client_config(files: &TlsFiles) -> Option<ClientConfig> {
     let known = in_certificates(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
     client_config_with(known, files.identity.as_ref()).await
 }
 
-/// As [`client_config`], for an etcd that is the caller's own child process, whatever certificate it presents.
+/// Like [`client_config`], but accepts any server certificate. It is meant for an etcd that is the
+/// caller's own child process.
 pub async fn child_client_config(files: &TlsFiles) -> Option<ClientConfig> {
     let pem = tokio::fs::read(&files.ca).await.ok()?;
     let any = verifier(&pem, Verification::Skipped).ok()?;

@@ -1,18 +1,18 @@
-//! Switches etcd's own users on and off.
+//! Enables, disables and inspects etcd's authentication.
 
 use etcd_client::UserAddOptions;
 
 use crate::EtcdError;
 use crate::member::MemberClient;
 
-/// The user and the role that may do everything.
+/// The name of etcd's superuser, and of its role.
 const ROOT: &str = "root";
 
-/// A user that does not exist. etcd refuses it before it reads a user's record, on which 3.4.0 to 3.4.3 can panic
-/// (etcd#11405).
+/// A nonexistent user, whose login reveals whether authentication is enabled. etcd rejects the
+/// login before it reads a user record, on which 3.4.0 to 3.4.3 can panic (etcd#11405).
 const PROBE_USER: &str = "etcd-mesos-auth-probe";
 
-/// What became of a login.
+/// The result of a login attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Login {
     Works,
@@ -21,42 +21,45 @@ enum Login {
 }
 
 impl MemberClient {
-    /// Whether authentication is enabled, for etcd 3.4, which lacks [`MemberClient::auth_status`]. If it is,
-    /// etcd logs a failed login.
+    /// Returns whether authentication is enabled, by attempting a login. This is for etcd 3.4,
+    /// which lacks [`MemberClient::auth_status`]. With authentication enabled, etcd logs the failed
+    /// login.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn requires_login(&self) -> Result<bool, EtcdError> {
         Ok(self.log_in(PROBE_USER, "").await? != Login::UsersAreOff)
     }
 
-    /// Whether etcd refuses this password of `root`. With authentication disabled, it refuses none.
+    /// Returns whether etcd rejects this password for `root`. It is always `false` while
+    /// authentication is disabled.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn refuses_root_password(&self, password: &str) -> Result<bool, EtcdError> {
         Ok(self.log_in(ROOT, password).await? == Login::Refused)
     }
 
-    /// Switches etcd's own users off.
+    /// Disables etcd's authentication.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn disable_authentication(&self) -> Result<(), EtcdError> {
         let mut auth = self.client.auth_client();
         self.change("auth disable", auth.auth_disable()).await
     }
 
-    /// Switches etcd's own users on. The user `root` then has all rights. It needs a certificate
-    /// with this name, or the password if there is one. If the users are on, `root` gets this
-    /// password unless it has it.
+    /// Enables etcd's authentication, with a user `root` that has all rights. Clients authenticate
+    /// as `root` with a certificate for that name, or with `password` if one is given. If
+    /// authentication is already enabled, the password of `root` is changed to `password` if it
+    /// differs.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::NoQuorum`]; any other refusal of etcd.
+    /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn enable_authentication(
         &self,
         password: Option<&str>,
@@ -71,8 +74,8 @@ impl MemberClient {
             }
             match login {
                 Login::Works => return Ok(()),
-                // A user that was made without a password never gets one. It has to be made
-                // again, which etcd allows only while the users are off.
+                // A user that was created without a password can never get one. `root` has to be
+                // created again, which etcd allows only while authentication is disabled.
                 Login::Refused => self.disable_authentication().await?,
                 Login::UsersAreOff => {}
             }
@@ -92,11 +95,12 @@ impl MemberClient {
         self.change("auth enable", auth.auth_enable()).await
     }
 
-    /// All users but `root`, each with whether one of its roles permits anything.
+    /// Returns the name of every user except `root`, each with whether any of its roles grants a
+    /// permission.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If a request to etcd fails.
     pub async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
         let mut auth = self.client.auth_client();
         let limit = self.limits.quorum;
@@ -117,7 +121,7 @@ impl MemberClient {
         Ok(users)
     }
 
-    /// Logs in, which changes nothing.
+    /// Attempts a login only to learn its result. The client does not keep the token.
     async fn log_in(&self, user: &str, password: &str) -> Result<Login, EtcdError> {
         let mut auth = self.client.auth_client();
         let login = auth.authenticate(user.to_owned(), password.to_owned());
@@ -136,12 +140,12 @@ impl MemberClient {
     }
 }
 
-/// Success, also if the user or role was there before.
+/// Treats the error that the user or role already exists as success.
 fn unless_known(added: Result<(), EtcdError>) -> Result<(), EtcdError> {
     unless(added, "already exists")
 }
 
-/// The result, but an error with these words is none.
+/// Treats an error whose message contains `words` as success.
 fn unless(result: Result<(), EtcdError>, words: &str) -> Result<(), EtcdError> {
     match result {
         Err(error) if !error.to_string().contains(words) => Err(error),

@@ -1,8 +1,9 @@
-//! Finds data that clients have written through the v2 API. From 3.6 on, etcd does not start with it.
+//! Detects data that clients have written through the v2 API. From 3.6 on, etcd refuses to start
+//! with such data.
 //!
-//! etcd 3.5 has this data in memory. From time to time it writes all of it into a file `*.snap`, as
-//! JSON where each key has a `Path`. Later requests are in its log. Keys of clients are below `/1`,
-//! users and roles below `/2`, and what etcd itself writes below `/0`.
+//! etcd 3.5 keeps the v2 store in memory. From time to time it writes the whole store to a `*.snap`
+//! file, as JSON in which each key has a `Path`. Later requests are in the WAL. Clients' keys are
+//! below `/1`, users and roles below `/2`, and etcd's own data below `/0`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,18 +12,21 @@ use crate::EtcdError;
 use crate::data_dir::list;
 use crate::wal_end::has_v2_request_after;
 
-/// How the paths of clients begin. Within a value, quotes are escaped.
+/// The JSON fragments that reveal clients' keys, users or roles in a `*.snap` file. They cannot
+/// match inside a value, where quotes are escaped.
 const PATHS: [&str; 3] = [
     r#""Path":"/1/"#,
     r#""Path":"/2/users/"#,
     r#""Path":"/2/roles/"#,
 ];
 
-/// Without data of clients, the file has some hundred bytes for each member that there ever was. A
-/// larger one is not read: the memory is needed for etcd.
+/// A `*.snap` file above this size is assumed to have v2 data and is not read, because etcd needs
+/// the memory. Without v2 data, the file has only a few hundred bytes for each current or former
+/// member.
 const WITHOUT_DATA_BYTES: u64 = 4 << 20;
 
-/// Whether a member has data of the v2 API. etcd may run meanwhile.
+/// Returns whether a member's data directory has v2 API data. It can be called while etcd is
+/// running.
 ///
 /// # Errors
 ///
@@ -43,8 +47,8 @@ pub fn has_v2_data(data_dir: &Path) -> Result<bool, EtcdError> {
     }
 }
 
-/// The newest file with the state, and the index of its last entry. Names are `<term>-<index>.snap`,
-/// both as 16 hexadecimal digits.
+/// Returns the last Raft index and the path of the newest `*.snap` file. The files are named
+/// `<term>-<index>.snap`, with 16 hexadecimal digits for each number.
 fn newest_state(directory: &Path) -> Result<Option<(u64, PathBuf)>, EtcdError> {
     let names = list(directory)?.unwrap_or_default().into_iter();
     let files = names.filter_map(|name| {

@@ -1,5 +1,6 @@
-//! What a continuous backup asks of a member. `etcd-client` neither marks the fragments of a watch
-//! response nor has `AuthStatus`, so these two calls have their own messages (etcd: `rpc.proto`).
+//! The etcd calls that the continuous backup needs. `etcd-client` neither exposes the fragment flag
+//! of a watch response nor has `AuthStatus`, so these two calls define their own protobuf messages
+//! (etcd: `rpc.proto`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::channel::connect_lazily;
 use crate::cluster_check::{HasSender, Sender};
 use crate::member::MemberClient;
 
-/// A larger response is asked for again in fragments.
+/// The size limit of an unfragmented watch response. After a larger one, the watch is reopened with
+/// fragmentation.
 const RESPONSE_BYTES: usize = 8 << 20;
 const FRAGMENT_WITHIN: Duration = Duration::from_secs(60);
 
@@ -91,38 +93,40 @@ async fn grpc(channel: Channel) -> Result<Grpc<Channel>, etcd_client::Error> {
     Ok(grpc)
 }
 
-/// The state of users and roles.
+/// The response of etcd's `AuthStatus` call.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AuthStatus {
-    /// Whether authentication is enabled.
     #[prost(bool, tag = 2)]
     pub is_enabled: bool,
-    /// It grows with each change of a user, role or password.
+    /// The auth revision, which grows with each change of a user, role or password.
     #[prost(uint64, tag = 3)]
     pub revision: u64,
 }
 
-/// A revision, and the encoded `KeyValue` of each of its events.
+/// A revision number, and the encoded `KeyValue` of each event in that revision.
 pub type Revision = (i64, Vec<Vec<u8>>);
 
-/// A watch of all keys. It waits without a limit, so its owner has to check the member.
+/// A watch on all keys. It waits for events without a timeout, so its owner has to check that the
+/// member is still alive.
 ///
-/// Without fragments, one response can have 1,000 values of the largest size. But etcd's time for a
-/// fragment is quadratic in its events (etcd: `sendFragments`), so a large range delete would take it
-/// minutes. Fragments are therefore used only to catch up, and for a response that was too large.
+/// Without fragmentation, one response can contain 1,000 values of the maximum size. But the time
+/// that etcd needs to build a fragment is quadratic in its number of events (etcd:
+/// `sendFragments`), so a large range delete would take minutes. Fragmentation is therefore used
+/// only to catch up, and after a response that was too large.
 pub struct Watch {
     client: MemberClient,
-    /// The stream, and whether it has fragments.
+    /// The open response stream, and whether it was requested with fragmentation.
     responses: Option<(Streaming<WatchResponse>, bool)>,
     next_revision: i64,
     fragments_until: i64,
-    /// If set, a larger response ends the watch.
+    /// If set, a response with more bytes than this ends the watch with an error.
     max_bytes: Option<usize>,
     incomplete: Option<Revision>,
 }
 
 impl MemberClient {
-    /// Watches all keys, from a revision on. Up to `fragments_until`, responses come in fragments.
+    /// Watches all keys from `start_revision` on. Responses are fragmented up to the revision
+    /// `fragments_until`.
     #[must_use]
     pub fn watch_all(&self, start_revision: i64, fragments_until: i64) -> Watch {
         Watch {
@@ -135,8 +139,8 @@ impl MemberClient {
         }
     }
 
-    /// Watches all keys without fragments, so that the memory of the caller and the CPU time of the member
-    /// are bounded. A response above `max_bytes` ends it with [`WatchError::TooLarge`].
+    /// Watches all keys without fragmentation, so that the caller's memory and the member's CPU
+    /// time are bounded. A response above `max_bytes` ends the watch with [`WatchError::TooLarge`].
     #[must_use]
     pub fn watch_bounded(&self, start_revision: i64, max_bytes: usize) -> Watch {
         Watch {
@@ -145,11 +149,11 @@ impl MemberClient {
         }
     }
 
-    /// Checks that no later revision is compacted.
+    /// Checks that the member has not compacted its history beyond `revision`.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::Compacted`] if one is.
+    /// [`EtcdError::Compacted`] if it has.
     pub async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
         let mut kv = self.client.kv_client();
         let options = GetOptions::new().with_count_only().with_serializable();
@@ -171,8 +175,9 @@ impl MemberClient {
             start_revision,
             fragment,
         });
-        // etcd watches on after the last request. Requests that never end would keep the watch open
-        // on the member after the responses are dropped.
+        // The request stream ends after one request, and etcd keeps watching nevertheless. A
+        // request stream that stayed open would keep the watch alive on the member after the
+        // response stream is dropped.
         let requests = stream::iter([WatchRequest { create }]);
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
         let limit = if fragment { usize::MAX } else { max_bytes };
@@ -188,11 +193,12 @@ impl MemberClient {
         self.bounded("watch", self.limits.local, open).await
     }
 
-    /// The state of users and roles. The call commits a Raft entry.
+    /// Returns whether authentication is enabled, and the auth revision. The call commits a Raft
+    /// entry.
     ///
     /// # Errors
     ///
-    /// [`EtcdError::NoQuorum`]; [`EtcdError::Permission`] for all but `root`.
+    /// [`EtcdError::NoQuorum`], or [`EtcdError::Permission`] for any user other than `root`.
     pub async fn auth_status(&self) -> Result<AuthStatus, EtcdError> {
         let path = PathAndQuery::from_static("/etcdserverpb.Auth/AuthStatus");
         let ask = async {
@@ -214,7 +220,8 @@ impl MemberClient {
         })
     }
 
-    /// For how many seconds a lease was granted. `None` if it has expired or was revoked.
+    /// Returns the TTL in seconds with which a lease was granted, or `None` if it has expired or
+    /// was revoked.
     ///
     /// # Errors
     ///
@@ -232,20 +239,22 @@ impl MemberClient {
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// A response exceeded the limit, or the member did not send a fragment in time.
+    /// A response exceeded the size limit, or the member did not send a fragment in time.
     #[error("the changes were too large for a watch")]
     TooLarge,
-    /// [`EtcdError::Compacted`] if the next revision is compacted.
+    /// The call to the member failed, for example with [`EtcdError::Compacted`] if the next
+    /// revision is compacted.
     #[error(transparent)]
     Member(#[from] EtcdError),
 }
 
 impl Watch {
-    /// The next whole revisions, if the next response completes any.
+    /// Waits for the next watch response, and returns the revisions that it completes, which may be
+    /// none.
     ///
     /// # Errors
     ///
-    /// If the stream ends.
+    /// If the watch has ended.
     pub async fn next(&mut self) -> Result<Vec<Revision>, WatchError> {
         let fragment = self.next_revision <= self.fragments_until;
         let mut responses = match self.responses.take() {

@@ -1,4 +1,5 @@
-//! Grants and compares leases, and writes keys that nobody else has changed.
+//! Grants leases, checks the leases of keys, and writes keys on the condition that no other client
+//! has changed them.
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use etcd_keys::report::KeyRemark;
@@ -7,11 +8,11 @@ use etcd_keys::restoring::Write;
 use crate::{EtcdError, MemberClient};
 
 impl MemberClient {
-    /// Grants a lease, and returns its ID.
+    /// Grants a lease with a TTL of `seconds`, and returns its ID.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd.
+    /// If the request to etcd fails.
     pub async fn grant_lease(&self, seconds: i64) -> Result<i64, EtcdError> {
         let mut leases = self.client.lease_client();
         Ok(self
@@ -24,11 +25,13 @@ impl MemberClient {
             .id())
     }
 
-    /// Whether each of these keys exists with its lease, as far as this member has applied the log. No value is sent.
+    /// Returns whether each of the keys exists and is attached to the given lease, according to the
+    /// entries that this member has applied. No values are transferred.
     ///
     /// # Errors
     ///
-    /// Any refusal of etcd, for example of more keys than a transaction may have.
+    /// If the request to etcd fails, for example because there are more keys than a transaction
+    /// allows.
     pub async fn are_keys_leased(
         &self,
         keys: &[(Vec<u8>, i64)],
@@ -43,11 +46,14 @@ impl MemberClient {
         Ok(answer.succeeded())
     }
 
-    /// Carries out all writes, or none of them and says why.
+    /// Applies all writes in one transaction, provided that each key still has its expected
+    /// `mod_revision`. Otherwise nothing is written, and the inner error gives the reason: a
+    /// changed key, an expired lease, or a request that is too large.
     ///
     /// # Errors
     ///
-    /// Whatever is not about one key; see [`EtcdError::may_have_happened`].
+    /// Any failure that is not specific to a key. The writes may still have been applied; see
+    /// [`EtcdError::may_have_happened`].
     pub async fn write_unchanged(
         &self,
         writes: &[Write],

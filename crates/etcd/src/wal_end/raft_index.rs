@@ -20,7 +20,8 @@ use super::committing::{frame, numbers};
 use super::read_records;
 use crate::wal::records::{RECORD_SNAPSHOT, RECORD_STATE, Records};
 
-/// The root page, with the small buckets inside it, is shorter.
+/// How many bytes of bbolt's root page are searched for the applied index. The page is shorter than
+/// this, even with the small buckets that are stored inline.
 const SEARCHED_BYTES: usize = 64 << 10;
 
 #[derive(Message)]
@@ -59,11 +60,12 @@ struct WalSnapshot {
     conf_state: Vec<u8>,
 }
 
-/// Lets the cluster begin at `index`. All of its initial members must get the same one.
+/// Rewrites a freshly restored data directory so that its Raft log begins at `index`. All initial
+/// members of the cluster must get the same index.
 ///
 /// # Errors
 ///
-/// If the directory is not as `etcdutl` leaves it. It must not be used then.
+/// If the directory is not as `etcdutl` leaves it. After an error, the directory must not be used.
 pub fn advance_raft_index(data_dir: &Path, index: u64) -> io::Result<()> {
     let wal = data_dir.join("member/wal/0000000000000000-0000000000000000.wal");
     let mut records = Records::open(&wal, true)?;

@@ -1,4 +1,4 @@
-//! Auth tokens from before a restore.
+//! Tests how a restored cluster treats auth tokens that were issued before the restore.
 
 use std::fs;
 
@@ -39,7 +39,8 @@ async fn an_old_token_is_rejected_at_once_after_a_restore() {
 
     cluster.restore_first(&snapshot).await;
     etcd_admin::advance_raft_index(&cluster.members[0].data_dir, 1 << 47).unwrap();
-    // The second start replays a WAL that has entries after the gap.
+    // Start twice, so that the second start replays a WAL that has entries after the jump of the
+    // Raft index.
     cluster.start_all().await;
     cluster.members[0].kill().await;
     cluster.start_all().await;

@@ -1,4 +1,5 @@
-//! Changes that a watch has missed: how much they are, and how a snapshot yields them.
+//! Tests for changes that a watch has missed: estimating their size from metrics, and reading them
+//! from a snapshot.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! A compaction keeps all current values, whatever the last transactions were.
+//! Tests that a compaction at the chosen safe revision keeps all current values, whatever the last
+//! transactions were.
 
 use etcd_admin::MemberClient;
 use etcd_client::{Client, DeleteOptions, GetOptions, Txn, TxnOp};
@@ -53,7 +54,8 @@ async fn a_revision_that_deletes_and_puts_a_key_is_not_compacted_at() {
     use Write::{Delete, Put, ReplaceAll};
     let (cluster, mut client) = start().await;
     let member = cluster.members[0].client().await;
-    // The writes, how many revisions the caller keeps, and how many more have to be kept.
+    // Each case has the writes, the number of revisions that the caller wants to keep, and the
+    // number of further revisions that must be kept for safety.
     let cases: [(&[Write], i64, i64); 7] = [
         (&[Put("a"), Put("b")], 0, 0),
         (&[Put("a"), Put("a")], 0, 0),

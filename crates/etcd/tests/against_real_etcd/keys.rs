@@ -1,4 +1,4 @@
-//! The reader of database files, and the restore of a prefix, held against etcd's own answers.
+//! Tests the database file reader and the restore of a prefix against the responses of a real etcd.
 
 use std::io;
 
@@ -16,7 +16,8 @@ use crate::servers::TestCluster;
 
 pub(crate) async fn start() -> (TestCluster, Client) {
     let mut cluster = TestCluster::prepare("keys", 1);
-    // Many commits leave many free pages with old keys.
+    // A small batch limit causes many commits, which leave many free pages that still contain old
+    // keys.
     let flags = [
         "--backend-batch-limit=5",
         "--unsafe-no-fsync",
@@ -55,7 +56,7 @@ pub(crate) fn leased(lease: i64) -> Option<PutOptions> {
     Some(PutOptions::new().with_lease(lease))
 }
 
-/// What a history has left beside its keys.
+/// Applies random operations to etcd, and tracks the resulting leases and the compacted revision.
 #[derive(Default)]
 pub(crate) struct History {
     leases: Vec<(i64, i64)>,
@@ -121,10 +122,10 @@ impl History {
     }
 }
 
-/// A key; its create revision, mod revision, version and lease; its value.
+/// A key, its metadata (create revision, mod revision, version and lease), and its value.
 pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
 
-/// The keys that the reader finds at a revision.
+/// Returns the keys that the database file reader finds at revision `at`.
 pub(crate) fn listed(database: &Database, at: i64) -> Vec<Record> {
     let mut seen = Vec::new();
     let listed = database.keys(at, &mut |name, key| {
@@ -139,7 +140,7 @@ pub(crate) fn listed(database: &Database, at: i64) -> Vec<Record> {
     seen
 }
 
-/// The keys that etcd has at a revision.
+/// Returns the keys that etcd itself returns at revision `at`.
 pub(crate) async fn answered(client: &Client, at: i64) -> Vec<Record> {
     let all = GetOptions::new().with_all_keys().with_revision(at);
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
@@ -185,7 +186,9 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
                 );
             }
         }
-        // A few users lie inside of the root, more have pages. Their names look like revisions.
+        // Test both layouts of the users' bucket: with few users it is inline in the root page, and
+        // with many it has its own pages. The user names are shaped like etcd's revision keys, and
+        // must not be mistaken for them.
         client.role_add("reader").await.unwrap();
         for numbers in [0..1, 1..50] {
             for name in numbers.map(|it| format!("somebody_{it:08}t")) {
@@ -200,7 +203,8 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
     }
 }
 
-/// One pass, which never hears the answer to the transaction with the number `dies_at`.
+/// Runs one pass of a prefix restore. To simulate a crash, transaction number `dies_at` is applied
+/// but its response is lost. With 0, there is no crash.
 async fn pass(
     cluster: &TestCluster,
     order: &PrefixOrder,
@@ -237,7 +241,7 @@ fn named(tally: &Tally, why: KeyRemark) -> String {
     keys.join(" ")
 }
 
-/// `key=value`, with a star for a lease.
+/// Returns all keys as `key=value` pairs. A `*` marks a key with a lease.
 async fn all(client: &mut Client) -> String {
     let answer = client
         .get("", Some(GetOptions::new().with_all_keys()))
@@ -271,7 +275,8 @@ async fn a_restore_minds_leases_and_other_writers() {
         ] {
             client.put(key, "old", None).await.unwrap();
         }
-        // A put of this size is allowed, but not with a condition.
+        // etcd accepts a plain put of this size, but not the conditional transaction that a restore
+        // uses.
         let long = format!("/d-{}", "l".repeat(2000));
         client.put(&*long, vec![0; 1_570_000], None).await.unwrap();
         let mut leases = Vec::new();
@@ -505,7 +510,8 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
     pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
     client.put("outside", "1", None).await.unwrap();
 
-    // The first compaction leaves the tombstones of the pass, and the second one removes them.
+    // The first compaction keeps the tombstones that the restore has written, and the second one
+    // removes them.
     let mut deletions = None;
     for compacted in [order.revision + 1, revision(&mut client).await] {
         now = read(&cluster, "/").await;

@@ -1,4 +1,5 @@
-//! A snapshot and the events of a watch give the data of any later revision, as etcd answered then.
+//! Tests point-in-time recovery: a snapshot plus the later watch events must reproduce the data
+//! that etcd returned at any later revision.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,7 +27,7 @@ struct Recording {
     last: i64,
     changes: Vec<Change>,
     ttls: BTreeMap<i64, i64>,
-    /// What etcd answered at some revisions.
+    /// The keys that etcd returned at the sampled revisions.
     expected: BTreeMap<i64, Vec<Record>>,
 }
 
@@ -64,7 +65,7 @@ impl Recording {
 
     fn build(&self, base: &File, target: i64, scratch: &Scratch) -> File {
         let mut log = ChangeLog::new(target, scratch).unwrap();
-        // The batches overlap.
+        // The batches overlap on purpose, and `ChangeLog` has to drop the duplicates.
         for first in (0..self.changes.len()).step_by(70) {
             let changes = self.changes[first..].iter().take(90);
             let batch = Batch {
@@ -137,7 +138,8 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
     })
     .await
     .unwrap();
-    // A watch that starts before these gets a response that is too large.
+    // A watch that starts before these large puts gets a response above the size limit, and has to
+    // switch to fragments.
     for _ in 0..10 {
         client.put("large", vec![7; 1 << 20], None).await.unwrap();
     }

@@ -1,4 +1,5 @@
-//! A member that was away for long and receives a snapshot instead of entries.
+//! Tests a follower that has fallen so far behind that it receives a snapshot instead of log
+//! entries.
 
 use etcd_admin::MemberStatus;
 use rustix::process::Signal;
@@ -6,8 +7,8 @@ use rustix::process::Signal;
 use crate::log_ends::put;
 use crate::servers::{TestCluster, etcd_version};
 
-/// Until another entry is committed, etcd does not count the snapshot as applied and takes no
-/// writes at this member. Asking for the alarms commits an entry and changes nothing.
+/// Until another entry is committed, the follower does not count the snapshot as applied, and
+/// rejects writes. Listing the alarms commits an entry without changing anything.
 #[tokio::test]
 async fn writes_are_refused_until_the_next_entry() {
     let mut cluster = TestCluster::prepare("received-snapshots", 3);
@@ -16,8 +17,8 @@ async fn writes_are_refused_until_the_next_entry() {
     }
     cluster.start_all().await;
     let (leader, follower) = cluster.leader_and_follower().await;
-    // The leader commits an entry when the version of the cluster changes. On a busy machine that
-    // would be while the follower receives the snapshot.
+    // Wait for the entry that the leader commits when it sets the cluster version. On a busy
+    // machine, that entry could otherwise be committed while the follower receives the snapshot.
     let version = etcd_version().minor_version();
     let agreed = format!(r#""cluster version is updated","cluster-version":"{version}""#);
     let is_agreed = |_: &MemberStatus| cluster.members[leader].log().contains(&agreed);
@@ -25,7 +26,7 @@ async fn writes_are_refused_until_the_next_entry() {
         .wait_until(leader, "has the version of the cluster", is_agreed)
         .await;
     cluster.members[follower].signal(Signal::STOP);
-    // The leader keeps 5000 entries for slow followers.
+    // Write more than the 5000 entries that the leader keeps for slow followers.
     put(&cluster, leader, 6000, 10).await;
     let leader_at = cluster.wait_until(leader, "answers", |_| true).await;
     cluster.members[follower].signal(Signal::CONT);

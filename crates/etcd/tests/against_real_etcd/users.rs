@@ -1,4 +1,5 @@
-//! The users and roles of a snapshot: how they compare with the cluster's, and their replacement.
+//! Tests comparing a snapshot's users and roles with the cluster's current ones, and replacing them
+//! in the snapshot.
 
 use std::fs;
 use std::io::{Read, Seek, Write};
@@ -53,7 +54,7 @@ async fn revoked_access_is_named_and_stays_revoked_in_a_rewritten_snapshot() {
         stays_free: 0,
     };
     let read = |prefix| Permission::read(prefix).with_prefix();
-    // So many that their bucket has pages of its own.
+    // Add enough users that their bbolt bucket gets its own pages.
     let others = (0..60).map(|number| format!("user-{number}"));
     for name in [
         "root", "leaver", "rotated", "demoted", "narrowed", "widened",
@@ -126,7 +127,8 @@ async fn revoked_access_is_named_and_stays_revoked_in_a_rewritten_snapshot() {
     let path = cluster.directory.path().join("rewritten");
     fs::write(&path, rewritten).unwrap();
     cluster.restore_first(&path).await;
-    // Its status needs a user, so a login shows that it serves.
+    // With authentication enabled, the status call needs a user, so wait for a successful login
+    // instead.
     let initial_cluster = cluster.initial_cluster();
     cluster.members[0].start("keys", &initial_cluster, "new");
     let serves = async {

@@ -1,4 +1,4 @@
-//! Data of the v2 API, which etcd 3.5 is the last to have.
+//! Tests the detection of v2 API data. etcd 3.5 is the last version with that API.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -43,7 +43,7 @@ async fn it_is_found_in_the_log_and_in_the_state() {
             .filter(|name| name.to_string_lossy().ends_with(".snap"))
             .count()
     };
-    // Has etcd write its state once more.
+    // Puts keys until etcd has written another `*.snap` file with its v2 store.
     let write_state = async || {
         let (before, started) = (states(), Instant::now());
         while states() == before {
