@@ -1,5 +1,5 @@
-//! etcd's users and roles (etcd: `server/storage/schema/auth*.go`, `authpb`), and the access that one set of them gives
-//! beyond another.
+//! Reads etcd's stored users and roles (etcd: `server/storage/schema/auth*.go`, `authpb`), and
+//! finds the access that one database grants and another does not.
 
 use std::collections::BTreeMap;
 use std::{fmt, io};
@@ -9,7 +9,8 @@ use prost::Message;
 use crate::pages::bulk::Writer;
 use crate::text;
 
-/// The buckets with the switch and revision of authentication, the users, and the roles.
+/// The bbolt buckets for the authentication settings (enabled flag and auth revision), the users,
+/// and the roles.
 pub(crate) const BUCKETS: [&[u8]; 3] = [b"auth", b"authUsers", b"authRoles"];
 
 const ROOT: &[u8] = b"root";
@@ -18,7 +19,8 @@ const READ_WRITE: i32 = 2;
 
 type Entries = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The users and roles of a database, as etcd has stored them. It has password hashes, so it cannot be printed.
+/// The users and roles of a database, as etcd has stored them. It contains password hashes, so it
+/// deliberately does not implement `Debug`.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AuthData {
     pub(crate) settings: Entries,
@@ -53,7 +55,8 @@ struct StoredPermission {
 }
 
 impl StoredPermission {
-    /// The first key after its range. `None` if the range has no end.
+    /// Returns the exclusive end of the permission's key range, or `None` if the range is
+    /// unbounded.
     fn end(&self) -> Option<Vec<u8>> {
         match self.range_end.as_slice() {
             [] => Some([&self.key[..], &[0]].concat()),
@@ -74,7 +77,7 @@ impl StoredPermission {
     }
 }
 
-/// The form in which [`AuthData`] is saved.
+/// The protobuf encoding in which [`AuthData`] is saved.
 #[derive(Message)]
 struct Saved {
     #[prost(message, repeated, tag = 1)]
@@ -93,23 +96,19 @@ struct SavedEntry {
     value: Vec<u8>,
 }
 
-/// Access that one database gives and another does not. It names no keys, since holders of `read:` tokens see it.
+/// Access that one database grants and another does not. It never contains key names, because API
+/// clients with a `read:` token can see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExtraAccess {
     /// Authentication is disabled.
     Unauthenticated,
     /// A user that the other database lacks.
     User(String),
-    /// Another password of this user.
+    /// This user has a different password in the other database.
     Password(String),
     /// A role that the user does not have in the other database.
-    Role {
-        /// The user's name.
-        user: String,
-        /// The role's name.
-        role: String,
-    },
-    /// A permission that this role does not have in the other database.
+    Role { user: String, role: String },
+    /// This role has a permission that it lacks in the other database.
     Permission(String),
 }
 
@@ -145,8 +144,8 @@ impl AuthData {
         bytes.map_or(0, |bytes| u64::from_be_bytes(*bytes))
     }
 
-    /// Raises the auth revision to `at_least`, and by 1 in any case. etcd then rejects the JWTs of all lower revisions
-    /// (etcd: `authStore.isOpPermitted`).
+    /// Increments the auth revision, and raises it to `at_least` if it is still lower. etcd then
+    /// rejects all JWTs that were issued at a lower revision (etcd: `authStore.isOpPermitted`).
     pub fn raise_revision(&mut self, at_least: u64) {
         let revision = at_least.max(self.revision().saturating_add(1));
         let value = revision.to_be_bytes().to_vec();
@@ -171,13 +170,14 @@ impl AuthData {
         self.roles.keys().any(|name| name != ROOT)
     }
 
-    /// What these users and roles allow, and `current` does not.
+    /// Returns the access that these users and roles grant and `current` does not.
     ///
-    /// Hashes are salted, so a password that was set again counts as another one.
+    /// Password hashes are salted, so a password that was set again to the same value counts as
+    /// different.
     ///
     /// # Errors
     ///
-    /// If a user or a role is damaged.
+    /// If a user or a role cannot be decoded.
     pub fn access_beyond(
         &self,
         current: &AuthData,
@@ -220,7 +220,8 @@ impl AuthData {
         Ok(extra)
     }
 
-    /// The bytes that [`Self::from_bytes`] reads. They have the password hashes.
+    /// Encodes the users and roles for [`Self::from_bytes`]. The result contains the password
+    /// hashes.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let saved = |entries: &Entries| {
@@ -254,7 +255,7 @@ impl AuthData {
         })
     }
 
-    /// Writes all of [`BUCKETS`].
+    /// Writes the settings, users and roles to a new database, as the three [`BUCKETS`].
     pub(crate) fn write(&self, writer: &mut Writer) -> io::Result<()> {
         let buckets = [&self.settings, &self.users, &self.roles];
         for (name, entries) in BUCKETS.into_iter().zip(buckets) {
@@ -305,7 +306,8 @@ mod tests {
         }
     }
 
-    /// A scheduler may have to read what the one before its upgrade has saved.
+    /// After an upgrade, a scheduler may have to read the auth data that the previous release has
+    /// saved.
     #[test]
     fn the_saved_form_is_stable() {
         let saved = b"\x0a\x10\x0a\x0bauthEnabled\x12\x01\x01\x12\x09\x0a\x04root\x12\x01u\x1a\x08\x0a\x03app\x12\x01r";

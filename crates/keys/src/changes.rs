@@ -1,5 +1,6 @@
-//! The content of a continuous backup's segments. A watch event is the very record that etcd stores, so
-//! a database and the later events give the database at any later revision.
+//! The format of the continuous backup's segments, which are files of recorded changes. A watch
+//! event contains exactly the record that etcd stores, so a database plus the later events yields
+//! the database at any later revision.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,30 +12,30 @@ use crate::reading::StoredKey;
 use crate::report::KeyChange;
 use crate::{Scratch, Wanted, text};
 
-/// The current format of [`Batch`].
+/// The current version of the [`Batch`] format.
 pub const FORMAT: u32 = 1;
 
 /// All changes of one revision. Times are milliseconds since 1970, on the scheduler's clock.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Change {
-    /// The revision.
     #[prost(int64, tag = 1)]
     pub revision: i64,
-    /// It was not acknowledged before this time.
+    /// The earliest time at which etcd can have acknowledged this change.
     #[prost(uint64, tag = 2)]
     pub after_ms: u64,
-    /// When the watch delivered it.
+    /// When the watch delivered this change.
     #[prost(uint64, tag = 3)]
     pub seen_ms: u64,
-    /// Whether the watch was interrupted or behind, so that only the range of the two times is known.
+    /// Whether the watch was interrupted or lagging, so that the change is only known to have
+    /// happened between `after_ms` and `seen_ms`.
     #[prost(bool, tag = 4)]
     pub is_late: bool,
-    /// etcd's `KeyValue` of each event, in order. That of a deletion has version 0.
+    /// The encoded `KeyValue` of each event, in order. A deletion has version 0.
     #[prost(bytes, repeated, tag = 5)]
     pub records: Vec<Vec<u8>>,
 }
 
-/// A record without its key and value.
+/// The numeric fields of etcd's `KeyValue`, for decoding it without copying its key and value.
 #[derive(Message)]
 struct Numbers {
     #[prost(int64, tag = 3)]
@@ -51,7 +52,7 @@ pub fn revision_of(record: &[u8]) -> Option<i64> {
 }
 
 impl Change {
-    /// The keys that it creates, minus those that it deletes.
+    /// Returns the number of keys that this revision creates, minus the number that it deletes.
     pub fn key_delta(&self) -> i64 {
         let records = self
             .records
@@ -62,14 +63,14 @@ impl Change {
             .sum()
     }
 
-    /// The leases that it attaches keys to.
+    /// Returns the IDs of the leases to which this revision attaches keys.
     pub fn leases(&self) -> impl Iterator<Item = i64> {
         let records = self.records.iter();
         let ids = records.filter_map(|it| Some(Numbers::decode(&it[..]).ok()?.lease));
         ids.filter(|id| *id != 0)
     }
 
-    /// What it did to the wanted keys.
+    /// Returns this revision's puts and deletions of the keys that `wanted` selects.
     pub fn of_keys(&self, wanted: &Wanted) -> impl Iterator<Item = KeyChange> {
         let records = self.records.iter();
         let records = records.filter_map(|it| StoredKey::decode(&it[..]).ok());
@@ -85,38 +86,41 @@ impl Change {
     }
 }
 
-/// Consecutive whole revisions. Concatenated encodings decode as one batch, so a writer appends.
+/// The changes of consecutive, complete revisions. Concatenated encodings of batches decode as one
+/// batch, so a writer can simply append.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Batch {
-    /// See [`FORMAT`].
+    /// The format version, see [`FORMAT`].
     #[prost(uint32, tag = 1)]
     pub format: u32,
-    /// The revisions, ascending.
+    /// The changes, in ascending order of revision.
     #[prost(message, repeated, tag = 2)]
     pub changes: Vec<Change>,
-    /// The granted TTLs of their leases, in seconds. A lease that had expired is missing.
+    /// The granted TTL in seconds of each lease that the changes use, by lease ID. A lease that had
+    /// already expired is missing.
     #[prost(btree_map = "int64, int64", tag = 3)]
     pub leases: BTreeMap<i64, i64>,
-    /// The term of that Raft entry.
+    /// The term of the Raft entry at `raft_index`.
     #[prost(uint64, tag = 4)]
     pub raft_term: u64,
-    /// A Raft entry that the last revision includes. It may include later ones.
+    /// The index of a Raft entry that is applied at the batch's last revision. It is a lower bound,
+    /// since later entries may be applied too.
     #[prost(uint64, tag = 5)]
     pub raft_index: u64,
 }
 
 impl Batch {
-    /// Appends its encoding.
+    /// Appends the batch's protobuf encoding to `encoded`.
     pub fn append_to(&self, encoded: &mut Vec<u8>) {
-        // A vector grows as needed.
+        // Encoding fails only if the buffer is full, and a `Vec` grows as needed.
         let _ = self.encode(encoded);
     }
 
-    /// Decodes a batch that must have exactly these revisions.
+    /// Decodes a batch that must contain exactly the revisions from `first` to `last`.
     ///
     /// # Errors
     ///
-    /// What is wrong with it.
+    /// If the data cannot be decoded, has an unknown format, or contains other revisions.
     pub fn read(encoded: &[u8], first: i64, last: i64) -> Result<Self, String> {
         let batch = Batch::decode(encoded).map_err(|why| why.to_string())?;
         if batch.format != FORMAT {
@@ -128,11 +132,13 @@ impl Batch {
         }
     }
 
-    /// The revision that was current at a time before the last change was seen.
+    /// Returns the revision that was current at `at_ms`, or `None` if the batch has no change that
+    /// was seen after that time.
     ///
     /// # Errors
     ///
-    /// The time range of a change that may have happened before or after that time.
+    /// If the next change was delivered late, and may have happened before or after `at_ms`. The
+    /// error is that change's time range.
     pub fn revision_at(&self, at_ms: u64) -> Result<Option<i64>, (u64, u64)> {
         match self.changes.iter().find(|it| it.seen_ms > at_ms) {
             Some(next) if next.is_late && next.after_ms < at_ms => {
@@ -143,7 +149,7 @@ impl Batch {
     }
 }
 
-/// The changes up to a revision, in a temporary file.
+/// Collects the changes up to a target revision in a temporary file.
 pub struct ChangeLog {
     file: BufWriter<File>,
     batches: u64,
@@ -153,7 +159,7 @@ pub struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// An empty log for the way to this revision.
+    /// Creates an empty log for the changes up to the revision `target`.
     ///
     /// # Errors
     ///
@@ -168,7 +174,7 @@ impl ChangeLog {
         })
     }
 
-    /// Adds the next batch, without the revisions that overlap or are beyond the target.
+    /// Adds the next batch, skipping revisions that are already in the log or beyond the target.
     ///
     /// # Errors
     ///
@@ -185,7 +191,7 @@ impl ChangeLog {
         self.file.flush()
     }
 
-    /// The size of the changes so far.
+    /// Returns the encoded size of the changes that were added so far.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -1,8 +1,8 @@
-//! Finds a revision at which a compaction loses no key, in a snapshot that passes by.
+//! Scans a streamed snapshot for a revision at which a compaction loses no key.
 //!
-//! etcd#22376: a compaction at the very revision of a transaction that has deleted a key and put it again drops
-//! that key's current value. A watch would show such a transaction too, but etcd loads all later history into its
-//! memory to serve one.
+//! etcd#22376: a compaction at exactly the revision of a transaction that has deleted a key and put
+//! it again drops that key's current value. A watch would also reveal such a transaction, but etcd
+//! loads all later history into memory to serve a watch.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -13,21 +13,23 @@ use prost::Message;
 use crate::pages::{Pages, Pair};
 use crate::reading::revision;
 
-/// A client that replaces its keys in every transaction leaves no safe revision.
+/// How many revisions are considered, counting back from the wanted one. The search is limited,
+/// because no revision is safe if a client deletes and recreates its keys in every transaction.
 const REVISIONS_TO_TRY: i64 = 16;
 
-/// A range delete can have millions of keys. Beyond this number, it is assumed to include every key.
+/// The most deleted keys that are tracked per revision, since a range delete can have millions. A
+/// revision that reaches this number is assumed to have deleted every key.
 const MAX_DELETED_KEYS: usize = 50_000;
 
-/// Why no revision was found.
+/// Why no safe revision for a compaction was found.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompactionError {
-    /// The data is no complete database.
+    /// The snapshot is not a complete database.
     #[error(
         "cannot choose a revision for the compaction, since the snapshot is unreadable: {0}"
     )]
     Unreadable(String),
-    /// No revision close to this one is safe.
+    /// Neither the given revision nor any of those shortly before it is safe.
     #[error(
         "each of the {REVISIONS_TO_TRY} revisions up to {0} deletes a key and puts it again, and a compaction \
          there would lose it (etcd#22376). Delete any key, or raise etcd.quota"
@@ -35,14 +37,15 @@ pub enum CompactionError {
     NoSafeRevision(i64),
 }
 
-/// A `KeyValue` without a copy of its value.
+/// The key of etcd's `KeyValue`, for decoding it without copying its value.
 #[derive(Message)]
 struct KeyOnly {
     #[prost(bytes, tag = 1)]
     key: Vec<u8>,
 }
 
-/// The hashes of the keys of one revision. Its puts fit into one request.
+/// The hashes of the keys that one revision deletes and puts. The puts need no limit, because they
+/// all fit into one etcd request.
 #[derive(Debug, Default)]
 struct Transaction {
     deleted: HashSet<u64>,
@@ -59,7 +62,8 @@ impl Transaction {
     }
 }
 
-/// The search in one snapshot. It needs no disk, and a few bytes of memory for each page.
+/// Searches one snapshot for a revision that is safe to compact at. It needs no disk space, and
+/// only a few bytes of memory per database page.
 #[derive(Debug)]
 pub struct SafeRevisionSearch {
     candidates: RangeInclusive<i64>,
@@ -69,7 +73,8 @@ pub struct SafeRevisionSearch {
 }
 
 impl SafeRevisionSearch {
-    /// For the newest safe revision up to `wanted`, which the snapshot must contain.
+    /// Starts a search for the newest safe revision up to `wanted`. The snapshot must contain the
+    /// revision `wanted`.
     #[must_use]
     pub fn new(wanted: i64) -> Self {
         SafeRevisionSearch {
@@ -80,9 +85,10 @@ impl SafeRevisionSearch {
         }
     }
 
-    /// Takes the next part of the snapshot.
+    /// Processes the next chunk of the snapshot.
     pub fn feed(&mut self, piece: &[u8]) {
-        // Free pages count too. What they have of these revisions is a copy, or was compacted.
+        // Records on bbolt's free pages are included too. That is harmless, because they are either
+        // copies of live records or already compacted.
         let mut record = |pair: &Pair<'_>| {
             if let Some((main, _, is_deletion)) = revision(pair.key)
                 && self.candidates.contains(&main)
@@ -97,15 +103,15 @@ impl SafeRevisionSearch {
             }
             Ok(())
         };
-        // Only a visitor can fail.
+        // `visit` fails only if its callback does, and `record` never fails.
         let _ = self.pages.visit(piece, Some(&mut record));
     }
 
-    /// The revision, after all of the snapshot.
+    /// Returns the newest safe revision. Call this after the whole snapshot has been fed.
     ///
     /// # Errors
     ///
-    /// If a page in use was not read, or no revision is safe.
+    /// If the snapshot lacked a page that is in use, or no revision is safe.
     pub fn finish(self) -> Result<i64, CompactionError> {
         self.pages
             .finish()

@@ -1,4 +1,5 @@
-//! A database that was read: its keys in their order, alone or beside those of another one.
+//! A parsed etcd database. Its keys can be iterated in order, alone or side by side with those of
+//! another database.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read};
@@ -9,39 +10,38 @@ use crate::report::User;
 use crate::scratch::Tape;
 use crate::sorting::{Sorted, Sorter};
 
-/// What was wanted of a database. The keys are in temporary files.
+/// The parts of an etcd database that a reader has selected with `Wanted`. The keys are kept in
+/// temporary files.
 pub struct Database {
     /// The newest revision.
     pub revision: i64,
-    /// What happened up to this revision is not known any more.
+    /// The revision of the last compaction. The history before it is gone.
     pub compacted: i64,
-    /// The length of the file.
     pub file_bytes: u64,
-    /// The ids of all leases, in order, and for how many seconds each was granted.
+    /// The ID and the granted TTL in seconds of each lease, sorted by ID.
     pub leases: Vec<(i64, i64)>,
-    /// etcd's own users, by name.
+    /// etcd's users, sorted by name.
     pub users: Vec<User>,
-    /// All that it has about users and roles.
+    /// The authentication settings, users and roles, as etcd has stored them.
     pub auth: AuthData,
     pub(crate) tree: Tree,
     pub(crate) revisions: Sorter,
     pub(crate) values: Option<Tape>,
 }
 
-/// What a key was after one put.
+/// The state of a key after one put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
     /// The revision of the put.
     pub mod_revision: i64,
     /// The revision that created the key.
     pub create_revision: i64,
-    /// How many puts there were since then.
+    /// The number of puts since the key was created, including the first.
     pub version: i64,
     /// The id of the lease, or 0.
     pub lease: i64,
-    /// The length of the value.
     pub value_bytes: u64,
-    /// What key, value and etcd's numbers take of a page.
+    /// The bytes that the key, the value and etcd's metadata take in a database page.
     pub stored_bytes: u64,
     pub(crate) hash: u64,
     pub(crate) value_at: u64,
@@ -53,16 +53,17 @@ impl Version {
     }
 }
 
-/// A put, or with version 0 a deletion.
+/// One stored change of a key: a put, or a deletion if its `version` is 0.
 pub(crate) struct Revision {
     pub(crate) version: Version,
-    /// Its place in its transaction.
+    /// etcd's sub-revision, which is the position of the change within its transaction.
     pub(crate) sub: i64,
     pub(crate) page: u64,
 }
 
 impl Revision {
-    /// The first two give the order.
+    /// Returns the fields as an array for the sorter. The first two, the revision and the
+    /// sub-revision, determine the sort order.
     pub(crate) fn numbers(&self) -> [i64; 10] {
         let it = &self.version;
         [
@@ -108,23 +109,24 @@ impl Revision {
     }
 }
 
-/// What a database knows of a key.
+/// The current and an earlier state of one key in a database.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Key {
-    /// `None` if the key does not exist.
+    /// The key's current version, or `None` if it does not exist.
     pub now: Option<Version>,
-    /// The same at the revision that was asked for.
+    /// The key's version at the earlier revision that the caller asked for, or `None` if it did not
+    /// exist at that revision.
     pub then: Option<Version>,
     /// The revision of the last put or deletion. 0 if none is known.
     pub changed: i64,
-    /// What its other revisions take, in bytes.
+    /// The bytes that the key's old revisions take in the database.
     pub old_bytes: u64,
 }
 
 type Each<'a, T> = &'a mut dyn FnMut(&[u8], T) -> io::Result<()>;
 
 impl Database {
-    /// The length of the pages in use.
+    /// Returns the total size of the database pages that are in use.
     pub fn live_bytes(&self) -> u64 {
         self.tree.contents.live_bytes
     }
@@ -134,13 +136,13 @@ impl Database {
         self.tree.contents.has_users
     }
 
-    /// For how many seconds a lease was granted, if it exists.
+    /// Returns the TTL in seconds with which the lease was granted, or `None` if it does not exist.
     pub fn lease(&self, id: i64) -> Option<i64> {
         let found = self.leases.binary_search_by_key(&id, |(id, _)| *id);
         found.ok().map(|at| self.leases[at].1)
     }
 
-    /// The value, if values were wanted.
+    /// Returns the value of a key's version, or `None` if the database was read without values.
     ///
     /// # Errors
     ///
@@ -156,11 +158,12 @@ impl Database {
         Ok(Some(value))
     }
 
-    /// Goes through all keys that have a revision, also deleted ones.
+    /// Calls `each` for every key in order, including deleted keys whose history is not compacted
+    /// yet. `then` is the revision for [`Key::then`].
     ///
     /// # Errors
     ///
-    /// Those of `each`, and if a temporary file cannot be read.
+    /// If `each` fails, or a temporary file cannot be read.
     pub fn keys(&self, then: i64, each: Each<'_, Key>) -> io::Result<()> {
         let mut rows = self.revisions.sorted()?;
         while let Some(name) = rows.key().map(<[u8]>::to_vec) {
@@ -172,8 +175,8 @@ impl Database {
         Ok(())
     }
 
-    /// A hash of all keys as they were at a revision, comparable within this process. `None` if that revision
-    /// is compacted or has not been reached.
+    /// Returns a hash of all keys as they were at `revision`, or `None` if that revision is
+    /// compacted or has not been reached. Hashes can be compared only within this process.
     ///
     /// # Errors
     ///
@@ -200,7 +203,8 @@ impl Database {
         Ok(Some(hasher.finish()))
     }
 
-    /// Goes through the keys of two databases side by side.
+    /// Calls `each` for every key of either database, in order, with its current version in `self`
+    /// and its state in `other`. `then` is the revision for [`Key::then`] in `other`.
     pub(crate) fn beside(
         &self,
         other: &Database,
@@ -220,7 +224,8 @@ impl Database {
         let mut key = Key::default();
         while let Some((_, numbers)) = rows.next_of(name)? {
             let Revision { version, page, .. } = Revision::of(numbers);
-            // A few keys lie inside of the root.
+            // Skip records from free pages and other buckets. The root page counts, because bbolt
+            // stores a bucket with few keys inline there.
             if !matches!(self.tree.bucket(page), Bucket::Keys | Bucket::Root) {
                 continue;
             }

@@ -1,13 +1,14 @@
-//! Predicts the pages that new revisions take, by splitting leaves as bbolt does.
+//! Predicts how much the database grows with new revisions, by splitting leaf pages as bbolt does.
 //!
-//! etcd appends revisions in order. A leaf is closed before it passes 90 % of a page, but only once it has
-//! two entries, and it takes whole pages. So two values of 2 KiB take 8 KiB.
+//! etcd appends revisions in order. A leaf is closed before it exceeds 90 % of a page, but only
+//! once it has two entries, and it always takes whole pages. So two values of 2 KiB take 8 KiB.
 
 const PAGE: u64 = 4096;
 const FILLED: u64 = PAGE * 9 / 10;
 const LEAF_HEADER: u64 = 16;
 const MIN_ENTRIES: u64 = 2;
-/// The 33 bytes with which a branch page, also filled to 90 %, points to a leaf.
+/// The bytes that each leaf takes in a branch page: an entry of 33 bytes, in a page that is filled
+/// to only 90 %.
 const BRANCH_ENTRY: u64 = 37;
 
 #[derive(Default)]

@@ -11,7 +11,7 @@ use crate::pages::bulk::{Reader, damaged};
 use crate::reading::{StoredLease, revision};
 use crate::rewriting::compacted_revision;
 
-/// The history in a database file.
+/// A reader for the revision history in a snapshot file.
 pub struct History<'a> {
     reader: Reader<'a>,
     keys: Vec<u8>,
@@ -45,11 +45,12 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Visits whole revisions in order, each with its records.
+    /// Calls `visit` for each revision in the range, in order, with all of that revision's
+    /// `KeyValue` records.
     ///
     /// # Errors
     ///
-    /// If the first one is compacted, at one with more than `max_bytes`, and those of `visit`.
+    /// If the first revision is compacted, a revision is larger than `max_bytes`, or `visit` fails.
     pub fn scan(
         &self,
         revisions: RangeInclusive<i64>,

@@ -1,5 +1,5 @@
-//! Reads etcd's database file without etcd, once from its first byte to its last. So the file can
-//! also come out of an archive, or from a member.
+//! Reads etcd's database file without etcd. It makes a single sequential pass, so the file can also
+//! be streamed from an archive or from a member.
 //!
 //! | question | file |
 //! |---|---|
@@ -16,7 +16,8 @@
 //! | at which revision does a compaction lose no key? | `compaction.rs` |
 //! | how are keys and values written as text? | `text.rs` |
 //!
-//! This crate knows no network. It is small, so that it can be optimised in every profile.
+//! This crate has no network code. It is kept small, so that it can be compiled with optimizations
+//! in every Cargo profile.
 
 pub mod auth;
 pub mod changes;
@@ -44,26 +45,26 @@ pub use scratch::Scratch;
 /// Why a database cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum KeysError {
-    /// The first page is not one of etcd.
+    /// The first page is not that of an etcd database.
     #[error("it is not an etcd database")]
     NoDatabase,
-    /// A page in use is not as etcd writes it.
+    /// A page that is in use does not have the format that etcd writes.
     #[error("page {page} of its database, at byte {byte}, {what}")]
     Damaged {
-        /// The number of the page.
         page: u64,
-        /// Where the page begins in the unpacked file.
+        /// The offset of the page in the uncompressed file.
         byte: u64,
-        /// What is wrong.
+        /// What is wrong with the page, as the end of the error message.
         what: &'static str,
     },
-    /// Pages have no checksums of their own, so the place is not known.
+    /// The snapshot's checksum does not match. bbolt pages have no checksums of their own, so the
+    /// location of the damage is unknown.
     #[error("its first {0} bytes do not match the checksum that follows them")]
     Checksum(u64),
-    /// The data broke off.
+    /// Reading the input failed after this number of bytes.
     #[error("after {0} bytes: {1}")]
     BrokenOff(u64, std::io::Error),
-    /// A temporary file failed, or the receiver of the answer.
+    /// An I/O error in a temporary file, or in the callback that receives the results.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }

@@ -1,11 +1,12 @@
-//! The keys of a database, and how two databases differ: counts first, then each key.
+//! Lists the keys of a database, or the differences between two databases. Both outputs start with
+//! the counts, followed by one line per key.
 
 use std::io;
 
 use crate::report::{Differences, KeyCounts, KeyLine, ShownKey};
 use crate::{Database, Version, text};
 
-/// Takes the lines of an answer.
+/// A callback that receives each line of the output.
 pub type Tell<'a> = &'a mut dyn FnMut(KeyLine) -> io::Result<()>;
 
 fn shown(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey> {
@@ -46,11 +47,11 @@ pub fn counts(database: &Database) -> io::Result<KeyCounts> {
     })
 }
 
-/// Counts all keys, and tells the first `limit` of them.
+/// Passes the counts of the database to `tell`, followed by the first `limit` keys.
 ///
 /// # Errors
 ///
-/// Those of `tell`, and if a temporary file cannot be read.
+/// If `tell` fails, or a temporary file cannot be read.
 pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
     tell(KeyLine::Contents(counts(database)?))?;
     database.keys(0, &mut |name, key| match key.now {
@@ -62,11 +63,12 @@ pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<(
     })
 }
 
-/// Counts all differences, and tells the first `limit` of them. Revisions make no difference.
+/// Passes the counts of added, changed and deleted keys to `tell`, followed by the first `limit`
+/// differences. Keys are compared by value and lease, and their revisions are ignored.
 ///
 /// # Errors
 ///
-/// As [`keys`].
+/// If `tell` fails, or a temporary file cannot be read.
 pub fn diff(
     from: &Database,
     to: &Database,

@@ -1,4 +1,5 @@
-//! Compares a cluster with the source of its snapshot, while leases expire in both.
+//! Compares a migrated cluster with the source cluster of its snapshot, allowing for leases that
+//! expire in either of them.
 
 mod members;
 #[cfg(test)]
@@ -14,17 +15,17 @@ use crate::{Database, Version, text};
 
 const NAMED: usize = 100;
 
-/// Differences, of which the first are named.
+/// A count of differences, with the names of the first `NAMED` of them.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
-    /// How many there are.
+    /// The total number of differences, which can exceed the length of `names`.
     pub count: u64,
-    /// Keys, users or roles.
+    /// The names of the first keys, leases, users or roles that differ.
     pub names: Vec<String>,
 }
 
 impl Findings {
-    /// Adds one.
+    /// Counts a difference, and records its name unless the list is full.
     pub fn add(&mut self, name: impl AsRef<[u8]>) {
         self.count += 1;
         if self.names.len() < NAMED {
@@ -36,25 +37,27 @@ impl Findings {
 /// The result of [`compare`].
 #[derive(Debug, Default, Serialize)]
 pub struct Comparison {
-    /// Keys with the same value, revisions, version and lease.
+    /// The number of keys with the same value, revisions, version and lease in both clusters.
     pub equal: u64,
-    /// Keys whose lease has ended in the source.
+    /// The number of keys whose lease has expired or was revoked in the source.
     pub expired: u64,
-    /// What the source has changed or renewed since the snapshot.
+    /// The keys, leases, users and roles changed or renewed in the source after the snapshot.
     pub late: Findings,
-    /// What differs for another or an unknown reason.
+    /// The differences that neither an expired lease nor a later change in the source explains.
     pub different: Findings,
 }
 
 impl Comparison {
-    /// Whether everything in all members of the source is accounted for.
+    /// Whether the copy matches the source apart from expired leases, and the comparison of the
+    /// source's members has found no problem.
     #[must_use]
     pub fn is_equal(&self, members: &MemberReport) -> bool {
         self.late.count + self.different.count == 0 && members.problems.is_empty()
     }
 }
 
-/// `copy` was restored from a snapshot that `source` gave at `revision`.
+/// Compares the keys, leases and users of `copy` with those of `source`. `copy` was restored from a
+/// snapshot of `source` at `revision`.
 ///
 /// # Errors
 ///
@@ -90,7 +93,8 @@ pub fn compare(
             {
                 result.expired += 1
             }
-            // Leases restart in the copy with their full TTL, so a client has renewed this one.
+            // The lease has expired in the copy, where it restarted with its full TTL. It still
+            // exists in the source, so a client must have renewed it there.
             (None, Some(key), _) if has_expired(key, copy) => result.late.add(name),
             _ if original.changed > revision => result.late.add(name),
             (None, None, _) => {}
@@ -107,7 +111,7 @@ pub fn compare(
             Some(_) => {}
         }
     }
-    // The scheduler manages root.
+    // Compare the users, except for `root`, which the scheduler manages.
     let users = source.users.iter().chain(&copy.users);
     let differing: BTreeSet<_> = users
         .filter(|user| !source.users.contains(user) || !copy.users.contains(user))
