@@ -26,7 +26,7 @@ pub(crate) struct MigrateArgs {
     /// A client certificate for the source.
     #[arg(long, value_name = "FILE", requires = "key")]
     pub(super) cert: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of the client certificate.
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub(super) key: Option<PathBuf>,
     /// Accept any certificate of the source.
@@ -35,7 +35,7 @@ pub(crate) struct MigrateArgs {
     /// A user of the source with the role root.
     #[arg(long, value_name = "NAME[:PASSWORD]", value_parser = parse_name)]
     pub(super) user: Option<String>,
-    /// Its password. Other users of this machine can see it, so prefer ETCDCTL_PASSWORD.
+    /// The password of --user. Other users of this machine can see it, so prefer ETCDCTL_PASSWORD.
     #[arg(long, requires = "user")]
     pub(super) password: Option<String>,
     /// Copy keys of the v2 API to v3 keys below this prefix.

@@ -57,7 +57,7 @@ pub(crate) struct RestoreArgs {
     pub(super) request: Restore,
     #[command(flatten)]
     at: At,
-    /// The same for a revision.
+    /// Restore the data as of this revision, from the continuous backup.
     #[arg(long, value_name = "REVISION", conflicts_with = "at")]
     at_revision: Option<u64>,
     /// The same as --at-revision. But with --prefix and a backup or --at, the same as --unchanged-since.
@@ -78,7 +78,7 @@ pub(crate) struct RestoreArgs {
     /// Leave alone the keys that have changed after this revision, which a dry run prints.
     #[arg(long, value_name = "REVISION", conflicts_with = "revision")]
     unchanged_since: Option<u64>,
-    /// Whether `latest` stands for a backup that was not typed.
+    /// Whether the backup was omitted on the command line, and defaults to `latest`.
     #[arg(skip)]
     pub(crate) is_backup_implied: bool,
 }
