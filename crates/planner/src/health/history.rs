@@ -27,18 +27,18 @@ pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
 
 /// How long it may take until every member has seen a leadership transfer that the scheduler
 /// requested. A new term within this time is not counted as an unplanned election.
-const LEADER_MOVES_WITHIN: Duration = Duration::from_secs(15);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     let (at, answer) = (probe.at, probe.answer.as_ref().ok());
     let has_quorum =
         answer.is_some_and(|answer| answer.linearizable && answer.leader.is_some());
-    track(&mut model.observed.without_quorum_since, !has_quorum, at);
+    track_since(&mut model.observed.without_quorum_since, !has_quorum, at);
     let Some(seen) = model.seen_mut(pod) else {
         return;
     };
-    track(&mut seen.probes.answering_since, answer.is_some(), at);
-    track(&mut seen.probes.silent_since, answer.is_none(), at);
+    track_since(&mut seen.probes.answering_since, answer.is_some(), at);
+    track_since(&mut seen.probes.silent_since, answer.is_none(), at);
     if let Some(in_use) = answer.map(|answer| answer.db_size_in_use_bytes) {
         seen.in_use.take_if(|(before, _)| *before != in_use);
         seen.in_use.get_or_insert((in_use, at));
@@ -55,7 +55,7 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     // `healthy_since`.
     if status.gap() != Some(Gap::MissedProbe) {
         model.see(pod, |seen| {
-            track(&mut seen.probes.healthy_since, status.is_serving(), at)
+            track_since(&mut seen.probes.healthy_since, status.is_serving(), at)
         });
     }
 }
@@ -73,7 +73,7 @@ pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Times
         let probes = &mut seen.probes;
         (probes.last, probes.answering_since) = (None, None);
         let silent_since = *probes.silent_since.get_or_insert(at);
-        if now.since(silent_since) >= member_status::MISSED_PROBE {
+        if now.since(silent_since) >= member_status::MISSED_PROBE_GRACE {
             probes.healthy_since = None;
         }
     });
@@ -81,7 +81,7 @@ pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Times
 
 /// Updates `since`, the time since which a condition has held without interruption: sets it when
 /// the condition begins to hold, and clears it when `holds` is false.
-fn track(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
+fn track_since(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
     *since = holds.then(|| since.unwrap_or(now));
 }
 
@@ -100,25 +100,25 @@ fn record_progress(model: &mut Model, pod: SlotName, applied_before: Option<u64>
     let moved_at = model.observed.leader_moved_at;
     let is_learner = answer.is_some_and(|answer| answer.is_learner);
     let is_starting = is_learner || planned::is_new_launch(model, pod);
-    let Some(evidence) = model.history_mut(pod) else {
+    let Some(history) = model.history_mut(pod) else {
         return;
     };
     if let Some(term) = term
-        && evidence.term.replace(term).is_some_and(|old| old < term)
-        && moved_at.is_none_or(|at| now.since(at) > LEADER_MOVES_WITHIN)
+        && history.term.replace(term).is_some_and(|old| old < term)
+        && moved_at.is_none_or(|at| now.since(at) > LEADER_TRANSFER_TIMEOUT)
     {
-        evidence.interruptions.record_election(now);
+        history.interruptions.record_election(now);
     }
     if is_behind && !has_applied {
-        evidence.stalled_since.get_or_insert(now);
+        history.stalled_since.get_or_insert(now);
     } else {
-        evidence.stalled_since = None;
+        history.stalled_since = None;
         // Only a learner, or a voter that is still catching up, can make startup progress. A voter
         // that is not behind has nothing left to catch up on.
-        let has_served = evidence.unavailable_since.is_none();
+        let has_served = history.unavailable_since.is_none();
         let catches_up = is_behind && applied_before.is_some();
         if term.is_some() && is_starting && !has_served && (catches_up || is_learner) {
-            evidence.progress_at = Some(now);
+            history.progress_at = Some(now);
         }
     }
 }
@@ -130,24 +130,24 @@ pub(crate) fn record_client_check(
     result: Result<(), ClientCheckError>,
 ) {
     let now = model.clock;
-    if let Some(evidence) = model.history_mut(pod) {
+    if let Some(history) = model.history_mut(pod) {
         if let Err(ClientCheckError::Stalled(duration)) = result {
             // A slow read counts as an interruption only if the member was believed to serve all
             // the while. Otherwise the read has only waited for the member to start, or for the end
             // of an outage that is already known.
             let since = now.minus(duration);
-            if evidence.served_in.is_some()
-                && evidence.unavailable_since.is_none()
-                && evidence.excused_at < Some(since)
+            if history.served_in.is_some()
+                && history.unavailable_since.is_none()
+                && history.excused_at < Some(since)
             {
-                evidence.interruptions.record(Some(since), now);
+                history.interruptions.record(Some(since), now);
             }
             return;
         }
         if result.is_ok() {
-            evidence.client_check_passed_at = Some(at);
+            history.client_check_passed_at = Some(at);
         }
-        evidence.client_check_error = result.err();
+        history.client_check_error = result.err();
     }
 }
 
@@ -173,8 +173,8 @@ pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     if let Phase::Crashed { exit, .. } = phase {
         model.see(pod, forget_answers);
         record_crash(model, pod, exit);
-    } else if let Some(evidence) = model.history_mut(pod) {
-        evidence.progress_at = Some(now);
+    } else if let Some(history) = model.history_mut(pod) {
+        history.progress_at = Some(now);
     }
 }
 
@@ -218,14 +218,14 @@ pub(crate) fn record_task_end(
     if is_start_abandoned(model, pod) {
         model.observed.failed_pods.insert(pod);
     }
-    if let Some(evidence) = model.history_mut(pod) {
-        (evidence.progress_at, evidence.client_check_passed_at) = (None, None);
-        (evidence.client_check_error, evidence.term) = (None, None);
-        evidence.agent_losses = Interruptions::default();
+    if let Some(history) = model.history_mut(pod) {
+        (history.progress_at, history.client_check_passed_at) = (None, None);
+        (history.client_check_error, history.term) = (None, None);
+        history.agent_losses = Interruptions::default();
         // A requested stop ends the crash series, since the restart or update was the operator's
         // response to the crashes.
         if kind == EndKind::Asked {
-            evidence.restarts.in_series = 0;
+            history.restarts.in_series = 0;
         }
     }
 }
@@ -247,11 +247,11 @@ fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {
         return;
     }
     let now = model.clock;
-    let Some(evidence) = model.history_mut(pod) else {
+    let Some(history) = model.history_mut(pod) else {
         return;
     };
-    evidence.restart_announced_at = None;
-    let restarts = &mut evidence.restarts;
+    history.restart_announced_at = None;
+    let restarts = &mut history.restarts;
     let is_in_series = restarts
         .last_at
         .is_some_and(|last| now.since(last) < CRASH_SERIES_ENDS_AFTER);
@@ -381,25 +381,25 @@ fn record_status(model: &mut Model, pod: SlotName, status: MemberStatus, at: Tim
     if status.is_serving() {
         model.observed.failed_pods.remove(&pod);
     }
-    let Some(evidence) = model.history_mut(pod) else {
+    let Some(history) = model.history_mut(pod) else {
         return;
     };
     let is_missed = status.gap().is_some_and(|gap| gap != Gap::NotProbedYet);
-    let is_gap = status.is_fault() || is_missed && evidence.served_in == generation;
-    evidence.interruptions.record(is_gap.then_some(at), now);
-    track(&mut evidence.stopping_since, is_stopping, now);
+    let is_gap = status.is_fault() || is_missed && history.served_in == generation;
+    history.interruptions.record(is_gap.then_some(at), now);
+    track_since(&mut history.stopping_since, is_stopping, now);
     if status.is_serving() {
-        (evidence.unavailable_since, evidence.served_in) = (None, generation);
+        (history.unavailable_since, history.served_in) = (None, generation);
         return;
     }
-    evidence.unavailable_since.get_or_insert(now);
+    history.unavailable_since.get_or_insert(now);
     if let MemberStatus::OutOfService { .. } = status {
-        evidence.excused_at = Some(now);
+        history.excused_at = Some(now);
     }
     // During bootstrap the initial members wait for each other, so the wait counts as startup
     // progress.
     if !is_formed {
-        evidence.progress_at = Some(now);
+        history.progress_at = Some(now);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::waiting::{Cause, LinkFailure};
 
 /// How long a link to a member that has just started may stay down before it counts as failed. etcd
 /// dials a missing peer continuously, but one attempt can take some seconds.
-const RECONNECTS_WITHIN: Duration = Duration::from_secs(5);
+const RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
 /// Returns the latest health report of a pod's executor and its time of arrival, or `None` if there
 /// is no report or it has expired.
@@ -70,8 +70,8 @@ fn has_outlived_link(model: &Model, from: SlotName, to: SlotName) -> bool {
         .last_probe()
         .filter(|probe| probe.answer.is_ok());
     let reported = report(model, to).map(|(at, _)| at);
-    let sign = reported.max(answered.map(|probe| probe.at));
-    sign.is_some_and(|at| at.since(*lost) >= Duration::from_secs(1))
+    let last_sign_of_life = reported.max(answered.map(|probe| probe.at));
+    last_sign_of_life.is_some_and(|at| at.since(*lost) >= Duration::from_secs(1))
 }
 
 /// Whether the executor reports that the data files of the running etcd were deleted, so that the
@@ -97,7 +97,7 @@ pub(crate) fn is_silent(model: &Model, from: SlotName, to: MemberId) -> bool {
 
 /// Returns the state of the link from `from` to `to`, or `None` if it is unknown or was last
 /// reported before `since`.
-fn state(
+fn link_state(
     model: &Model,
     from: SlotName,
     to: SlotName,
@@ -110,11 +110,11 @@ fn state(
         .get(&model.state.slots().get(to)?.membership().member_id()?)
 }
 
-fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
+fn link_error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
     // Each start of etcd causes a task status update, so the time of the last status stands in for
     // etcd's start time.
     let started = model.seen(to).task.as_ref()?.at;
-    match state(model, from, to, started.plus(RECONNECTS_WITHIN))? {
+    match link_state(model, from, to, started.plus(RECONNECT_GRACE))? {
         LinkState::Up => None,
         LinkState::Down(error) => Some(error),
     }
@@ -122,7 +122,7 @@ fn error(model: &Model, from: SlotName, to: SlotName) -> Option<&str> {
 
 /// Whether the links between two members are down in both directions.
 pub(crate) fn are_partitioned(model: &Model, one: SlotName, other: SlotName) -> bool {
-    error(model, one, other).is_some() && error(model, other, one).is_some()
+    link_error(model, one, other).is_some() && link_error(model, other, one).is_some()
 }
 
 /// Whether the pod's executor is up to date with its periodic health reports.
@@ -149,13 +149,14 @@ fn failed_link(
     from: SlotName,
     to: SlotName,
 ) -> Option<LinkFailure> {
-    let error = error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
+    let error =
+        link_error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
-    state(
+    link_state(
         model,
         from,
         to,
-        source_started.unwrap_or_default().plus(RECONNECTS_WITHIN),
+        source_started.unwrap_or_default().plus(RECONNECT_GRACE),
     )?;
     // Blame the link only if the target member is known to be alive. A member that hangs, or is
     // still loading its data, neither answers nor reports link errors of its own. A learner is a
@@ -167,7 +168,7 @@ fn failed_link(
             .is_some_and(|id| is_up(model, to, id));
     let is_alive =
         model.responds(to) || model.is_seen_serving(to) && is_reporting(model, to);
-    if !is_alive && self::error(model, to, from).is_none() && !awaits_data {
+    if !is_alive && link_error(model, to, from).is_none() && !awaits_data {
         return None;
     }
     let slot = model
@@ -218,7 +219,7 @@ pub(crate) fn unconfirmed(model: &Assessment<'_>, to: SlotName) -> Option<Cause>
             |since| Source::HealthReport.has_expired(model.clock.since(since));
         let is_old_executor =
             seen.health.is_none() && seen.answering_since().is_some_and(is_overdue);
-        !is_old_executor && state(model, *from, to, launched) != Some(&LinkState::Up)
+        !is_old_executor && link_state(model, *from, to, launched) != Some(&LinkState::Up)
     })?;
     Some(match failed_link(model, from, to) {
         Some(link) => Cause::LinkFails(Box::new(link)),

@@ -19,11 +19,11 @@ use crate::model::time::Timestamp;
 
 /// How long a member may fail to answer probes before that counts as a fault. A single lost answer
 /// means nothing.
-pub(super) const MISSED_PROBE: Duration = Duration::from_secs(5);
+pub(super) const MISSED_PROBE_GRACE: Duration = Duration::from_secs(5);
 
 /// How long a member may be without quorum before that counts as a fault. This allows for an
 /// election with one or two split votes, and for the probe that sees the result.
-const ELECTION: Duration = Duration::from_secs(8);
+const ELECTION_GRACE: Duration = Duration::from_secs(8);
 
 /// The longest that the planner waits for a member's first probe after the scheduler has started or
 /// resumed. Every member has been probed by then.
@@ -57,7 +57,7 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
             }
         }
         Some(operation) => MemberStatus::OutOfService { operation },
-        None => unplanned(model, pod, finding, since),
+        None => unplanned_status(model, pod, finding, since),
     }
 }
 
@@ -137,13 +137,13 @@ fn has_failed_before(
 
 /// Returns the status of a member that should be serving but has no healthy probe, when no planned
 /// work explains that.
-fn unplanned(
+fn unplanned_status(
     model: &Model,
     pod: SlotName,
     finding: Finding,
     since: Timestamp,
 ) -> MemberStatus {
-    let (evidence, phase) = (model.history(pod), model.phase(pod));
+    let (history, phase) = (model.history(pod), model.phase(pod));
     let answered = match finding.probe {
         ProbeResult::Faulty(symptom) => Some(symptom),
         ProbeResult::Healthy | ProbeResult::NoAnswer | ProbeResult::NotProbed => None,
@@ -153,9 +153,9 @@ fn unplanned(
     let failing = |symptom| MemberStatus::Failing { symptom, since };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since };
     let is_within = |grace| {
-        let last_excuse = evidence
+        let last_excuse = history
             .excused_at
-            .max(evidence.progress_at)
+            .max(history.progress_at)
             .unwrap_or_default();
         let since = finding.since.max(last_excuse);
         model.clock.since(since) < grace && !model.observed.failed_pods.contains(&pod)
@@ -174,14 +174,14 @@ fn unplanned(
     }
     match answered {
         Some(Symptom::NoLeader | Symptom::NoReads | Symptom::CatchingUp)
-            if is_within(ELECTION) =>
+            if is_within(ELECTION_GRACE) =>
         {
             return unobserved(Gap::Election);
         }
         Some(symptom) => return failing(symptom),
         None => {}
     }
-    if evidence.other_cluster_answers && is_probed {
+    if history.other_cluster_answers && is_probed {
         return failing(Symptom::WrongIdentity);
     }
     if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
@@ -193,10 +193,12 @@ fn unplanned(
     // Only a member that has answered before gets the grace period for a missed probe. A member
     // whose start is overdue has already used up its time.
     let has_answered = matches!(phase, None | Some(Phase::Answering { .. }))
-        || evidence.served_in == Some(slot.generation());
+        || history.served_in == Some(slot.generation());
     match finding.reason {
         Reason::RejectsScheduler => unobserved(Gap::NoAnswer),
-        _ if has_answered && is_within(MISSED_PROBE) => unobserved(Gap::MissedProbe),
+        _ if has_answered && is_within(MISSED_PROBE_GRACE) => {
+            unobserved(Gap::MissedProbe)
+        }
         _ if !finding.is_ruled_out() => unobserved(Gap::NoAnswer),
         _ => failing(match phase {
             None | Some(Phase::Answering { .. }) => Symptom::NoAnswer,

@@ -42,7 +42,7 @@ pub(crate) fn tasks(model: &Model) -> impl Iterator<Item = &LabelledTask> {
 pub(crate) fn awaits_tasks(model: &Model) -> bool {
     let state = &model.state;
     let is_unknown = |member: &MemberSeen| {
-        !member.name.is_empty() && !has_had(state, member.member_id)
+        !member.name.is_empty() && !knows_member(state, member.member_id)
     };
     state.uninstall().is_none()
         && state.known_cluster().is_some()
@@ -93,24 +93,27 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     }
     let own = task.answer.as_ref();
     let own = own.filter(|answer| answer.cluster_id == task.cluster_id);
-    let is_its = |member: &MemberSeen| match own {
+    let is_task_member = |member: &MemberSeen| match own {
         Some(answer) => member.member_id == answer.member_id,
         None => member.name == task.pod.task_name(),
     };
-    let lists_it = |answer: &MemberAnswer| {
+    let lists_unknown_task_member = |answer: &MemberAnswer| {
         let mut members = answer.members.iter();
-        members.any(|member| is_its(member) && !has_had(state, member.member_id))
+        members.any(|member| {
+            is_task_member(member) && !knows_member(state, member.member_id)
+        })
     };
 
     let mut lists = answers::all(model).map(|(_, answer)| answer).chain(own);
     if let Some(confirmed) = lists.clone().find(|answer| answer.linearizable) {
-        return lists_it(confirmed);
+        return lists_unknown_task_member(confirmed);
     }
-    lists.any(lists_it) || own.is_none() && !state.has_reservation(&task.reservation_id)
+    lists.any(lists_unknown_task_member)
+        || own.is_none() && !state.has_reservation(&task.reservation_id)
 }
 
 /// Whether the persisted state knows this member ID, as a current or a former member.
-fn has_had(state: &PersistedState, member: MemberId) -> bool {
+fn knows_member(state: &PersistedState, member: MemberId) -> bool {
     let mut current = state.slots().values();
     let in_slots = state.slots().values().map(|slot| slot.superseded());
     let on_volumes = state

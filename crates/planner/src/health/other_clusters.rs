@@ -28,7 +28,7 @@ use crate::model::time::Timestamp;
 
 /// How long launches and kills wait for the Mesos master's task list. After this time they proceed
 /// without the list.
-const LISTED_WITHIN: Duration = Duration::from_secs(30);
+const TASK_LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often the master is asked again while it lists tasks of an unknown cluster.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ pub fn needs_task_list(model: &Model) -> bool {
     let is_outdated = labels.outdated_since().is_some();
     let is_old = model.clock.since(labels.listed_at) >= REFRESH_INTERVAL;
     let is_due = is_old
-        && of_unknown_clusters(model)
+        && tasks_of_unknown_clusters(model)
             .any(|task| task.is_reachable || may_be_later(model, task));
     model.session().is_some()
         && (awaits_list(model)
@@ -63,7 +63,7 @@ pub fn needs_task_list(model: &Model) -> bool {
 /// new one.
 pub(crate) fn awaits_list(model: &Model) -> bool {
     let since = model.inventory.labels.outdated_since();
-    since.is_some_and(|since| model.clock.since(since) < LISTED_WITHIN)
+    since.is_some_and(|since| model.clock.since(since) < TASK_LIST_TIMEOUT)
 }
 
 /// Whether the persisted state could be outdated in a way that matters. This is not the case if one
@@ -79,7 +79,7 @@ fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
 pub(crate) fn spared<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m LabelledTask> {
-    of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
+    tasks_of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
 }
 
 /// Whether a task that belongs to no pod must not be killed. Until the master has listed the tasks,
@@ -97,7 +97,7 @@ pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
     (awaits_list(model) && is_state_in_doubt(model)).then_some(Hold::AwaitingList)
 }
 
-fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
+fn tasks_of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
     let state = &model.state;
     model.inventory.labels.tasks().iter().filter(|task| {
         let mut former = state.left_volumes().iter();
@@ -110,16 +110,17 @@ fn of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
             && (state.cluster().is_unknown()
                 || !task.is_reachable
                 || !may_be_later(model, task));
-        !is_accounted_for && !knows(state, task.cluster_id)
+        !is_accounted_for && !knows_cluster(state, task.cluster_id)
     })
 }
 
 /// Whether the persisted state knows this cluster ID, as its current cluster or as a former one.
-fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
-    let names_it = |member: &SupersededIdentity| member.cluster_id == cluster;
+fn knows_cluster(state: &PersistedState, cluster: ClusterId) -> bool {
+    let is_of_cluster = |member: &SupersededIdentity| member.cluster_id == cluster;
     let is_current = state.cluster().id() == Some(cluster);
     let is_in_slot = state.slots().values().any(|slot| {
-        slot.superseded().iter().any(names_it) || slot.noted_cluster() == Some(cluster)
+        slot.superseded().iter().any(is_of_cluster)
+            || slot.noted_cluster() == Some(cluster)
     });
     let mut left = state.left_volumes().iter();
     let is_on_former_volume = left.any(|volume| volume.has_had_member_of(cluster));
@@ -133,7 +134,7 @@ fn knows(state: &PersistedState, cluster: ClusterId) -> bool {
 /// Whether a task may have been launched after the cluster in the persisted state was chosen. This
 /// compares the clocks of two hosts.
 fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
-    chosen_at(&model.state)
+    cluster_chosen_at(&model.state)
         .is_none_or(|chosen| task.started_ms >= model.to_calendar(chosen).0)
 }
 
@@ -142,7 +143,7 @@ fn may_be_later(model: &Model, task: &LabelledTask) -> bool {
 ///
 /// The time at which an unformed cluster got its IDs is not used, because a scheduler with an
 /// outdated state would choose new IDs right now.
-fn chosen_at(state: &PersistedState) -> Option<Timestamp> {
+fn cluster_chosen_at(state: &PersistedState) -> Option<Timestamp> {
     if state.cluster().is_formed() {
         return state.cluster().since();
     }

@@ -22,22 +22,22 @@ use crate::model::time::Timestamp;
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(120);
 
 /// How long a stopped member may wait to be launched again before that counts as a fault.
-const LAUNCHED_WITHIN: Duration = Duration::from_secs(30);
+const RELAUNCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a starting etcd may show no progress before that counts as a fault. Its executor
 /// reports the size of its files every 10 s.
-const PROGRESSES_WITHIN: Duration = Duration::from_secs(20);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The extra startup time for each GiB of database, sized for a slow disk. etcd shows no progress
 /// while it loads its database.
 const LOAD_SECONDS_PER_GIB: u64 = 60;
 
 /// How long Mesos may take to process a subscription, deliver a kill, or report the end of a task.
-const SETTLES_WITHIN: Duration = Duration::from_secs(15);
+const MESOS_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// For how long after the scheduler's start failed subscription attempts are expected. The first
 /// attempts fail while the leading master is still being looked up in ZooKeeper.
-const MASTER_FOUND_WITHIN: Duration = Duration::from_secs(2);
+const MASTER_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the scheduler is removing this pod's member on request, and not because it has failed.
 /// During a removal, the member's peers disconnect and its etcd exits.
@@ -73,9 +73,9 @@ pub(crate) fn was_never_sent(slot: &Slot) -> bool {
 pub(crate) fn is_subscribing(model: &Model) -> bool {
     let has_tried = model.observed.mesos != MesosLink::default();
     let limit = if has_tried {
-        MASTER_FOUND_WITHIN
+        MASTER_DISCOVERY_TIMEOUT
     } else {
-        SETTLES_WITHIN
+        MESOS_RESPONSE_TIMEOUT
     };
     model.observed.master_heard_at.is_none()
         && model.started.is_none_or(|at| is_recent(model, at, limit))
@@ -125,7 +125,7 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
             || !slot.is_deployed() && slot.failures().in_a_row == 0;
         return is_planned.then_some(Operation::Removal);
     }
-    if is_being_removed(model, pod) && has_just_left(SETTLES_WITHIN) {
+    if is_being_removed(model, pod) && has_just_left(MESOS_RESPONSE_TIMEOUT) {
         return Some(Operation::Removal);
     }
     let starting = if slot.membership().has_vote() {
@@ -150,7 +150,8 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
 /// Whether the pod's executor has just restarted etcd on purpose.
 pub(super) fn is_restarted_by_executor(model: &Model, pod: SlotName) -> bool {
     let announced_at = model.history(pod).restart_announced_at;
-    announced_at.is_some_and(|at| is_recent(model, at, SETTLES_WITHIN + load_time(model)))
+    announced_at
+        .is_some_and(|at| is_recent(model, at, MESOS_RESPONSE_TIMEOUT + load_time(model)))
 }
 
 /// Whether the scheduler has stopped this voter in order to start it again, and that restart is not overdue.
@@ -176,7 +177,8 @@ pub(crate) fn is_restarting(slot: &Slot, status: MemberStatus) -> bool {
 
 /// Whether the pod's task is still running although the grace period of its stop has passed.
 pub(crate) fn is_stop_overdue(model: &Model, pod: SlotName) -> bool {
-    let limit = Duration::from_millis(model.target.stop_grace_ms) + SETTLES_WITHIN;
+    let limit =
+        Duration::from_millis(model.target.stop_grace_ms) + MESOS_RESPONSE_TIMEOUT;
     let since = model.history(pod).stopping_since;
     since.is_some_and(|since| !is_recent(model, since, limit))
 }
@@ -188,12 +190,12 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     if let Some(start) = model.state.cluster().shutdown_at(ShutdownStage::Starting)
         && slot.last_end().is_none_or(|end| end.at <= start.since)
     {
-        return is_recent(model, start.since, LAUNCHED_WITHIN);
+        return is_recent(model, start.since, RELAUNCH_TIMEOUT);
     }
     let Some(end) = slot.last_end() else {
         return slot
             .down_since()
-            .is_none_or(|since| is_recent(model, since, LAUNCHED_WITHIN));
+            .is_none_or(|since| is_recent(model, since, RELAUNCH_TIMEOUT));
     };
     let is_expected = end.kind == EndKind::Asked
         || was_never_sent(slot) && (is_new_cluster(model) || slot.down_since().is_none());
@@ -202,7 +204,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     let limit = if slot.updating().is_some() {
         STARTS_WITHIN
     } else {
-        LAUNCHED_WITHIN
+        RELAUNCH_TIMEOUT
     };
     is_expected && is_recent(model, end.at, limit)
 }
@@ -210,9 +212,9 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
 /// Whether the member is still starting: it has not served since `launch`, and has shown progress
 /// recently enough.
 fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
-    let (seen, evidence) = (model.seen(pod), model.history(pod));
+    let (seen, history) = (model.seen(pod), model.history(pod));
     let is_inherited = model.started.is_none_or(|started| launch.issued < started);
-    if evidence.served_in == Some(launch.generation)
+    if history.served_in == Some(launch.generation)
         || is_inherited && seen.last_probe().is_none()
     {
         return false;
@@ -222,7 +224,7 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         .learner
         .filter(|_| is_learner)
         .map(|learner| learner.since);
-    let progress = evidence
+    let progress = history
         .progress_at
         .max(received)
         .unwrap_or_default()
@@ -230,22 +232,22 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
     let is_within =
         |limit: Duration| is_recent(model, progress, limit + load_time(model));
     if let Some(answer) = answers::current(model, pod) {
-        return !alarms::is_corrupt(answer) && is_within(PROGRESSES_WITHIN);
+        return !alarms::is_corrupt(answer) && is_within(PROGRESS_TIMEOUT);
     }
     let task = model.task(pod);
     let report = seen.disk_room.filter(|report| report.at > launch.issued);
     let runs_etcd = report.and_then(|report| report.etcd?.open_files).is_some();
     match model.phase(pod) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
-        Some(Phase::EtcdStarted) => is_within(PROGRESSES_WITHIN),
+        Some(Phase::EtcdStarted) => is_within(PROGRESS_TIMEOUT),
         // A learner that has answered before stops answering while it loads a snapshot.
-        Some(Phase::Answering { .. }) => is_learner && is_within(PROGRESSES_WITHIN),
+        Some(Phase::Answering { .. }) => is_learner && is_within(PROGRESS_TIMEOUT),
         // The phase is unknown after a scheduler restart, because Mesos does not resend the
         // executor's last report.
         None if task.is_some_and(|task| task.state == TaskState::Running)
             || runs_etcd =>
         {
-            is_within(PROGRESSES_WITHIN)
+            is_within(PROGRESS_TIMEOUT)
         }
         _ => is_within(STARTS_WITHIN),
     }

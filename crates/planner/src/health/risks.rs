@@ -60,10 +60,14 @@ fn is_for_paused_pod(model: &Model, member: &UnmanagedMember) -> bool {
         .slots()
         .values()
         .filter(|slot| slot.paused().is_some());
-    let mut places = paused.filter_map(|slot| slot.placement());
+    let mut placements = paused.filter_map(|slot| slot.placement());
     !member.is_voter
-        && places.any(|place| {
-            let authority = format!("//{}:{}", place.address, place.needs.peer_port);
-            member.peer_urls.iter().any(|url| url.ends_with(&authority))
+        && placements.any(|placement| {
+            let url_suffix =
+                format!("//{}:{}", placement.address, placement.needs.peer_port);
+            member
+                .peer_urls
+                .iter()
+                .any(|url| url.ends_with(&url_suffix))
         })
 }

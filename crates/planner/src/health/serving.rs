@@ -33,14 +33,14 @@ pub enum Witness {
 }
 
 /// Whether a pod's member serves clients.
-pub fn of_member(model: &Model, index: SlotName) -> Serving {
-    let finding = finding::derive(&WitnessTable::of(model, index));
+pub fn of_member(model: &Model, pod: SlotName) -> Serving {
+    let finding = finding::derive(&WitnessTable::of(model, pod));
     match finding.reason {
         Reason::ServesScheduler => Serving::Seen(Witness::Scheduler),
         Reason::RejectsScheduler => Serving::Seen(Witness::Refused),
         Reason::ServesExecutor => Serving::Seen(Witness::Executor),
-        _ if finding.is_ruled_out() => Serving::Absent(describe(model, index, finding)),
-        _ => Serving::NotKnown(describe(model, index, finding)),
+        _ if finding.is_ruled_out() => Serving::Absent(describe(model, pod, finding)),
+        _ => Serving::NotKnown(describe(model, pod, finding)),
     }
 }
 

@@ -121,7 +121,7 @@ impl WitnessTable {
         }) {
             table
                 .executor
-                .take_if(|said| said.answer == ExecutorAnswer::Served);
+                .take_if(|statement| statement.answer == ExecutorAnswer::Served);
             table.served_without_gap = None;
         }
         // Skip the peers after a successful probe. Their evidence requires a scan of all members,
@@ -139,7 +139,7 @@ impl WitnessTable {
     }
 
     pub(super) fn probe(&self) -> Option<ProbeAnswer> {
-        current(self.probe?, Source::Probe)
+        unexpired(self.probe?, Source::Probe)
     }
 
     pub(super) fn executor(&self) -> Option<ExecutorAnswer> {
@@ -150,7 +150,7 @@ impl WitnessTable {
                 Source::ExecutorFailure
             }
         };
-        current(statement, source)
+        unexpired(statement, source)
     }
 
     pub(super) fn has_served_without_gap(&self) -> bool {
@@ -166,7 +166,7 @@ impl WitnessTable {
                 Source::HealthReport
             }
         };
-        current(statement, source)
+        unexpired(statement, source)
     }
 
     pub(super) fn is_agent_unregistered(&self) -> bool {
@@ -189,11 +189,11 @@ pub(super) fn unavailable_since(model: &Model, pod: SlotName) -> Timestamp {
     known.into_iter().flatten().min().unwrap_or(model.clock)
 }
 
-fn current<T>(statement: Statement<T>, source: Source) -> Option<T> {
+fn unexpired<T>(statement: Statement<T>, source: Source) -> Option<T> {
     (!source.has_expired(statement.age)).then_some(statement.answer)
 }
 
-fn said_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
+fn statement_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
     let age = model.clock.since(at);
     Statement { answer, age }
 }
@@ -201,7 +201,7 @@ fn said_at<T>(model: &Model, at: Timestamp, answer: T) -> Statement<T> {
 fn probe(model: &Model, pod: SlotName) -> Option<Statement<ProbeAnswer>> {
     let Some(probe) = model.seen(pod).last_probe() else {
         return is_first_probe_due(model, pod)
-            .then(|| said_at(model, model.clock, ProbeAnswer::Due));
+            .then(|| statement_at(model, model.clock, ProbeAnswer::Due));
     };
     let ids = model.state.ids_of(pod);
     let answer = match &probe.answer {
@@ -219,7 +219,7 @@ fn probe(model: &Model, pod: SlotName) -> Option<Statement<ProbeAnswer>> {
         Err(error) if error.wants_user => ProbeAnswer::Rejected,
         Err(_) => ProbeAnswer::Failed,
     };
-    Some(said_at(model, probe.at, answer))
+    Some(statement_at(model, probe.at, answer))
 }
 
 fn is_first_probe_due(model: &Model, pod: SlotName) -> bool {
@@ -241,7 +241,7 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
         // host that has died.
         let is_since_silence = seen.silent_since() <= Some(report.at);
         return is_since_silence
-            .then(|| said_at(model, report.at, ExecutorAnswer::Served));
+            .then(|| statement_at(model, report.at, ExecutorAnswer::Served));
     }
     if model.running(pod).is_some_and(|launch| launch.paused) {
         return None;
@@ -258,7 +258,7 @@ fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     } else {
         ExecutorAnswer::Failed
     };
-    Some(said_at(model, report.at, answer))
+    Some(statement_at(model, report.at, answer))
 }
 
 fn served_without_gap(
@@ -277,14 +277,14 @@ fn served_without_gap(
 /// report. The age is that of the oldest report used.
 fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     let Some(member_id) = model.state.slots().get(pod)?.membership().member_id() else {
-        return Some(said_at(model, model.clock, PeersAnswer::MissIt));
+        return Some(statement_at(model, model.clock, PeersAnswer::MissIt));
     };
     let serving = || answers::all(model).filter(|(_, answer)| answer.linearizable);
     if quorum::leader(model) == Some(member_id)
         && let Some((follower, _)) =
             serving().find(|(_, answer)| answer.leader == Some(member_id))
     {
-        return Some(said_at(
+        return Some(statement_at(
             model,
             model.readings(follower)?.at,
             PeersAnswer::FollowIt,
@@ -318,12 +318,12 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     } else {
         PeersAnswer::LinksOpen
     };
-    Some(said_at(model, oldest?, answer))
+    Some(statement_at(model, oldest?, answer))
 }
 
 fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
     if let Some(why) = stop_reason(model, pod) {
-        return Some(said_at(model, model.clock, MesosAnswer::Stopped(why)));
+        return Some(statement_at(model, model.clock, MesosAnswer::Stopped(why)));
     }
     let task = model.task(pod)?;
     let answer = match model.phase(pod) {
@@ -341,7 +341,7 @@ fn mesos(model: &Model, pod: SlotName) -> Option<Statement<MesosAnswer>> {
         Some(Phase::EtcdStarted) => MesosAnswer::EtcdStarted,
         Some(_) => MesosAnswer::WithoutEtcd,
     };
-    Some(said_at(model, task.at, answer))
+    Some(statement_at(model, task.at, answer))
 }
 
 fn agent_unregistered(model: &Model, pod: SlotName) -> Option<Duration> {

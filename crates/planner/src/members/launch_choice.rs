@@ -37,10 +37,10 @@ pub(crate) fn choose(
     if has_run && let Some(own) = slot.launch_config() {
         return own.clone();
     }
-    let chosen = while_update_has_failed(model, state, slot, has_run)
-        .or_else(|| restoring_before_approval(model, state))
-        .or_else(|| of_same_size(model, state, slot))
-        .or_else(|| before_approval(model, state, slot))
+    let chosen = config_after_failed_update(model, state, slot, has_run)
+        .or_else(|| config_for_unapproved_restore(model, state))
+        .or_else(|| config_of_voter_with_same_resources(model, state, slot))
+        .or_else(|| config_during_canary(model, state, slot))
         .unwrap_or_else(|| launch_config_of_new_members(model, state));
     let mut chosen = not_older_than_others(state, pod, chosen);
     if !has_run && let Some(member) = member {
@@ -51,7 +51,7 @@ pub(crate) fn choose(
 
 /// Chooses the launch configuration of a new member while an update has failed, so that the failed
 /// target is not tried on new members. `None` if no update has failed or the member has run before.
-fn while_update_has_failed(
+fn config_after_failed_update(
     model: &Model,
     state: &PersistedState,
     slot: &Slot,
@@ -83,23 +83,27 @@ fn while_update_has_failed(
 ///
 /// A restore gives every pod a new member at once, so the target's options would otherwise reach
 /// all members without approval. The update chooses a new canary after the restore.
-fn restoring_before_approval(
+fn config_for_unapproved_restore(
     model: &Model,
     state: &PersistedState,
 ) -> Option<LaunchConfig> {
     if state.restore_source().is_none() || !lacks_approval(model, state) {
         return None;
     }
-    let is_due = |slot: &&Slot| {
+    let awaits_update = |slot: &&Slot| {
         slot.is_deployed()
             && !state.is_update_forced(slot)
             && !model.target.is_launch_config_of(slot)
     };
-    let previous = state.slots().values().filter(is_due).find_map(proven)?;
+    let previous = state
+        .slots()
+        .values()
+        .filter(awaits_update)
+        .find_map(proven)?;
     Some(for_new_member(model, state, previous))
 }
 
-fn of_same_size(
+fn config_of_voter_with_same_resources(
     model: &Model,
     state: &PersistedState,
     slot: &Slot,
@@ -123,7 +127,7 @@ fn of_same_size(
 /// If there is no canary yet, this returns `None` and the new member becomes the canary, since the
 /// previous options may be the reason why it has not started so far. If several members have the
 /// target's options, an operator has already approved them.
-fn before_approval(
+fn config_during_canary(
     model: &Model,
     state: &PersistedState,
     slot: &Slot,
@@ -143,10 +147,14 @@ fn before_approval(
     if others.filter(|other| has_target(other)).count() != 1 {
         return None;
     }
-    let is_due = |other: &&Slot| {
+    let awaits_update = |other: &&Slot| {
         other.votes() && !state.is_update_forced(other) && !has_target(other)
     };
-    let previous = state.slots().values().filter(is_due).find_map(proven)?;
+    let previous = state
+        .slots()
+        .values()
+        .filter(awaits_update)
+        .find_map(proven)?;
     Some(for_new_member(model, state, previous))
 }
 

@@ -21,8 +21,8 @@ pub(crate) fn update_failure<'r>(
     model: &Model,
     slot: &'r Slot,
 ) -> Option<&'r UpdateFailure> {
-    let kept = slot.update_failure()?;
-    (kept.target == model.target_id).then_some(kept)
+    let failure = slot.update_failure()?;
+    (failure.target == model.target_id).then_some(failure)
 }
 
 /// Returns why a member cannot run with its launch configuration, if repeated crashes or failed
@@ -69,7 +69,7 @@ pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
 pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
     let has_failed = slot
         .update_failure()
-        .is_some_and(|kept| !kept.is_rolled_back());
+        .is_some_and(|failure| !failure.is_rolled_back());
     match slot.updating() {
         Some(updating) => updating.previous_config.as_ref(),
         None => slot.launch_config().filter(|_| !has_failed),
@@ -161,11 +161,11 @@ pub(crate) fn not_older_than_others(
 pub(crate) fn tls_of_new_members(model: &Model, state: &PersistedState) -> TlsStage {
     let goal = model.target.tls;
     let stages = with_launch_configs(state).map(|(_, launch_config)| launch_config.tls);
-    let foremost = match goal {
+    let furthest = match goal {
         TlsStage::Off => stages.min(),
         _ => stages.max(),
     };
-    foremost.unwrap_or(goal)
+    furthest.unwrap_or(goal)
 }
 
 /// Returns the launch configuration for members that have never run. This is the target's, except
@@ -176,10 +176,10 @@ pub(crate) fn launch_config_of_new_members(
     state: &PersistedState,
 ) -> LaunchConfig {
     let wanted = model.target.launch_config(tls_of_new_members(model, state));
-    let is_born = state.cluster().is_formed();
+    let is_formed = state.cluster().is_formed();
     let others = with_launch_configs(state).map(|(_, launch_config)| launch_config);
     match others.min_by_key(|launch_config| launch_config.program.version) {
-        Some(others) if is_born && !has_begun(state, &wanted.program) => others.clone(),
+        Some(others) if is_formed && !has_begun(state, &wanted.program) => others.clone(),
         _ => wanted,
     }
 }

@@ -13,7 +13,7 @@ const MIN_GAPS: usize = 3;
 /// normal on a busy host.
 pub(crate) const MIN_DOWNTIME: Duration = Duration::from_secs(10);
 const MIN_ELECTIONS: usize = 4;
-const AGENT_SETTLES_WITHIN: Duration = Duration::from_secs(20);
+const AGENT_SETTLE_TIME: Duration = Duration::from_secs(20);
 /// The longest interval between two losses of an agent that still counts as recurring. The master
 /// marks an agent as unreachable after 75 s without a reply to its pings by default, and after 300
 /// s on DC/OS.
@@ -66,7 +66,7 @@ impl Interruptions {
         let last = self.gaps.last().filter(|_| !self.is_in_gap)?;
         let is_brief = last.end.since(last.start) <= QUIET_PERIOD;
         let may_recur = is_brief || self.gaps.len() > 1;
-        (may_recur && now.since(last.end) <= AGENT_SETTLES_WITHIN).then_some(last.start)
+        (may_recur && now.since(last.end) <= AGENT_SETTLE_TIME).then_some(last.start)
     }
 
     fn record_within(

@@ -11,7 +11,7 @@ use super::time::Timestamp;
 
 /// The minimum interval between the Mesos operations of a pod whose operations keep failing, across
 /// all kinds of operation.
-const OPERATIONS_APART: Duration = Duration::from_secs(11);
+const MIN_OPERATION_INTERVAL: Duration = Duration::from_secs(11);
 
 /// A kind of call to Mesos or etcd. Calls with the same value share one backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -129,11 +129,10 @@ impl Retries {
         let backoff = attempts
             .filter(|attempts| attempts.is_beyond_routine(call))
             .map(|attempts| attempts.backoff_ends_at(call));
-        let streak = self
-            .streaks
-            .get(&pod)
-            .filter(|streak| streak.last_at.since(streak.since) >= OPERATIONS_APART);
-        backoff.max(streak.map(|streak| streak.last_at.plus(OPERATIONS_APART)))
+        let streak = self.streaks.get(&pod).filter(|streak| {
+            streak.last_at.since(streak.since) >= MIN_OPERATION_INTERVAL
+        });
+        backoff.max(streak.map(|streak| streak.last_at.plus(MIN_OPERATION_INTERVAL)))
     }
 
     pub(crate) fn refusal(&self, call: Call) -> Option<&Refusal> {

@@ -9,15 +9,15 @@ use etcd_launch::ClusterId;
 use super::time::Timestamp;
 
 /// Revisions count as recent for this long. kube-apiserver keeps as much history for its watches.
-const RECENT: Duration = Duration::from_secs(300);
+const RECENT_WINDOW: Duration = Duration::from_secs(300);
 
 /// The longest period over which database growth is measured, so that the rate follows changes in
 /// load.
-const LONGEST_SPAN: Duration = Duration::from_secs(60);
+const MAX_GROWTH_WINDOW: Duration = Duration::from_secs(60);
 
 /// The shortest period over which database growth is averaged, since the bytes in use jump by whole
 /// pages and values.
-const SHORTEST_SPAN: Duration = Duration::from_secs(10);
+const MIN_GROWTH_WINDOW: Duration = Duration::from_secs(10);
 
 /// The range of revisions that etcd has, and the scheduler's work that depends on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl RevisionLog {
         while self
             .samples
             .get(1)
-            .is_some_and(|second| at.since(second.at) >= RECENT)
+            .is_some_and(|second| at.since(second.at) >= RECENT_WINDOW)
         {
             self.samples.pop_front();
         }
@@ -84,7 +84,7 @@ impl RevisionLog {
     /// none.
     pub(crate) fn last_old_revision(&self, now: Timestamp) -> i64 {
         let mut samples = self.samples.iter().rev();
-        let old = samples.find(|sample| now.since(sample.at) >= RECENT);
+        let old = samples.find(|sample| now.since(sample.at) >= RECENT_WINDOW);
         old.map_or(0, |sample| sample.revision)
     }
 
@@ -95,9 +95,9 @@ impl RevisionLog {
         for sample in &self.samples {
             let span = now.since(sample.at);
             if let Some(before) = sample.in_use
-                && span <= LONGEST_SPAN
+                && span <= MAX_GROWTH_WINDOW
             {
-                let seconds = span.max(SHORTEST_SPAN).as_secs();
+                let seconds = span.max(MIN_GROWTH_WINDOW).as_secs();
                 let growth = in_use.saturating_sub(before).saturating_mul(60) / seconds;
                 steepest = steepest.max(growth);
             }

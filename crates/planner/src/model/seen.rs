@@ -62,10 +62,10 @@ impl Model {
     /// Returns the latest observations of the named slot. They are empty if the slot has no
     /// reservation or was never observed.
     pub fn seen(&self, name: SlotName) -> &Seen {
-        static NOTHING: LazyLock<Seen> = LazyLock::new(Seen::default);
+        static EMPTY: LazyLock<Seen> = LazyLock::new(Seen::default);
         let id = self.state.reservation_of(name);
         id.and_then(|id| self.observed.slots.get(id))
-            .unwrap_or(&NOTHING)
+            .unwrap_or(&EMPTY)
     }
 
     /// Returns the observations of the named slot for updating, or `None` if the slot has no

@@ -18,7 +18,7 @@ const LOST: MesosAnswer = MesosAnswer::Unreachable { is_credible: true };
 /// Returns every value that a witness's entry can have: each of `answers` once fresh and once
 /// expired, and `None`.
 fn statements<T: Copy>(answers: &[T]) -> Vec<Option<Statement<T>>> {
-    let said = answers.iter().flat_map(|answer| {
+    let present = answers.iter().flat_map(|answer| {
         [FRESH, EXPIRED].map(|age| {
             Some(Statement {
                 answer: *answer,
@@ -26,7 +26,7 @@ fn statements<T: Copy>(answers: &[T]) -> Vec<Option<Statement<T>>> {
             })
         })
     });
-    said.chain([None]).collect()
+    present.chain([None]).collect()
 }
 
 fn all_tables() -> Vec<WitnessTable> {
@@ -114,12 +114,15 @@ fn fresh<T>(statement: Option<Statement<T>>) -> Option<T> {
 fn an_expired_answer_is_the_same_as_none() {
     for table in all_tables() {
         let without_expired = WitnessTable {
-            probe: table.probe.filter(|said| said.age == FRESH),
-            executor: table.executor.filter(|said| said.age == FRESH),
+            probe: table.probe.filter(|statement| statement.age == FRESH),
+            executor: table.executor.filter(|statement| statement.age == FRESH),
             served_without_gap: table.served_without_gap.filter(|age| *age == FRESH),
-            peers: table.peers.filter(|said| said.age == FRESH),
+            peers: table.peers.filter(|statement| statement.age == FRESH),
             // Mesos reports only changes, so its answer never expires.
-            mesos: table.mesos.map(|said| Statement { age: FRESH, ..said }),
+            mesos: table.mesos.map(|statement| Statement {
+                age: FRESH,
+                ..statement
+            }),
             agent_returned_ago: table.agent_returned_ago.filter(|age| *age == FRESH),
             agent_unregistered: table.agent_unregistered.filter(|age| *age == FRESH),
             since: table.since,
@@ -145,7 +148,7 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
         fresh(table.executor),
         fresh(table.peers),
     );
-    let mesos = table.mesos.map(|said| said.answer);
+    let mesos = table.mesos.map(|statement| statement.answer);
     let is_stopped = matches!(mesos, Some(MesosAnswer::Stopped(_)));
     let is_down = finding.down_since().is_some();
     let serves_probe = matches!(probe, Some(SERVES | ProbeAnswer::Rejected));

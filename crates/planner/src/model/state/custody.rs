@@ -114,7 +114,7 @@ impl PersistedState {
     /// Records a reader task's report of all copies on volume `id`, including the one in the active
     /// data directory.
     pub(crate) fn record_listing(&mut self, id: &ReservationId, kept: &[KeptData]) {
-        self.change_volume(id, |volume| list(volume, kept));
+        self.change_volume(id, |volume| apply_listing(volume, kept));
         self.apply_successors();
     }
 
@@ -125,7 +125,7 @@ impl PersistedState {
     }
 }
 
-fn list(volume: &mut Volume, kept: &[KeptData]) {
+fn apply_listing(volume: &mut Volume, kept: &[KeptData]) {
     let contents = &mut volume.contents;
     // A state that was converted from an older format has the backups of a saved volume, but not
     // which copy each was made from. The last copy was exported first, so match them in reverse
@@ -138,7 +138,7 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
             (copy.cluster_id, copy.found) = (kept.owner.cluster_id, Some(*kept));
         }
     }
-    let is_in_row =
+    let is_listed =
         |kept: &KeptData| contents.copies.iter().any(|copy| copy.found == Some(*kept));
     match contents.listing {
         Listing::Requested => {
@@ -152,7 +152,7 @@ fn list(volume: &mut Volume, kept: &[KeptData]) {
             volume.placement.stage = PlacementStage::Confirmed;
             return;
         }
-        Listing::Listed(_) if kept.iter().all(is_in_row) => return,
+        Listing::Listed(_) if kept.iter().all(is_listed) => return,
         Listing::Listed(_) if contents.is_being_saved() => {
             contents.listing = Listing::Requested
         }
@@ -282,7 +282,7 @@ impl PersistedState {
                 self.change_volume(&id, |volume| count_attempt(volume, result.err(), at))
             }
             Ok(backup) => {
-                self.secure(&id, kept, Successor::Backup(backup.id));
+                self.record_successor(&id, kept, Successor::Backup(backup.id));
                 if let Some(replaced) = self.replaced_mut(kept.owner.cluster_id) {
                     replaced.failures = Failures::default();
                 }
@@ -346,7 +346,7 @@ impl PersistedState {
             kept,
             Custody::Superseded(Successor::Cluster(successor)),
         );
-        self.secure(&id, kept, Successor::Cluster(successor));
+        self.record_successor(&id, kept, Successor::Cluster(successor));
         if let Some(replaced) = self.replaced_mut(source.cluster_id) {
             replaced.read_quorum = 0;
         }
@@ -355,7 +355,12 @@ impl PersistedState {
     /// Records that `successor`, a backup or a new cluster, was made from the copy `kept` of a
     /// replaced cluster. If `kept` is an intact voter's copy, the successor also supersedes all
     /// copies of that cluster that are no newer.
-    fn secure(&mut self, id: &ReservationId, kept: KeptData, successor: Successor) {
+    fn record_successor(
+        &mut self,
+        id: &ReservationId,
+        kept: KeptData,
+        successor: Successor,
+    ) {
         let mut copies = self
             .volume(id)
             .into_iter()
@@ -371,7 +376,7 @@ impl PersistedState {
         let Some(replaced) = self.replaced_mut(kept.owner.cluster_id) else {
             return;
         };
-        replaced.secured = later(replaced.secured, kept.log_end);
+        replaced.secured = later_position(replaced.secured, kept.log_end);
         let is_latest = replaced
             .successor
             .as_ref()
@@ -525,7 +530,7 @@ impl PersistedState {
         {
             if let Some(kept) = found {
                 self.set_custody(&id, kept, Custody::Discarded);
-                secured = later(secured, kept.log_end);
+                secured = later_position(secured, kept.log_end);
             } else {
                 // Only forget a copy that was never reported, so that it is still saved if it is
                 // found later.
@@ -552,7 +557,7 @@ impl PersistedState {
     }
 }
 
-fn later(end: Option<LogPosition>, other: LogPosition) -> Option<LogPosition> {
+fn later_position(end: Option<LogPosition>, other: LogPosition) -> Option<LogPosition> {
     end.into_iter().chain([other]).max_by_key(|end| rank(*end))
 }
 

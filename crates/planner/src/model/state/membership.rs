@@ -255,7 +255,7 @@ impl Slot {
         let votes = !self.membership.is_learner();
         if let Some(enrolled) = self.membership.enrolled_mut() {
             enrolled.started = true;
-            self.note(|place| place.was_used |= votes);
+            self.note(|notes| notes.was_used |= votes);
         }
     }
 
@@ -263,7 +263,7 @@ impl Slot {
     pub(crate) fn promote(&mut self) {
         if let Membership::Learner(learner) = &self.membership {
             self.membership = Membership::Voter(learner.clone());
-            self.note(|place| place.was_used = true);
+            self.note(|notes| notes.was_used = true);
         }
     }
 

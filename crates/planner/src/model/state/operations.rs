@@ -15,11 +15,11 @@ use crate::model::overrides::PlanName;
 use crate::model::time::Timestamp;
 
 /// How many of the newest operations are kept in the persisted state.
-const KEPT: usize = 50;
+const MAX_OPERATIONS: usize = 50;
 
 /// How many of the newest option updates are kept in addition, so that routine commands do not push
 /// them out of the history.
-const KEPT_UPDATES: usize = 20;
+const MAX_UPDATES: usize = 20;
 
 /// The length to which the cause in an operation's result is truncated, which bounds the size of
 /// the persisted state.
@@ -179,7 +179,7 @@ impl Operation {
     /// with the new options.
     pub(crate) fn deliver(&mut self, update: UpdateGoal) {
         self.request = describe_update(&update.options);
-        shorten(&mut self.request, MAX_REQUEST_BYTES);
+        truncate_text(&mut self.request, MAX_REQUEST_BYTES);
         self.goal = Goal::Update(update);
     }
 
@@ -191,7 +191,7 @@ impl Operation {
         | OperationResult::Cancelled { cause, .. }
         | OperationResult::Superseded { cause, .. } = &mut result
         {
-            shorten(cause, MAX_CAUSE_BYTES);
+            truncate_text(cause, MAX_CAUSE_BYTES);
         }
         if let Goal::Update(update) = &mut self.goal {
             update.options.clear();
@@ -224,7 +224,7 @@ pub(crate) fn describe_update(options: &BTreeSet<String>) -> String {
 /// Truncates `text` to `limit` bytes plus an ellipsis, and replaces control characters with spaces.
 /// In JSON, a control character would take six bytes, whereas a quote or a backslash takes only
 /// two.
-fn shorten(text: &mut String, limit: usize) {
+fn truncate_text(text: &mut String, limit: usize) {
     *text = text.replace(char::is_control, " ");
     if text.len() > limit {
         text.truncate(text.floor_char_boundary(limit));
@@ -306,7 +306,7 @@ impl Operations {
         goal: Goal,
         now: Timestamp,
     ) {
-        shorten(&mut request, MAX_REQUEST_BYTES);
+        truncate_text(&mut request, MAX_REQUEST_BYTES);
         let id = self.next_id(now);
         Arc::make_mut(&mut self.0).push(Operation {
             id,
@@ -331,9 +331,9 @@ impl Operations {
                 .filter(move |operation| is_wanted(operation));
             wanted.take(count).map(|operation| operation.id)
         };
-        let kept: BTreeSet<OperationId> = newest(KEPT, |_| true)
-            .chain(newest(KEPT, |operation| operation.end.is_none()))
-            .chain(newest(KEPT_UPDATES, |operation| {
+        let kept: BTreeSet<OperationId> = newest(MAX_OPERATIONS, |_| true)
+            .chain(newest(MAX_OPERATIONS, |operation| operation.end.is_none()))
+            .chain(newest(MAX_UPDATES, |operation| {
                 operation.update().is_some()
             }))
             .collect();
@@ -363,7 +363,7 @@ mod tests {
         operations.add(String::new(), "alice".into(), Goal::Stored, NOW);
         let ids: Vec<u64> = operations.all().iter().map(|one| one.id.0).collect();
         assert_eq!(ids[..3], [1000, 1001, 1153]);
-        assert_eq!(ids.len(), KEPT + 2);
+        assert_eq!(ids.len(), MAX_OPERATIONS + 2);
     }
 
     #[test]
@@ -377,7 +377,9 @@ mod tests {
                 operations.finish(id, OperationResult::Failed(long.clone()), NOW);
             }
         }
-        assert!((KEPT + 1..=2 * KEPT).contains(&operations.all().len()));
+        assert!(
+            (MAX_OPERATIONS + 1..=2 * MAX_OPERATIONS).contains(&operations.all().len())
+        );
         let bytes = serde_json::to_vec(&operations).unwrap().len();
         assert!(
             bytes < crate::model::state::STATE_LIMIT_BYTES / 2,

@@ -119,7 +119,7 @@ impl<'a> ReplacedCopies<'a> {
     }
 
     /// Returns one copy for each volume: that of the last member that ran on it.
-    fn of_members(&self) -> impl Iterator<Item = &'a DataCopy> + Clone {
+    fn last_member_copies(&self) -> impl Iterator<Item = &'a DataCopy> + Clone {
         let volumes = self
             .copies
             .chunk_by(|(one, _), (other, _)| one.id() == other.id());
@@ -131,7 +131,7 @@ impl<'a> ReplacedCopies<'a> {
 
     /// How many volumes have a copy.
     pub fn volume_count(&self) -> usize {
-        self.of_members().count()
+        self.last_member_copies().count()
     }
 
     /// Returns how many volumes must be read to be sure that one of them has every acknowledged
@@ -140,7 +140,7 @@ impl<'a> ReplacedCopies<'a> {
     pub(crate) fn to_read(&self) -> usize {
         self.read_quorum
             + self
-                .of_members()
+                .last_member_copies()
                 .filter(|copy| !copy.origin.is_voter)
                 .count()
     }
@@ -149,7 +149,7 @@ impl<'a> ReplacedCopies<'a> {
     pub(crate) fn is_complete(&self, copy: &DataCopy) -> bool {
         // Leave out copies whose WAL has lost entries, since they do not show what their members
         // had acknowledged.
-        let whole = self.of_members().filter(|copy| {
+        let whole = self.last_member_copies().filter(|copy| {
             copy.found
                 .is_none_or(|found| found.log_end.index >= copy.origin.reached)
         });

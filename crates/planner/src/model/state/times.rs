@@ -49,10 +49,10 @@ impl PersistedState {
 
     pub(crate) fn for_each_time(&mut self, visit: Visitor<'_>) {
         for slot in self.slots.values_mut() {
-            of_slot(slot, visit);
+            visit_slot(slot, visit);
         }
         for volume in self.volumes_mut() {
-            of_volume(volume, visit);
+            visit_volume(volume, visit);
         }
         for avoided in self.avoided.values_mut() {
             visit(&mut avoided.until, Deadline);
@@ -61,15 +61,15 @@ impl PersistedState {
             visit(&mut interruption.since, Past);
         }
         for replaced in &mut self.replaced {
-            of_failures(&mut replaced.failures, visit);
+            visit_failures(&mut replaced.failures, visit);
         }
         for operation in self.operations.iter_mut() {
             let ended_at = operation.end.as_mut().map(|(at, _)| at);
-            past([Some(&mut operation.started_at), ended_at], visit);
+            visit_past([Some(&mut operation.started_at), ended_at], visit);
         }
-        of_maintenance(&mut self.maintenance, visit);
-        of_cluster(&mut self.cluster, visit);
-        past(
+        visit_maintenance(&mut self.maintenance, visit);
+        visit_cluster(&mut self.cluster, visit);
+        visit_past(
             [
                 self.rolling_restart
                     .as_mut()
@@ -90,19 +90,19 @@ impl PersistedState {
     }
 }
 
-fn past<const N: usize>(times: [Option<&mut Timestamp>; N], visit: Visitor<'_>) {
+fn visit_past<const N: usize>(times: [Option<&mut Timestamp>; N], visit: Visitor<'_>) {
     for time in times.into_iter().flatten() {
         visit(time, Past);
     }
 }
 
-fn of_failures(failures: &mut Failures, visit: Visitor<'_>) {
+fn visit_failures(failures: &mut Failures, visit: Visitor<'_>) {
     if let Some(retry_at) = &mut failures.retry_at {
         visit(retry_at, Deadline);
     }
 }
 
-fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
+fn visit_slot(slot: &mut Slot, visit: Visitor<'_>) {
     match &mut slot.replacement {
         Replacement::Idle
         | Replacement::GivenUp(_)
@@ -111,11 +111,11 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
         | Replacement::MethodChosen(_, Some(request))
         | Replacement::Cancelling(request) => visit(&mut request.since, Past),
         Replacement::HandingOver(request, since) => {
-            past([Some(&mut request.since), Some(since)], visit)
+            visit_past([Some(&mut request.since), Some(since)], visit)
         }
     }
     if let Some(launch) = &mut slot.launch {
-        past(
+        visit_past(
             [
                 Some(&mut launch.issued),
                 launch.end.as_mut().map(|end| &mut end.at),
@@ -124,8 +124,8 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
         );
     }
 
-    of_failures(&mut slot.failures, visit);
-    past(
+    visit_failures(&mut slot.failures, visit);
+    visit_past(
         [
             slot.paused.as_mut().map(|paused| &mut paused.since),
             slot.update
@@ -138,10 +138,10 @@ fn of_slot(slot: &mut Slot, visit: Visitor<'_>) {
     );
 }
 
-fn of_volume(volume: &mut Volume, visit: Visitor<'_>) {
-    of_placement(&mut volume.placement, visit);
+fn visit_volume(volume: &mut Volume, visit: Visitor<'_>) {
+    visit_placement(&mut volume.placement, visit);
     if let Some(left) = volume.departure_mut() {
-        past(
+        visit_past(
             [
                 Some(&mut left.since),
                 left.partial_since.as_mut(),
@@ -151,7 +151,7 @@ fn of_volume(volume: &mut Volume, visit: Visitor<'_>) {
         );
     }
     if let Listing::Listed(failures) = &mut volume.contents.listing {
-        of_failures(failures, visit);
+        visit_failures(failures, visit);
     }
     for copy in &mut volume.contents.copies {
         if let Custody::Saving(upload) = &mut copy.custody {
@@ -162,7 +162,7 @@ fn of_volume(volume: &mut Volume, visit: Visitor<'_>) {
 
 /// Visits the timestamps of a reservation. `notes.left_for` is skipped, because it comes from
 /// Mesos' maintenance schedule and not from the scheduler's clock.
-fn of_placement(placement: &mut Placement, visit: Visitor<'_>) {
+fn visit_placement(placement: &mut Placement, visit: Visitor<'_>) {
     if let PlacementStage::Requested(since) = &mut placement.stage {
         visit(since, Past);
     }
@@ -172,14 +172,14 @@ fn of_placement(placement: &mut Placement, visit: Visitor<'_>) {
             ResizeStage::Refused { until, .. } => visit(until, Deadline),
             ResizeStage::Reserved | ResizeStage::AtNextLaunch => {}
         }
-        past([resize.missing_since.as_mut()], visit);
+        visit_past([resize.missing_since.as_mut()], visit);
     }
-    past([placement.over_since.as_mut()], visit);
+    visit_past([placement.over_since.as_mut()], visit);
 }
 
-fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
+fn visit_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
     let reclaim = &mut maintenance.reclaim;
-    past(
+    visit_past(
         [
             maintenance.looked.as_mut(),
             reclaim.client_compacted_at.as_mut(),
@@ -187,11 +187,11 @@ fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
         ],
         visit,
     );
-    of_failures(&mut reclaim.failures, visit);
+    visit_failures(&mut reclaim.failures, visit);
     let Some(round) = &mut maintenance.round else {
         return;
     };
-    past(
+    visit_past(
         [
             Some(&mut round.since),
             round.end.as_mut().map(|end| &mut end.at),
@@ -199,23 +199,23 @@ fn of_maintenance(maintenance: &mut Maintenance, visit: Visitor<'_>) {
         visit,
     );
     if let Some(space) = &mut round.space {
-        past([space.compacted.as_mut()], visit);
-        of_failures(&mut space.failures, visit);
+        visit_past([space.compacted.as_mut()], visit);
+        visit_failures(&mut space.failures, visit);
     }
     for step in round.steps.values_mut() {
         if let Stage::Begun { at, .. } | Stage::Done { at, .. } = &mut step.stage {
             visit(at, Past);
         }
-        of_failures(&mut step.failures, visit);
+        visit_failures(&mut step.failures, visit);
     }
 }
 
-fn of_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
+fn visit_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
     use ClusterState::{
         AbandoningBootstrap, Absent, Bootstrapping, Formed, Joining, Switching,
     };
 
-    past(
+    visit_past(
         [cluster
             .shutdown
             .as_mut()
@@ -223,7 +223,7 @@ fn of_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
         visit,
     );
     if let Some(restore) = cluster.restore_mut() {
-        of_restore(restore, visit);
+        visit_restore(restore, visit);
     }
     match &mut cluster.state {
         Absent
@@ -251,8 +251,8 @@ fn of_cluster(cluster: &mut Cluster, visit: Visitor<'_>) {
     }
 }
 
-fn of_restore(restore: &mut Restore, visit: Visitor<'_>) {
-    past(
+fn visit_restore(restore: &mut Restore, visit: Visitor<'_>) {
+    visit_past(
         [
             Some(&mut restore.since),
             restore.saved_newer_data_at.as_mut(),
@@ -260,6 +260,6 @@ fn of_restore(restore: &mut Restore, visit: Visitor<'_>) {
         visit,
     );
     if let RestoreStage::Checking(Some(overtaken)) = &mut restore.stage {
-        of_restore(&mut overtaken.restore, visit);
+        visit_restore(&mut overtaken.restore, visit);
     }
 }

@@ -168,12 +168,12 @@ impl ClusterState {
             (
                 Joining { cluster, .. },
                 input @ (Input::RequestRestore(..) | Input::RequestReseed(..)),
-            ) => after_formed(Known(cluster), None, input, number)?,
+            ) => next_from_formed(Known(cluster), None, input, number)?,
             (Formed { identity, restore }, input) => {
-                after_formed(identity, restore, input, number)?
+                next_from_formed(identity, restore, input, number)?
             }
             (Switching { restore, step }, input) => {
-                after_switching(restore, step, input, number)?
+                next_from_switching(restore, step, input, number)?
             }
             _ => return None,
         })
@@ -187,7 +187,7 @@ fn running(cluster: Incarnation, restore: Option<Restore>) -> ClusterState {
 
 /// Returns the next state of a formed cluster, whose members no restore has stopped yet. `None` if
 /// `input` does not apply.
-fn after_formed(
+fn next_from_formed(
     mut identity: ClusterIdentity,
     restore: Option<Restore>,
     input: ClusterInput,
@@ -233,7 +233,7 @@ fn after_formed(
 
 /// Returns the next state while a restore is between two clusters, or `None` if `input` does not
 /// apply.
-fn after_switching(
+fn next_from_switching(
     restore: Restore,
     step: Switch,
     input: ClusterInput,
