@@ -20,13 +20,13 @@ pub enum PlanCommand {
     ForceRestart,
     /// `plan stop`
     Stop,
-    /// One of a later release. The scheduler never sends it.
+    /// A plan command of a later release. The scheduler never sends it.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,
 }
 
-/// A command that only shows something.
+/// A read-only command that shows information.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Report {
@@ -40,13 +40,13 @@ pub enum Report {
     Authority,
     /// `usage`
     Usage,
-    /// One of a later release. The scheduler never sends it.
+    /// A report of a later release. The scheduler never sends it.
     #[serde(other)]
     #[schemars(skip)]
     Unknown,
 }
 
-/// Something that an operator does.
+/// A command or a manual task with which an operator applies a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "each variant documents its fields")]
@@ -107,13 +107,13 @@ pub enum Action {
     /// `state kept`
     MarkFilesKept,
 
-    /// A restart of the scheduler with options that only a start changes.
+    /// A restart of the scheduler, to set options that it reads only when it starts.
     RestartScheduler { options: Vec<(String, String)> },
     /// `etcdctl member remove`
     RemoveMember { member_id: String },
     /// `etcdctl auth disable`
     DisableAuthentication,
-    /// Puts a renewed certificate in the place of this file.
+    /// Replaces this file with a renewed certificate.
     ReplaceCertificate { file: String },
     /// Any other command line.
     Shell { command: String },
@@ -132,7 +132,7 @@ pub enum Action {
     DiscardVolumes { pod: Pod },
     /// `start`
     StartCluster,
-    /// One of another release.
+    /// An action of another release, which this one does not know.
     #[serde(other)]
     Unknown,
 }

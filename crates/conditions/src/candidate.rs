@@ -8,12 +8,13 @@ use crate::{Action, Pod};
 /// One copy of the data: a member's volume, a retained volume, data that is set aside, or a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Candidate {
-    /// Where the copy is, for people.
+    /// A human-readable description of where the copy is.
     pub name: String,
-    /// The pod whose volume has it. Absent for a backup.
+    /// The pod whose volume has the copy. Absent for a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<Pod>,
-    /// The ID of its etcd cluster, if that is known. Positions can be compared only within one cluster.
+    /// The ID of the copy's etcd cluster, if known. Terms and indexes can be compared only within
+    /// one cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// The term of its last Raft entry, if that is known.
@@ -22,10 +23,11 @@ pub struct Candidate {
     /// The index of its last Raft entry, if that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
-    /// Why it cannot be read now.
+    /// Why the copy cannot be read at present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
-    /// The command that chooses it, or that gives up an unreachable one. Absent while the scheduler advises no recovery.
+    /// The command that recovers from this copy, or that gives up an unreachable copy. Absent while
+    /// the scheduler advises no recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<Action>,
 }

@@ -19,7 +19,7 @@ use crate::{Candidate, Category, Code, Pod, Remedy, accepted, explanation};
 pub enum Severity {
     /// Expected, as during planned work.
     Info,
-    /// Something does not work, or a failure would cost more than it has to.
+    /// Something does not work, or a failure would do more harm than necessary.
     Warning,
     /// Clients are affected, data can be lost or exposed, or an outage is a matter of time.
     // Unknown severities from a later release are also deserialized as `Serious`.
@@ -39,7 +39,7 @@ impl Severity {
     }
 }
 
-/// The state of the service in one word, the best first.
+/// The overall state of the service, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -147,20 +147,20 @@ impl fmt::Display for Subject {
     }
 }
 
-/// Something that holds now.
+/// A statement about the current state of the service, with its cause and remedies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Condition {
     /// A stable code, such as `no_quorum`.
     pub code: Code,
-    /// What it is about.
+    /// What the condition is about.
     pub subject: Subject,
-    /// How much it matters.
+    /// How much the condition matters.
     pub severity: Severity,
-    /// The best verdict that is possible while it holds.
+    /// The best verdict that the service can have while the condition holds.
     pub impact: Verdict,
-    /// What has happened, for people.
+    /// A human-readable description of what has happened.
     pub cause: String,
-    /// The single facts, if `cause` sums up several.
+    /// The individual facts, if `cause` summarizes several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
     /// What to do, in order.

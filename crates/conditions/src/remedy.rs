@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Action, Pod};
 
-/// What only the operator can know, and has to be true before a remedy is applied.
+/// A fact that only the operator can know, and that must be true before a remedy is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "each variant documents its fields")]
@@ -26,22 +26,22 @@ pub enum Precondition {
     WorkDone,
     /// The service never had data.
     NeverHadData,
-    /// One of another release.
+    /// A precondition of another release, which this one does not know.
     #[serde(other)]
     Unknown,
 }
 
-/// One sentence of advice, and the same as data.
+/// One piece of advice for an operator, both as a sentence and as structured data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Remedy {
-    /// For people, with the precondition. Commands stand between backticks.
+    /// The human-readable advice, including the precondition. Commands are in backticks.
     pub text: String,
-    /// What has to be true first.
+    /// What must be true before the remedy is applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only_if: Option<Precondition>,
-    /// What to do, in order. Empty if only the text can say it.
+    /// The actions to take, in order. Empty if the advice exists only as text.
     pub actions: Vec<Action>,
-    /// Why the scheduler would refuse it now.
+    /// Why the scheduler would refuse this remedy at present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
