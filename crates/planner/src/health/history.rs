@@ -96,7 +96,10 @@ fn record_progress(model: &mut Model, pod: SlotName, applied_before: Option<u64>
     let is_behind = member_status::lag(model, pod).is_some_and(|lag| lag > 0);
     let answer = answers::current(model, pod);
     let has_applied = answer.map(|answer| answer.raft_applied_index) != applied_before;
-    let term = answer.and_then(|answer| answer.leader.and(Some(answer.raft_term)));
+    let term = match answer {
+        Some(answer) if answer.leader.is_some() => Some(answer.raft_term),
+        _ => None,
+    };
     let moved_at = model.observed.leader_moved_at;
     let is_learner = answer.is_some_and(|answer| answer.is_learner);
     let is_starting = is_learner || planned::is_new_launch(model, pod);
@@ -233,12 +236,15 @@ pub(crate) fn record_task_end(
 /// Whether a voter's latest launch has never served. Called when that launch is ending. Returns
 /// `false` for a launch by an earlier scheduler process, whose history is not known.
 fn is_start_abandoned(model: &Model, pod: SlotName) -> bool {
-    let slot = model.state.slots().get(pod).filter(|slot| slot.votes());
-    slot.and_then(|slot| slot.launch()).is_some_and(|launch| {
-        !launch.paused
-            && model.started.is_some_and(|started| started < launch.issued)
-            && model.history(pod).served_in != Some(launch.generation)
-    })
+    let Some(slot) = model.state.slots().get(pod) else {
+        return false;
+    };
+    let Some(launch) = slot.launch() else {
+        return false;
+    };
+    let is_own_launch = model.started.is_some_and(|started| started < launch.issued);
+    let has_served = model.history(pod).served_in == Some(launch.generation);
+    slot.votes() && !launch.paused && is_own_launch && !has_served
 }
 
 fn record_crash(model: &mut Model, pod: SlotName, reason: &str) {

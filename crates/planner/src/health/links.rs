@@ -138,8 +138,10 @@ pub(crate) fn served_executor_during(
     model: &Model,
     pod: SlotName,
 ) -> Option<Range<Timestamp>> {
-    let (reported_at, report) =
-        report(model, pod).filter(|_| is_reporting(model, pod))?;
+    let (reported_at, report) = report(model, pod)?;
+    if !is_reporting(model, pod) {
+        return None;
+    }
     let duration = Duration::from_millis(report.diagnostics.serving_for_ms?);
     Some(reported_at.minus(duration)..reported_at)
 }
@@ -149,8 +151,10 @@ fn failed_link(
     from: SlotName,
     to: SlotName,
 ) -> Option<LinkFailure> {
-    let error =
-        link_error(model, from, to).filter(|_| has_outlived_link(model, from, to))?;
+    let error = link_error(model, from, to)?;
+    if !has_outlived_link(model, from, to) {
+        return None;
+    }
     let source_started = model.seen(from).task.as_ref().map(|task| task.at);
     link_state(
         model,
@@ -171,11 +175,10 @@ fn failed_link(
     if !is_alive && link_error(model, to, from).is_none() && !awaits_data {
         return None;
     }
-    let slot = model
-        .state
-        .slots()
-        .get(to)
-        .filter(|slot| !slot.is_told_to_stop() && !slot.has_moved())?;
+    let slot = model.state.slots().get(to)?;
+    if slot.is_told_to_stop() || slot.has_moved() {
+        return None;
+    }
     let peer_url = slot.membership().enrolled()?.peer_url.clone();
     let rejected =
         report(model, to).and_then(|(_, report)| report.links.rejected.clone());

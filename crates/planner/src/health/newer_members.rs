@@ -108,8 +108,10 @@ fn shows_newer_member(model: &Model, task: &LabelledTask) -> bool {
     if let Some(confirmed) = lists.clone().find(|answer| answer.linearizable) {
         return lists_unknown_task_member(confirmed);
     }
-    lists.any(lists_unknown_task_member)
-        || own.is_none() && !state.has_reservation(&task.reservation_id)
+    if lists.any(lists_unknown_task_member) {
+        return true;
+    }
+    own.is_none() && !state.has_reservation(&task.reservation_id)
 }
 
 /// Whether the persisted state knows this member ID, as a current or a former member.

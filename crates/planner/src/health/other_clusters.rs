@@ -53,10 +53,16 @@ pub fn needs_task_list(model: &Model) -> bool {
     let is_due = is_old
         && tasks_of_unknown_clusters(model)
             .any(|task| task.is_reachable || may_be_later(model, task));
-    model.session().is_some()
-        && (awaits_list(model)
-            || is_old && newer_members::tasks(model).next().is_some()
-            || (is_outdated || is_due) && !quorum::is_confirmed(model))
+    if model.session().is_none() {
+        return false;
+    }
+    if awaits_list(model) {
+        return true;
+    }
+    if is_old && newer_members::tasks(model).next().is_some() {
+        return true;
+    }
+    (is_outdated || is_due) && !quorum::is_confirmed(model)
 }
 
 /// Whether the task list is outdated, and the scheduler is still waiting for the master to send a
@@ -85,8 +91,8 @@ pub(crate) fn spared<'m>(
 /// Whether a task that belongs to no pod must not be killed. Until the master has listed the tasks,
 /// any stray task may be a voter that is newer than the persisted state.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
-    awaits_list(model) && model.state.uninstall().is_none()
-        || spared(model).any(|task| task.task_id == *task_id)
+    let may_be_newer_voter = awaits_list(model) && model.state.uninstall().is_none();
+    may_be_newer_voter || spared(model).any(|task| task.task_id == *task_id)
 }
 
 pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {

@@ -53,20 +53,29 @@ pub fn is_being_removed(model: &Model, pod: SlotName) -> bool {
         && slots
             .get(pod.leaving())
             .is_some_and(|old| old.replacement().is_cancelled());
-    slot.replacement().method().is_some()
-        && slot.replacement().cause().is_some_and(is_requested)
-        || pod.is_leaving() && !slot.replacement().is_cancelled() && successor_votes
+    let is_about_to_leave = slot.replacement().method().is_some()
+        && slot.replacement().cause().is_some_and(is_requested);
+    let has_handed_over =
+        pod.is_leaving() && !slot.replacement().is_cancelled() && successor_votes;
+    let is_given_up = slot.membership().replace_cause().is_some_and(is_requested);
+    is_about_to_leave
+        || has_handed_over
         || is_cancelled
-        || slot.membership().replace_cause().is_some_and(is_requested)
+        || is_given_up
         || !model.target.wants(pod)
 }
 
 /// Whether the pod's last launch never reached the agent, because the scheduler ended between
 /// persisting and sending it. Such a launch does not count as a failure.
 pub(crate) fn was_never_sent(slot: &Slot) -> bool {
-    let unseen = slot.launch().filter(|launch| !launch.seen);
-    let end = unseen.and_then(|launch| launch.end.as_ref());
-    end.is_some_and(|end| end.kind == EndKind::Gone) && slot.failures().in_a_row == 0
+    let Some(launch) = slot.launch() else {
+        return false;
+    };
+    let is_gone = launch
+        .end
+        .as_ref()
+        .is_some_and(|end| end.kind == EndKind::Gone);
+    !launch.seen && is_gone && slot.failures().in_a_row == 0
 }
 
 /// Whether the scheduler has only just started, and has not had time to subscribe to Mesos.
@@ -156,9 +165,12 @@ pub(super) fn is_restarted_by_executor(model: &Model, pod: SlotName) -> bool {
 
 /// Whether the scheduler has stopped this voter in order to start it again, and that restart is not overdue.
 pub(crate) fn is_restarting(slot: &Slot, status: MemberStatus) -> bool {
-    let Some(launch) = slot.launch().filter(|_| slot.votes()) else {
+    let Some(launch) = slot.launch() else {
         return false;
     };
+    if !slot.votes() {
+        return false;
+    }
     let is_stopped = matches!(
         launch.stop_asked,
         Some(StopCause::Restart | StopCause::Roll)
@@ -220,10 +232,10 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         return false;
     }
     let is_learner = model.state.slots()[pod].membership().is_learner();
-    let received = seen
-        .learner
-        .filter(|_| is_learner)
-        .map(|learner| learner.since);
+    let received = match seen.learner {
+        Some(learner) if is_learner => Some(learner.since),
+        _ => None,
+    };
     let progress = history
         .progress_at
         .max(received)

@@ -100,9 +100,10 @@ pub(super) enum MesosAnswer {
 impl WitnessTable {
     pub(super) fn of(model: &Model, pod: SlotName) -> Self {
         let (history, since) = (model.history(pod), unavailable_since(model, pod));
-        let returned_at = history
-            .unreachable_at
-            .filter(|_| !model.is_unreachable(pod));
+        let returned_at = match history.unreachable_at {
+            Some(at) if !model.is_unreachable(pod) => Some(at),
+            _ => None,
+        };
         let mut table = WitnessTable {
             probe: probe(model, pod),
             executor: executor(model, pod),

@@ -72,7 +72,8 @@ pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
         .is_some_and(|failure| !failure.is_rolled_back());
     match slot.updating() {
         Some(updating) => updating.previous_config.as_ref(),
-        None => slot.launch_config().filter(|_| !has_failed),
+        None if has_failed => None,
+        None => slot.launch_config(),
     }
 }
 

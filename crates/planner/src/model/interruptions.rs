@@ -63,7 +63,10 @@ impl Interruptions {
     /// A single long loss is an outage that is over, and yields `None`. Within a series, a long
     /// loss may only be the agent's backoff before it registers again.
     pub(crate) fn recent_agent_loss(&self, now: Timestamp) -> Option<Timestamp> {
-        let last = self.gaps.last().filter(|_| !self.is_in_gap)?;
+        if self.is_in_gap {
+            return None;
+        }
+        let last = self.gaps.last()?;
         let is_brief = last.end.since(last.start) <= QUIET_PERIOD;
         let may_recur = is_brief || self.gaps.len() > 1;
         (may_recur && now.since(last.end) <= AGENT_SETTLE_TIME).then_some(last.start)
@@ -116,8 +119,9 @@ impl Interruptions {
         let last_gap = self.gaps.last().map(|gap| &gap.end);
         let is_current = now.since(*last_gap.max(self.elections.last())?) <= QUIET_PERIOD;
         let downtime = self.gaps.iter().map(|gap| gap.end.since(gap.start));
-        let is_fault = gaps >= MIN_GAPS && downtime.sum::<Duration>() >= MIN_DOWNTIME
-            || elections >= MIN_ELECTIONS;
+        let has_many_gaps =
+            gaps >= MIN_GAPS && downtime.sum::<Duration>() >= MIN_DOWNTIME;
+        let is_fault = has_many_gaps || elections >= MIN_ELECTIONS;
         (is_current && is_fault).then_some((gaps, elections))
     }
 }

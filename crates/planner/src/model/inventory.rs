@@ -122,10 +122,11 @@ impl Inventory {
     /// Returns the member whose data a reader task has found in the volume's active data directory.
     /// `None` until the reader has also listed the volume's other data.
     pub(crate) fn member_on(&self, volume: &ReservationId) -> Option<(MemberId, Holds)> {
-        self.readers
-            .get(volume)
-            .filter(|reader| reader.has_listed)?
-            .in_place
+        let reader = self.readers.get(volume)?;
+        if !reader.has_listed {
+            return None;
+        }
+        reader.in_place
     }
 
     /// Whether a reader task has listed the volume's data since this scheduler started. An older

@@ -256,8 +256,10 @@ impl Cluster {
     /// Returns the cluster ID that executors and the API get. It is [`ClusterId::UNKNOWN`] during
     /// an adoption.
     pub fn reported_id(&self) -> Option<ClusterId> {
+        if self.is_unknown() {
+            return Some(ClusterId::UNKNOWN);
+        }
         self.id()
-            .or(self.is_unknown().then_some(ClusterId::UNKNOWN))
     }
 
     /// Returns the initial cluster token with which members are launched.

@@ -153,9 +153,12 @@ impl Slot {
 
     /// Whether the running task was launched with a different member ID than the slot has now.
     pub(crate) fn runs_as_former_member(&self) -> bool {
-        let running = self.running().filter(|launch| !launch.paused);
-        let launched_as = running.and_then(|launch| launch.member_id);
-        launched_as.is_some() && launched_as != self.membership.member_id()
+        let Some(launch) = self.running() else {
+            return false;
+        };
+        !launch.paused
+            && launch.member_id.is_some()
+            && launch.member_id != self.membership.member_id()
     }
 
     /// Whether the scheduler has asked the slot's latest task to stop. The task may have ended

@@ -186,9 +186,11 @@ impl Slot {
             let (_, known) = enrolled.peer_url.split_once("://")?;
             Some(known.rsplit_once(':')?.0)
         });
-        let address = self.placement().map(|it| it.address.as_str());
-        let address = address.filter(|address| !address.is_empty());
-        known.zip(address).is_some_and(|(known, now)| known != now)
+        let (Some(known), Some(placement)) = (known, self.placement()) else {
+            return false;
+        };
+        let address = placement.address.as_str();
+        !address.is_empty() && known != address
     }
 
     /// Returns the latest position that the current member's WAL is known to have reached.

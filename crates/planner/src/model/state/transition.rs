@@ -206,7 +206,10 @@ fn next_from_formed(
             identity = Known(Incarnation::adopted(cluster, now));
             // A pending restore fails, since it was requested only because there was no quorum.
             let why = "the cluster has regained its quorum".to_owned();
-            staged.map(|staged| staged.failed(why)).or(restore)
+            match staged {
+                Some(staged) => Some(staged.failed(why)),
+                None => restore,
+            }
         }
         (Input::RequestRestore(backup, request), _) => {
             Some(request.into_restore(number, backup, RestoreStage::Checking(None), None))
