@@ -7,7 +7,7 @@ use crate::failure::Failure;
 
 /// Files that cannot be imported as a snapshot. Each entry has a substring of the file name, and
 /// the advice to print.
-const NO_SNAPSHOTS: [(&str, &str); 2] = [
+const NON_SNAPSHOT_FILES: [(&str, &str); 2] = [
     (
         "Incr-",
         "it has only changes since a full backup. Join them with `etcdbrctl compact`, and import the full \
@@ -26,14 +26,14 @@ const DATA_DIRECTORY: &str = "it is from a data directory, whose WAL may have ne
 
 /// Returns why `path` cannot be imported if it is a directory, or a database file inside an etcd
 /// data directory that also has a WAL.
-fn by_its_place(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
+fn location_error(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
     let path = path.canonicalize().ok()?;
     let member = path
         .ancestors()
         .nth(2)
         .filter(|_| path.ends_with("snap/db"));
-    let has_log = is_plain_copy && member.is_some_and(|it| it.join("wal").is_dir());
-    if has_log || ["member", "wal"].iter().any(|it| path.join(it).is_dir()) {
+    let has_wal = is_plain_copy && member.is_some_and(|it| it.join("wal").is_dir());
+    if has_wal || ["member", "wal"].iter().any(|it| path.join(it).is_dir()) {
         return Some(DATA_DIRECTORY);
     }
     path.is_dir().then_some(
@@ -54,9 +54,9 @@ pub(crate) fn judge_file(
 ) -> Result<Option<&'static str>, Failure> {
     let name = Path::new(path).file_name().unwrap_or_default();
     let name = name.to_string_lossy();
-    let mut known = NO_SNAPSHOTS.iter();
+    let mut known = NON_SNAPSHOT_FILES.iter();
     let known = known.find(|(part, _)| name.contains(part)).map(|it| it.1);
-    if let Some(why) = known.or_else(|| by_its_place(Path::new(path), is_plain_copy)) {
+    if let Some(why) = known.or_else(|| location_error(Path::new(path), is_plain_copy)) {
         return Err(Failure::Usage(format!("cannot import {path}: {why}")));
     }
     Ok(match name.starts_with("Full-") {
@@ -70,7 +70,7 @@ pub(crate) fn judge_file(
 }
 
 /// Command names of other tools, each with advice on the equivalent in this CLI.
-const WORDS: [(&str, &str); 9] = [
+const COMMAND_ADVICE: [(&str, &str); 9] = [
     (
         "ui",
         "For the web UI, open the scheduler's URL in a browser. On DC/OS, that is /service/NAME/.",
@@ -102,7 +102,7 @@ const WORDS: [(&str, &str); 9] = [
 
 /// Subcommand names of other tools that users type after `member` or `pod`, each with advice on the
 /// equivalent in this CLI.
-const OF_MEMBERS: [(&str, &str); 3] = [
+const MEMBER_COMMAND_ADVICE: [(&str, &str); 3] = [
     (
         "remove",
         "Run `pod replace POD`, or for fewer members `update start`.",
@@ -116,16 +116,16 @@ const OF_MEMBERS: [(&str, &str); 3] = [
 
 /// Returns advice on this CLI's equivalent if `word` is a command name of another tool. `before`
 /// are the arguments that precede `word`.
-pub(crate) fn here(before: &[impl AsRef<str>], word: &str) -> Option<&'static str> {
+pub(crate) fn advice_for(before: &[impl AsRef<str>], word: &str) -> Option<&'static str> {
     let of_members = ["member", "members", "pod", "pods"];
     let known: &[_] = match before.last() {
-        Some(last) if of_members.contains(&last.as_ref()) => &OF_MEMBERS,
-        _ => &WORDS,
+        Some(last) if of_members.contains(&last.as_ref()) => &MEMBER_COMMAND_ADVICE,
+        _ => &COMMAND_ADVICE,
     };
     known
         .iter()
         .find(|(known, _)| *known == word)
-        .map(|(_, here)| *here)
+        .map(|(_, advice)| *advice)
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn words_of_other_tools() {
         let check = |before: &[&str], word: &str, expected: Option<&str>| {
-            let found = here(before, word);
+            let found = advice_for(before, word);
             assert_eq!(found, expected, "{word}");
         };
         check(

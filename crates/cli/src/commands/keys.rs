@@ -26,7 +26,7 @@ use crate::output::terminal::progress;
 use crate::output::{Output, Paint, Tone, one_line, pretty};
 
 /// The disk space, in bytes, that temporary files must leave free.
-const STAYS_FREE: u64 = 64 << 20;
+const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// A query about the keys in a backup.
 pub(super) enum Look {
@@ -58,7 +58,7 @@ impl Look {
 
     /// Returns the request to send if the scheduler answers the query, and the key filter and
     /// result limit to apply if the CLI reads a local file.
-    fn query(&self) -> (Request, Wanted, Option<u64>) {
+    fn request_and_filter(&self) -> (Request, Wanted, Option<u64>) {
         let below = |prefix: &Option<String>, values| {
             Wanted::of(prefix.as_deref().unwrap_or_default(), None, values)
         };
@@ -84,21 +84,21 @@ impl Look {
 
 /// Lists the keys of a backup, prints one value, or compares two backups, depending on the query.
 pub(super) async fn look(
-    mut look: Look,
+    mut query: Look,
     moment: &Moment,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let (client, output) = (|| context.client(), context.output);
-    moment.add_to(look.sources()[0])?;
+    moment.add_to(query.sources()[0])?;
     let mut names = Vec::new();
-    for name in look.sources() {
+    for name in query.sources() {
         if name.starts_with("latest") && !is_file(name) {
             *name = resolve(&client()?, name).await?.id;
         }
         names.push(name.clone());
     }
-    let (request, wanted, limit) = look.query();
-    let wanted_key = match &look {
+    let (request, wanted, limit) = query.request_and_filter();
+    let wanted_key = match &query {
         Look::Value(request) => Some(&request.key),
         _ => None,
     };
@@ -110,7 +110,7 @@ pub(super) async fn look(
         }
         (Some(_), _) => Ok(()),
         (None, line) if output.json => Ok(writeln!(out, "{}", serde_json::json!(line))?),
-        (None, line) => Ok(writeln!(out, "{}", drawn(&line, output.paint))?),
+        (None, line) => Ok(writeln!(out, "{}", format_line(&line, output.paint))?),
     };
     if let Some(other) = names
         .get(1)
@@ -127,15 +127,15 @@ pub(super) async fn look(
             databases.push(read(&client, name, &wanted).await?);
         }
         let limit = limit.unwrap_or(u64::MAX);
-        let tell = &mut |line| {
+        let emit = &mut |line| {
             show(line).map_err(|why| match why {
                 Failure::Output(why) => why,
                 why => io::Error::other(why),
             })
         };
         match &databases[..] {
-            [first, second] => looks::diff(first, second, limit, tell)?,
-            all => all.iter().try_for_each(|it| looks::keys(it, limit, tell))?,
+            [first, second] => looks::diff(first, second, limit, emit)?,
+            all => all.iter().try_for_each(|it| looks::keys(it, limit, emit))?,
         }
     } else {
         key_lines::ask(&client()?, &request, &mut show).await?;
@@ -156,18 +156,18 @@ fn is_file(name: &str) -> bool {
 
 /// Adapts an asynchronous download to `Read`. Reading blocks, so use it only on a thread for
 /// blocking work.
-pub(crate) struct Downloaded(
+pub(crate) struct DownloadReader(
     BoxStream<'static, Result<Vec<u8>, Failure>>,
     Cursor<Vec<u8>>,
 );
 
-impl Downloaded {
+impl DownloadReader {
     pub(crate) fn new(pieces: BoxStream<'static, Result<Vec<u8>, Failure>>) -> Self {
-        Downloaded(pieces.fuse().boxed(), Cursor::default())
+        DownloadReader(pieces.fuse().boxed(), Cursor::default())
     }
 }
 
-impl Read for Downloaded {
+impl Read for DownloadReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.1.fill_buf()?.is_empty()
             && let Some(piece) = Handle::current()
@@ -204,7 +204,7 @@ pub(crate) async fn read(
             let piece = download.piece().await?.map(|piece| piece.as_ref().to_vec());
             Ok(piece.map(|piece| (piece, download)))
         });
-        Box::new(Downloaded::new(pieces.boxed()))
+        Box::new(DownloadReader::new(pieces.boxed()))
     };
     parse(data, &shown, wanted).await
 }
@@ -218,7 +218,7 @@ pub(crate) async fn parse(
     let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     let scratch = Scratch {
         directory: std::env::temp_dir(),
-        stays_free: STAYS_FREE,
+        stays_free: MIN_FREE_BYTES,
     };
     let wanted = wanted.clone();
     progress(&format!("reading {name}"));
@@ -240,7 +240,7 @@ fn value(key: &ShownKey, output: &Output) -> Result<Vec<u8>, Failure> {
     })
 }
 
-fn drawn(line: &KeyLine, paint: Paint) -> String {
+fn format_line(line: &KeyLine, paint: Paint) -> String {
     let facts = |key: &ShownKey| {
         let lease = key.lease.as_ref().map(|id| format!(", lease {id}"));
         let (bytes, lease) = (size(key.value_bytes), lease.unwrap_or_default());

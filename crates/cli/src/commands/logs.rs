@@ -12,11 +12,11 @@ use crate::failure::Failure;
 use crate::output::Output;
 
 /// How long `logs --follow` waits between two requests while there are no new lines.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long `logs --follow` keeps retrying while it gets no response. This is longer than a restart
 /// of the scheduler or of an agent takes.
-const AWAY_FOR: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Args)]
 pub(crate) struct LogsArgs {
@@ -46,7 +46,7 @@ pub(crate) async fn show(
             break;
         }
         if !log.more {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if output.is_closed() {
                 return Ok(());
             }
@@ -57,7 +57,7 @@ pub(crate) async fn show(
             ..args.request.clone()
         });
         log = match args.follow {
-            true => read_patiently(client, &next).await?,
+            true => read_with_retries(client, &next).await?,
             false => client.read(&next).await?,
         };
     }
@@ -88,15 +88,15 @@ fn print(log: &Log, output: &Output) -> Result<(), Failure> {
     output.write(&lines.collect::<String>())
 }
 
-/// Reads the next part of the log, and retries for up to `AWAY_FOR` while the scheduler or the
+/// Reads the next part of the log, and retries for up to `RETRY_TIMEOUT` while the scheduler or the
 /// agent is unreachable.
-async fn read_patiently(client: &Client, request: &Request) -> Result<Log, Failure> {
+async fn read_with_retries(client: &Client, request: &Request) -> Result<Log, Failure> {
     let started = Instant::now();
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         match client.read(request).await {
-            Err(why) if why.may_pass() && started.elapsed() < AWAY_FOR => {
-                if !std::mem::replace(&mut is_told, true) {
+            Err(why) if why.may_pass() && started.elapsed() < RETRY_TIMEOUT => {
+                if !std::mem::replace(&mut has_warned, true) {
                     let why = why.to_string();
                     let why = why.trim_end_matches('.');
                     eprintln!("dcos-etcd: {why}; trying again");
@@ -104,6 +104,6 @@ async fn read_patiently(client: &Client, request: &Request) -> Result<Log, Failu
             }
             answered => return answered,
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

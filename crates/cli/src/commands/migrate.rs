@@ -39,7 +39,7 @@ use crate::output::terminal::confirm;
 
 /// The preview counts this service's keys only if its database is at most this large. Counting
 /// requires a snapshot, and the source's clients would have to wait while a large one is read.
-const COUNTED_BYTES: u64 = 64 << 20;
+const MAX_COUNTED_BYTES: u64 = 64 << 20;
 
 const INTERRUPTED: &str = "interrupted. The restore continues and replaces this service's data, unless `plan stop restore` \
     is in time. v2 keys are not copied and nothing is compared, so repeat the command before clients move";
@@ -138,7 +138,7 @@ async fn contents(client: &Client) -> Option<Contents> {
     Some(Contents {
         revision: newest.header.revision,
         database_bytes: newest.db_size,
-        keys: if newest.db_size <= COUNTED_BYTES {
+        keys: if newest.db_size <= MAX_COUNTED_BYTES {
             count().await
         } else {
             None
@@ -157,7 +157,7 @@ async fn show_preview(
     let source = &members.reference;
     let v2 = v2::Keys::read(source, args).await?;
     let report = members.compare(args, None).await?;
-    let mut preview = preview::of(
+    let mut preview = preview::build(
         &source.read().await?,
         members.version.clone(),
         &v2,
@@ -213,7 +213,7 @@ async fn import(
     let begun = Instant::now();
     let (import, database) = source.import(client).await?;
     let required =
-        preview::of(&database, members.version.clone(), &v2, report, destination)?
+        preview::build(&database, members.version.clone(), &v2, report, destination)?
             .required;
     if !required.is_empty() {
         let delete = DeleteBackup {

@@ -22,10 +22,10 @@ use crate::output::{Paint, Tone, one_line, phases, utc};
 
 /// How long `--wait` without `--timeout` waits for the members to serve. This is longer than the
 /// first probes, a member's start and a leader election take.
-const SERVES_WITHIN: Duration = Duration::from_secs(30);
+const SERVING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long `--wait` without `--timeout` waits for the initial deployment.
-const DEPLOYED_WITHIN: Duration = Duration::from_secs(600);
+const DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperationCommand {
@@ -125,8 +125,8 @@ pub(super) async fn until_succeeded(
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
     let mut stage = (OperationStage::Working, Instant::now());
-    let late = late(id, &waiting.plan);
-    wait::until(waiting, &late, async || {
+    let unfinished_message = unfinished_message(id, &waiting.plan);
+    wait::until(waiting, &unfinished_message, async || {
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         let progress = match progress(operation) {
             Ok(Some(progress)) => progress,
@@ -141,8 +141,8 @@ pub(super) async fn until_succeeded(
             OperationStage::AwaitingClients => {
                 return Ok(Look::Failed(Failure::Paused(progress.waiting.unwrap_or_default())));
             }
-            OperationStage::AwaitingQuorum => SERVES_WITHIN,
-            OperationStage::Deploying => DEPLOYED_WITHIN,
+            OperationStage::AwaitingQuorum => SERVING_TIMEOUT,
+            OperationStage::Deploying => DEPLOYMENT_TIMEOUT,
             OperationStage::Working | OperationStage::Preparing => Duration::MAX,
         };
         if waiting.at_most.is_none() && stage.1.elapsed() >= limit {
@@ -158,7 +158,7 @@ pub(super) async fn until_succeeded(
     if !waiting.json {
         // The operation has succeeded, so a failure to read the status must not fail the command.
         let status = client.read(&status_request()).await.ok();
-        eprintln!("{}", conclusion(id, &waiting.plan, status.as_ref()));
+        eprintln!("{}", success_message(id, &waiting.plan, status.as_ref()));
     }
     Ok(())
 }
@@ -174,7 +174,7 @@ pub(super) async fn until_members_stop(
     // There is no time limit here: staging a large backup takes long, and `--timeout` applies only
     // to `--wait`.
     let mut display = Progress::new(waiting.json, waiting.verbose);
-    wait::look_again(&mut display, async || {
+    wait::poll_until_done(&mut display, async || {
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         Ok(match progress(operation) {
             Ok(Some(progress)) if progress.stage == OperationStage::Preparing => {
@@ -229,7 +229,7 @@ fn rows(status: &ServiceStatus, progress: &OperationProgress) -> Vec<Row> {
 
 /// Returns the message for a wait that times out or is interrupted, which says that the operation
 /// continues.
-fn late(id: &str, plan: &str) -> String {
+fn unfinished_message(id: &str, plan: &str) -> String {
     match plan {
         "" => format!("operation {id} continues"),
         _ => format!(
@@ -240,7 +240,7 @@ fn late(id: &str, plan: &str) -> String {
 
 /// Returns the final message after the operation has succeeded. It calls the plan complete only if
 /// the plan has no work left, since work on other pods can go on long after this operation.
-fn conclusion(id: &str, plan: &str, status: Option<&ServiceStatus>) -> String {
+fn success_message(id: &str, plan: &str, status: Option<&ServiceStatus>) -> String {
     let mut plans = status.iter().flat_map(|status| &status.plans);
     let headline = status
         .map(|status| one_line(&status.headline()))

@@ -24,7 +24,7 @@ use crate::output::{Output, one_line};
 
 /// The most keys that a preview lists per category, so that the counts do not scroll off the
 /// screen.
-const NAMED_IN_PREVIEW: usize = 10;
+const MAX_KEYS_IN_PREVIEW: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PartialRestoreCommand {
@@ -57,7 +57,7 @@ pub(super) async fn run(
         }
         PartialRestoreCommand::Stop(request) => client.call(&request).await?,
     };
-    context.output.data(&restore, drawn)
+    context.output.data(&restore, format_status)
 }
 
 /// Shows a preview of the partial restore, asks for confirmation, starts the restore and waits for
@@ -97,28 +97,28 @@ pub(crate) async fn restore(
     });
     let preview = key_lines::one(client, &dry_run, pick).await?;
     let order = &preview.order;
-    let mut said = previewed(&preview);
-    said.extend(notes.into_iter().map(|note| note + "\n"));
+    let mut summary = format_preview(&preview);
+    summary.extend(notes.into_iter().map(|note| note + "\n"));
     if request.dry_run {
         let revision = order.revision;
         let backup = &order.backup;
         return output.dry_run(&preview, |_| {
             format!(
-                "{said}Dry run: nothing was changed. To leave alone what clients change from now on, \
+                "{summary}Dry run: nothing was changed. To leave alone what clients change from now on, \
                  restore {backup} with --unchanged-since {revision}."
             )
         });
     }
     if preview.keys.writes() == 0 {
-        output.data(&preview, |_| format!("{said}Nothing was changed."))?;
+        output.data(&preview, |_| format!("{summary}Nothing was changed."))?;
         return match preview.keys.missing() {
             0 => Ok(()),
             missing => Err(Failure::NotDone(format!("{missing} keys are missing"))),
         };
     }
     if !yes.is_set {
-        said += "The scheduler saves the current data as another backup first.";
-        confirm(&said, &format!("Restore {}?", scope(order)))?;
+        summary += "The scheduler saves the current data as another backup first.";
+        confirm(&summary, &format!("Restore {}?", scope(order)))?;
     }
     let confirmed = RestoreKeys {
         backup: order.backup.clone(),
@@ -128,7 +128,7 @@ pub(crate) async fn restore(
     };
     let begun = client.call(&confirmed).await?;
     let ended = until_ended(client, begun, output).await?;
-    output.data(&ended, drawn)?;
+    output.data(&ended, format_status)?;
     match ended.state {
         PartialState::Complete => Ok(()),
         _ => Err(Failure::NotDone(format!(
@@ -144,7 +144,8 @@ async fn until_ended(
     mut restore: PartialRestore,
     output: &Output,
 ) -> Result<PartialRestore, Failure> {
-    let (mut heard, mut progress) = (Instant::now(), Progress::for_output(output));
+    let (mut last_response, mut progress) =
+        (Instant::now(), Progress::for_output(output));
     while restore.state == PartialState::Running {
         tokio::time::sleep(LOOK_AGAIN).await;
         let row = match client.call(&GetPartialRestore {}).await {
@@ -153,7 +154,7 @@ async fn until_ended(
                 return Err(Failure::NotDone(why.to_owned()));
             }
             Ok(now) => {
-                (restore, heard) = (now, Instant::now());
+                (restore, last_response) = (now, Instant::now());
                 let phase = if restore.writes.is_some() {
                     "writing keys"
                 } else {
@@ -162,7 +163,7 @@ async fn until_ended(
                 Row::working("restore", phase, &restore.progress())
                     .with_count(restore.keys.writes(), restore.writes.unwrap_or_default())
             }
-            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
+            Err(why) if why.may_pass() && last_response.elapsed() < AWAY_FOR => {
                 Row::scheduler_away(&why.to_string())
             }
             Err(why) => return Err(why),
@@ -174,24 +175,24 @@ async fn until_ended(
     Ok(restore)
 }
 
-fn previewed(PrefixPreview { order, keys }: &PrefixPreview) -> String {
+fn format_preview(PrefixPreview { order, keys }: &PrefixPreview) -> String {
     format!(
         "Keys of {} that would be restored from backup {}, as of revision {}:\n{}",
         scope(order),
         order.backup,
         order.revision,
-        counted(keys, NAMED_IN_PREVIEW)
+        format_counts(keys, MAX_KEYS_IN_PREVIEW)
     )
 }
 
-pub(crate) fn drawn(restore: &PartialRestore) -> String {
+pub(crate) fn format_status(restore: &PartialRestore) -> String {
     let state = restore.state.said();
     let mut text = format!(
         "The restore of {} from backup {} {state}: {}.\n{}",
         scope(&restore.order),
         restore.order.backup,
         one_line(&restore.progress()),
-        counted(&restore.keys, usize::MAX)
+        format_counts(&restore.keys, usize::MAX)
     );
     if let Some(id) = &restore.saved_as {
         text += &format!("The values from before are in backup {id}.\n");
@@ -204,7 +205,7 @@ pub(crate) fn drawn(restore: &PartialRestore) -> String {
 
 /// Formats one line per category of keys (added, overwritten and so on) with its count, followed by
 /// the names of keys that the operator should review.
-fn counted(keys: &Tally, named_at_most: usize) -> String {
+fn format_counts(keys: &Tally, named_at_most: usize) -> String {
     let line = |count: u64, what: &dyn std::fmt::Display| format!("{count:>9} {what}\n");
     let writes = [
         (keys.added, KeyRemark::Added),
@@ -215,7 +216,9 @@ fn counted(keys: &Tally, named_at_most: usize) -> String {
         .map(|(count, why)| {
             let listed = keys.listed.iter().find(|it| it.why == why);
             line(count, &why)
-                + &listed.map_or_else(String::new, |it| names(it, NAMED_IN_PREVIEW))
+                + &listed.map_or_else(String::new, |it| {
+                    format_key_names(it, MAX_KEYS_IN_PREVIEW)
+                })
         })
         .concat()
         + &line(keys.same, &"as in the backup already");
@@ -228,12 +231,12 @@ fn counted(keys: &Tally, named_at_most: usize) -> String {
     let remarks = keys.named.iter().chain(&keys.listed);
     for named in remarks.filter(|it| writes.iter().all(|(_, why)| *why != it.why)) {
         text += &line(named.count, &format!("{}:", named.why));
-        text += &names(named, named_at_most);
+        text += &format_key_names(named, named_at_most);
     }
     text
 }
 
-fn names(named: &NamedKeys, at_most: usize) -> String {
+fn format_key_names(named: &NamedKeys, at_most: usize) -> String {
     let shown = &named.keys[..named.keys.len().min(at_most)];
     let more = named.count.saturating_sub(shown.len() as u64);
     let more = (more > 0).then(|| format!("and {more} more"));

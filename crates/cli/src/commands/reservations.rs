@@ -20,7 +20,7 @@ const UNUSED: &str = "No service uses these reservations:";
 const IN_DOUBT: &str =
     "A service may need these reservations, though no task uses them now:";
 
-const NAME_THEM: &str = "They are of another service, or Mesos does not list their framework as removed. A service that \
+const IN_DOUBT_ADVICE: &str = "They are of another service, or Mesos does not list their framework as removed. A service that \
      is shut down has its only data there. If their service is permanently gone, name each reservation or framework: \
      debug reservations --release ID...";
 
@@ -49,22 +49,22 @@ pub(crate) async fn run(
     args: &ReservationsArgs,
     output: &Output,
 ) -> Result<(), Failure> {
-    let idle = ListUnusedReservations { in_doubt: true };
+    let list_unused = ListUnusedReservations { in_doubt: true };
     if args.release {
-        let found = client.call(&idle).await?;
+        let found = client.call(&list_unused).await?;
         return release(client, found, args, output).await;
     }
     output.print(&laid_out(&client.ask(&Request::of(&args.request)).await?))?;
     // Unused reservations are reported on stderr, so that stdout stays compatible with scripts that
     // parse it.
-    match client.call(&idle).await {
+    match client.call(&list_unused).await {
         Ok(found) => {
-            let (in_doubt, unused) = parted(found);
+            let (in_doubt, unused) = partition_in_doubt(found);
             if !unused.is_empty() {
-                let table = drawn(&unused, utc::now());
+                let table = format_table(&unused, utc::now());
                 eprintln!("{UNUSED}\n{table}To free them: debug reservations --release");
             }
-            tell_doubt(&in_doubt);
+            print_in_doubt(&in_doubt);
         }
         Err(why) => eprintln!("Cannot look for reservations that no service uses: {why}"),
     }
@@ -73,17 +73,17 @@ pub(crate) async fn run(
 
 /// Splits unused reservations into those that a service may still need (first) and the rest
 /// (second).
-fn parted(
+fn partition_in_doubt(
     found: Vec<UnusedReservation>,
 ) -> (Vec<UnusedReservation>, Vec<UnusedReservation>) {
     found.into_iter().partition(|it| it.in_doubt)
 }
 
-fn tell_doubt(in_doubt: &[UnusedReservation]) {
+fn print_in_doubt(in_doubt: &[UnusedReservation]) {
     if !in_doubt.is_empty() {
         eprintln!(
-            "{IN_DOUBT}\n{}{NAME_THEM}",
-            drawn_with_ids(in_doubt, utc::now())
+            "{IN_DOUBT}\n{}{IN_DOUBT_ADVICE}",
+            format_table_with_ids(in_doubt, utc::now())
         );
     }
 }
@@ -96,14 +96,14 @@ async fn release(
 ) -> Result<(), Failure> {
     let chosen = match args.ids.is_empty() {
         true => {
-            let (in_doubt, unused) = parted(found);
-            tell_doubt(&in_doubt);
+            let (in_doubt, unused) = partition_in_doubt(found);
+            print_in_doubt(&in_doubt);
             if unused.is_empty() && !in_doubt.is_empty() {
                 return output.print("Nothing was freed.");
             }
             unused
         }
-        false => named(
+        false => select_by_ids(
             found,
             &args.ids.iter().map(String::as_str).collect::<Vec<_>>(),
         )?,
@@ -112,7 +112,7 @@ async fn release(
         return output
             .print("There is nothing to free. A service uses each reservation.");
     }
-    let table = drawn(&chosen, utc::now());
+    let table = format_table(&chosen, utc::now());
     let what = match chosen.iter().any(|it| it.in_doubt) {
         true => IN_DOUBT,
         false => UNUSED,
@@ -124,8 +124,8 @@ async fn release(
         return output.print(&format!("{what}\n{table}{preview}"));
     }
     if !args.yes {
-        let loses = format!("{what}\n{table}Their volumes are deleted.");
-        confirm(&loses, "Free them?")?;
+        let consequences = format!("{what}\n{table}Their volumes are deleted.");
+        confirm(&consequences, "Free them?")?;
     }
     for reservation in &chosen {
         let request = FreeReservation {
@@ -139,7 +139,7 @@ async fn release(
 
 /// Returns the reservations whose own ID or framework ID is in `ids`. Fails if an ID matches no
 /// reservation.
-fn named(
+fn select_by_ids(
     found: Vec<UnusedReservation>,
     ids: &[&str],
 ) -> Result<Vec<UnusedReservation>, Failure> {
@@ -157,7 +157,7 @@ fn named(
     Ok(chosen.collect())
 }
 
-const HEADS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
+const HEADINGS: [&str; 5] = ["AGENT", "ROLE", "MADE FOR", "VOLUME", "AGE"];
 
 fn cells(it: &UnusedReservation, now: u64) -> [Cell; 5] {
     let made = it
@@ -172,14 +172,18 @@ fn cells(it: &UnusedReservation, now: u64) -> [Cell; 5] {
     ]
 }
 
-fn drawn(found: &[UnusedReservation], now: u64) -> String {
-    table::drawn(HEADS, found.iter().map(|it| cells(it, now)), Paint::Plain)
+fn format_table(found: &[UnusedReservation], now: u64) -> String {
+    table::drawn(
+        HEADINGS,
+        found.iter().map(|it| cells(it, now)),
+        Paint::Plain,
+    )
 }
 
 /// Formats reservations as a table that includes the reservation and framework IDs, which an
 /// operator passes to `--release`.
-fn drawn_with_ids(found: &[UnusedReservation], now: u64) -> String {
-    let [agent, role, made_for, volume, age] = HEADS;
+fn format_table_with_ids(found: &[UnusedReservation], now: u64) -> String {
+    let [agent, role, made_for, volume, age] = HEADINGS;
     let heads = [
         agent,
         role,
@@ -228,7 +232,7 @@ mod tests {
             made("r4", "10.0.0.5", None),
         ];
         assert_eq!(
-            drawn(&found, NOW),
+            format_table(&found, NOW),
             "\
 AGENT     ROLE       MADE FOR     VOLUME   AGE
 10.0.0.2  etcd-role  etcd etcd-1  5120 MB  60 s
@@ -238,7 +242,7 @@ AGENT     ROLE       MADE FOR     VOLUME   AGE
 "
         );
         assert_eq!(
-            drawn_with_ids(&found[3..], NOW),
+            format_table_with_ids(&found[3..], NOW),
             "\
 AGENT     ROLE       MADE FOR     VOLUME   AGE  RESERVATION  FRAMEWORK
 10.0.0.5  etcd-role  etcd etcd-1  5120 MB  -    r4           of-r4
@@ -250,7 +254,8 @@ AGENT     ROLE       MADE FOR     VOLUME   AGE  RESERVATION  FRAMEWORK
     fn what_an_operator_names() {
         let chosen = |ids: &[&str]| -> Result<String, String> {
             let found = ["r1", "r2", "r3"].map(|id| made(id, "10.0.0.2", None));
-            let chosen = named(found.to_vec(), ids).map_err(|why| why.to_string())?;
+            let chosen =
+                select_by_ids(found.to_vec(), ids).map_err(|why| why.to_string())?;
             let ids: Vec<String> = chosen.into_iter().map(|it| it.id).collect();
             Ok(ids.join(" "))
         };

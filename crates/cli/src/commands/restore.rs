@@ -42,8 +42,8 @@ async fn restore(
     let wanted = request.backup.as_str();
     let is_elsewhere = is_elsewhere(wanted);
     let is_shown = args.dry_run || !args.yes.is_set;
-    let outage = |left: &Diagnostic, bytes| {
-        let staging = left.staging.iter();
+    let outage = |diagnostic: &Diagnostic, bytes| {
+        let staging = diagnostic.staging.iter();
         staging
             .map(|it| it.outage(bytes) + "\n")
             .collect::<String>()
@@ -53,7 +53,7 @@ async fn restore(
         let shown = etcd_config::hide_url_passwords(wanted);
         let mut notes = String::new();
         if is_shown {
-            let left = client.call(&GetDiagnostic {}).await?;
+            let diagnostic = client.call(&GetDiagnostic {}).await?;
             checked = check(client, request, None).await?;
             let counts = checked
                 .as_ref()
@@ -70,7 +70,7 @@ async fn restore(
                     }),
             );
             notes += &outage(
-                &left,
+                &diagnostic,
                 checked.as_ref().map(|checked| checked.database_bytes),
             );
             notes += &leased_keys(counts, request.drop_leased_keys);
@@ -78,9 +78,9 @@ async fn restore(
         (shown.clone(), shown, notes)
     } else {
         let backup = resolve_for_restore(client, wanted).await?;
-        let left = client.call(&GetDiagnostic {}).await?;
-        let mut notes =
-            preview(&backup, &left) + &outage(&left, Some(backup.database_bytes));
+        let diagnostic = client.call(&GetDiagnostic {}).await?;
+        let mut notes = preview(&backup, &diagnostic)
+            + &outage(&diagnostic, Some(backup.database_bytes));
         notes.extend(backup.notes.iter().map(|note| format!("{note}\n")));
         if is_shown {
             let counts = count_keys(client, &backup.id).await;
@@ -114,24 +114,27 @@ async fn restore(
     let running = checked.iter().flat_map(|checked| &checked.running);
     let notes = running.fold(notes, |notes, sentence| notes + sentence + "\n");
     let users = describe_users(request, checked.as_ref());
-    let loses = format!(
+    let consequences = format!(
         "{notes}{users}All members stop, and the cluster is restored to its data from {from}.\n\
          Clients lose everything that they have written since then.\n{}\n{RESTORE_IMPACT}",
         current_data(checked, request.without_saving_present_data)
     );
     if args.dry_run {
-        return output.dry_run(&Message { message: loses }, |it| {
-            format!("{}\n\nDry run: nothing was changed.", it.message)
-        });
+        return output.dry_run(
+            &Message {
+                message: consequences,
+            },
+            |it| format!("{}\n\nDry run: nothing was changed.", it.message),
+        );
     }
     if !args.yes.is_set {
-        confirm(&loses, &format!("Restore {id}?"))?;
+        confirm(&consequences, &format!("Restore {id}?"))?;
     }
     let id = match is_elsewhere {
         true => import(client, wanted, false).await?.id,
         false => id,
     };
-    let (told, operation) = start(
+    let (response, operation) = start(
         client,
         &Restore {
             backup: id.clone(),
@@ -148,7 +151,7 @@ async fn restore(
         // went to stdout.
         eprintln!("{begun}");
     } else {
-        output.data(&told, |_| {
+        output.data(&response, |_| {
             format!("{begun} See the progress with `plan watch restore`.")
         })?;
     }
@@ -215,22 +218,23 @@ fn current_data(checked: Option<RestoreCheck>, without_saving: bool) -> String {
 /// Starts the restore of a stored backup, and waits until the members begin to stop for it. Returns
 /// the scheduler's response and the operation ID.
 ///
-/// If `warns` is set, the scheduler's remarks are printed, for an operator who has not seen them in
-/// a preview.
+/// If `prints_remarks` is set, the scheduler's remarks are printed, for an operator who has not
+/// seen them in a preview.
 pub(crate) async fn start(
     client: &Client,
     request: &Restore,
-    warns: bool,
+    prints_remarks: bool,
     waiting: &Waiting,
 ) -> Result<(Message, String), Failure> {
     let answer = client.ask(&Request::start(request)).await?;
-    let (told, fields): (Message, serde_json::Value) = (answer.parse()?, answer.parse()?);
-    if let Some(remarks) = fields["remarks"].as_str().filter(|_| warns) {
+    let (response, fields): (Message, serde_json::Value) =
+        (answer.parse()?, answer.parse()?);
+    if let Some(remarks) = fields["remarks"].as_str().filter(|_| prints_remarks) {
         eprintln!("warning: {remarks}");
     }
     let operation = answer.operation_id()?;
     operations::until_members_stop(client, operation, waiting).await?;
-    Ok((told, operation.to_owned()))
+    Ok((response, operation.to_owned()))
 }
 
 /// `backup discard-kept-data`: after a confirmation, deletes the data from before a restore that
@@ -253,8 +257,8 @@ pub(crate) async fn discard(
             "Delete it?",
         )?;
     }
-    let told = client.call(request).await?;
-    output.data(&told, |it| it.message.clone())
+    let response = client.call(request).await?;
+    output.data(&response, |it| it.message.clone())
 }
 
 fn lease_impact(drops: bool) -> &'static str {
@@ -347,7 +351,7 @@ fn leased_keys(counts: Option<&KeyCounts>, drops: bool) -> String {
 
 /// Describes the backup's revision, key count and any failed verification, and the service's
 /// current revision.
-fn preview(backup: &Backup, left: &Diagnostic) -> String {
+fn preview(backup: &Backup, diagnostic: &Diagnostic) -> String {
     let tested = backup.verified.as_ref().and_then(|it| it.error.as_ref());
     let tested =
         tested.map(|why| format!("A TEST COULD NOT RESTORE THIS BACKUP: {why}\nIf it has been repaired since, `backup verify` clears this.\n"));
@@ -360,7 +364,11 @@ fn preview(backup: &Backup, left: &Diagnostic) -> String {
             let keys = keys.unwrap_or_default();
             format!("The backup ends at revision {}{keys}.\n", it.revision)
         });
-    let now = left.status.iter().map(|it| it.status.header.revision).max();
+    let now = diagnostic
+        .status
+        .iter()
+        .map(|it| it.status.header.revision)
+        .max();
     let now = now.map(|now| format!("The service is at revision {now}.\n"));
     tested.into_iter().chain(content).chain(now).collect()
 }
@@ -383,13 +391,13 @@ mod tests {
             content: Some(content),
             ..Backup::default()
         };
-        let mut left = Diagnostic::default();
+        let mut diagnostic = Diagnostic::default();
         let expected = "The backup ends at revision 7 and has 3 keys.\n";
-        assert_eq!(preview(&backup, &left), expected);
+        assert_eq!(preview(&backup, &diagnostic), expected);
         let mut status = EndpointStatus::default();
         status.status.header.revision = 10;
-        left.status.push(status);
+        diagnostic.status.push(status);
         let expected = format!("{expected}The service is at revision 10.\n");
-        assert_eq!(preview(&backup, &left), expected);
+        assert_eq!(preview(&backup, &diagnostic), expected);
     }
 }

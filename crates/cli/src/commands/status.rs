@@ -22,18 +22,21 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 pub(crate) async fn show(client: &Client, output: &Output) -> Result<(), Failure> {
     let answer = client.ask(&status_request()).await?;
     let Some(undelivered) = deployment::undelivered_update(client).await else {
-        return output.answer(&answer, |status| page(&status, output));
+        return output.answer(&answer, |status| format_status(&status, output));
     };
     let (status, mut json): (ServiceStatus, Value) = (answer.parse()?, answer.parse()?);
     if let Some(warnings) = json["warnings"].as_array_mut() {
         warnings.push(deployment::in_one_line(&undelivered).into());
     }
     output.data(&json, |_| {
-        format!("{}\n\n{undelivered}", page(&status, output).trim_end())
+        format!(
+            "{}\n\n{undelivered}",
+            format_status(&status, output).trim_end()
+        )
     })
 }
 
-fn page(status: &ServiceStatus, output: &Output) -> String {
+fn format_status(status: &ServiceStatus, output: &Output) -> String {
     let columns = wrap::columns(&Term::stdout());
     overview::status(status, output.paint, output.verbose, columns)
 }
@@ -50,12 +53,15 @@ pub(crate) async fn watch(client: &Client, output: &Output) -> Result<(), Failur
                 let status: ServiceStatus = answer.parse()?;
                 let current = fingerprint(&status);
                 if redraws {
-                    redraw(output, &page(&status, output))?;
+                    redraw(output, &format_status(&status, output))?;
                 } else if current != printed && output.json {
                     output.print(&answer.parse::<Value>()?.to_string())?;
                 } else if current != printed {
                     let now = utc::text(utc::now());
-                    output.prose(&format!("-- {now} --\n{}", page(&status, output)))?;
+                    output.prose(&format!(
+                        "-- {now} --\n{}",
+                        format_status(&status, output)
+                    ))?;
                 }
                 (printed, is_waiting) = (current, false);
             }

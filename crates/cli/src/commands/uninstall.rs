@@ -30,11 +30,11 @@ pub(super) async fn run(
     }
     let service = &args.request.service;
     if !args.yes && terminal::can_ask() {
-        let loses = format!(
+        let consequences = format!(
             "All members of {service} stop, and their data is deleted. This cannot be cancelled.\n\
              To keep the data, run `backup save FILE` first."
         );
-        terminal::confirm(&loses, &format!("Uninstall {service}?"))?;
+        terminal::confirm(&consequences, &format!("Uninstall {service}?"))?;
     }
     let answer = context.client()?.ask(&Request::of(&args.request)).await?;
     accepted::print_sentence(

@@ -11,7 +11,7 @@ use crate::output::table::{self, Cell};
 use crate::output::{Output, Paint};
 
 /// The width, in terminal columns, of a bar that represents 100 %.
-const BAR: f64 = 20.0;
+const BAR_WIDTH: f64 = 20.0;
 
 pub(crate) async fn show(
     client: &Client,
@@ -23,18 +23,18 @@ pub(crate) async fn show(
         _ => None,
     };
     let usage = key_lines::one(client, &Request::of(request), pick).await?;
-    output.data(&usage, |it| drawn(it, output.is_terminal))
+    output.data(&usage, |it| format_usage(it, output.is_terminal))
 }
 
 /// Draws a bar for a prefix's share of the database: dark for current values, and light for old
 /// revisions.
 fn bar(it: &PrefixUsage) -> String {
-    let all = (it.share * BAR).round();
+    let all = (it.share * BAR_WIDTH).round();
     let now = (all * it.bytes as f64 / it.all_bytes().max(1) as f64).round();
     "█".repeat(now as usize) + &"░".repeat((all - now) as usize)
 }
 
-fn drawn(usage: &Usage, has_bars: bool) -> String {
+fn format_usage(usage: &Usage, has_bars: bool) -> String {
     let named = usage
         .prefixes
         .iter()
@@ -87,8 +87,8 @@ mod tests {
             /app/logs/  9     20 MB  10 MB           75.0 %  ██████████░░░░░\n\
             (others)    3     10 MB  0 B             25.0 %  █████\n\
             (all)       12    30 MB  10 MB          100.0 %\n\n";
-        let text = drawn(&usage, true);
+        let text = format_usage(&usage, true);
         assert!(text.starts_with(expected), "{text}");
-        assert!(!drawn(&usage, false).contains('█'));
+        assert!(!format_usage(&usage, false).contains('█'));
     }
 }

@@ -42,8 +42,9 @@ pub(crate) enum Look<Done> {
     Failed(Failure),
 }
 
-/// Polls with `look` until it reports success or failure, and shows the progress on stderr. `late`
-/// is the part of the error message that describes the unfinished work after a timeout or Ctrl-C.
+/// Polls with `poll` until it reports success or failure, and shows the progress on stderr.
+/// `unfinished_message` is the part of the error message that describes the unfinished work after a
+/// timeout or Ctrl-C.
 ///
 /// # Errors
 ///
@@ -51,23 +52,25 @@ pub(crate) enum Look<Done> {
 /// stays unreachable.
 pub(crate) async fn until<Done>(
     waiting: &Waiting,
-    late: &str,
-    look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
+    unfinished_message: &str,
+    poll: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
     let mut progress = Progress::new(waiting.json, waiting.verbose);
-    let looking = async {
+    let polling = async {
         tokio::select! {
-            ended = look_again(&mut progress, look) => ended,
-            _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {late}"))),
+            ended = poll_until_done(&mut progress, poll) => ended,
+            _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {unfinished_message}"))),
         }
     };
     let ended = match waiting.at_most {
-        None => looking.await,
+        None => polling.await,
         Some(limit) => {
-            let ended = tokio::time::timeout(limit, looking).await;
+            let ended = tokio::time::timeout(limit, polling).await;
             let seconds = limit.as_secs_f64();
             ended.unwrap_or_else(|_| {
-                Err(Failure::GaveUp(format!("after {seconds} s, {late}")))
+                Err(Failure::GaveUp(format!(
+                    "after {seconds} s, {unfinished_message}"
+                )))
             })
         }
     };
@@ -86,22 +89,22 @@ pub(crate) async fn until<Done>(
     ended
 }
 
-/// Polls with `look` until it reports success or failure. Unlike `until`, it has no time limit and
+/// Polls with `poll` until it reports success or failure. Unlike `until`, it has no time limit and
 /// installs no handler for Ctrl-C.
-pub(crate) async fn look_again<Done>(
+pub(crate) async fn poll_until_done<Done>(
     progress: &mut Progress,
-    mut look: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
+    mut poll: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
 ) -> Result<Done, Failure> {
-    let mut heard = Instant::now();
+    let mut last_response = Instant::now();
     loop {
-        let rows = match look().await {
+        let rows = match poll().await {
             Ok(Look::Done(done)) => return Ok(done),
             Ok(Look::Failed(failure)) => return Err(failure),
             Ok(Look::Waits(rows)) => {
-                heard = Instant::now();
+                last_response = Instant::now();
                 rows
             }
-            Err(why) if why.may_pass() && heard.elapsed() < AWAY_FOR => {
+            Err(why) if why.may_pass() && last_response.elapsed() < AWAY_FOR => {
                 vec![Row::scheduler_away(&in_one_line(&why.to_string()))]
             }
             Err(why) => return Err(why),

@@ -7,14 +7,14 @@ use etcd_api::PlanInfo;
 use crate::output::one_line;
 
 /// The statuses between which a plan, phase or step alternates while it waits for an offer.
-const COME_AND_GO: [&str; 3] = ["PENDING", "PREPARED", "IN_PROGRESS"];
+const OFFER_WAIT_STATUSES: [&str; 3] = ["PENDING", "PREPARED", "IN_PROGRESS"];
 
 /// Tracks the last seen state of a plan, and the lines that were printed since it last made
 /// progress.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     last: Parts,
-    told: Told,
+    printed: PrintedLines,
 }
 
 impl News {
@@ -23,11 +23,11 @@ impl News {
     /// returned just once.
     pub(crate) fn of(&mut self, name: &str, plan: &PlanInfo) -> Vec<String> {
         let now = parts(name, plan);
-        if went_on(&self.last, &now) {
-            self.told = Told::default();
+        if has_progressed(&self.last, &now) {
+            self.printed = PrintedLines::default();
         }
         let mut lines = changes(&self.last, &now);
-        lines.retain(|line| self.told.is_new(line));
+        lines.retain(|line| self.printed.is_new(line));
         self.last = now;
         lines
     }
@@ -35,16 +35,16 @@ impl News {
 
 /// The lines that were already printed, so that repetitions can be suppressed.
 #[derive(Debug, Default)]
-pub(crate) struct Told(BTreeSet<String>);
+pub(crate) struct PrintedLines(BTreeSet<String>);
 
-impl Told {
+impl PrintedLines {
     /// Records the line, and returns whether it differs from all earlier lines in more than its
     /// numbers. The numbers in a count such as `2 of 3` do make a line new.
     pub(crate) fn is_new(&mut self, line: &str) -> bool {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let is_of = |place: usize| words.get(place) == Some(&"of");
-        let kept = words.iter().enumerate().filter(|(place, word)| {
-            let counts = is_of(place + 1) || is_of(place.wrapping_sub(1));
+        let is_of = |index: usize| words.get(index) == Some(&"of");
+        let kept = words.iter().enumerate().filter(|(index, word)| {
+            let counts = is_of(index + 1) || is_of(index.wrapping_sub(1));
             counts || !is_number(word)
         });
         let kept: Vec<&str> = kept.map(|(_, word)| *word).collect();
@@ -107,8 +107,8 @@ fn changes(before: &Parts, now: &Parts) -> Vec<String> {
 }
 
 /// Whether the plan has made progress: some part has changed to a status that is not in
-/// `COME_AND_GO`.
-fn went_on(before: &Parts, now: &Parts) -> bool {
+/// `OFFER_WAIT_STATUSES`.
+fn has_progressed(before: &Parts, now: &Parts) -> bool {
     let statuses = |parts: &Parts| {
         let parts = parts.iter().map(|(part, state)| {
             let status = state.split(':').next().unwrap_or_default();
@@ -118,7 +118,7 @@ fn went_on(before: &Parts, now: &Parts) -> bool {
     };
     let before = statuses(before);
     let mut other = statuses(now).into_iter().filter(|it| !before.contains(it));
-    other.any(|(_, status)| !COME_AND_GO.contains(&status.as_str()))
+    other.any(|(_, status)| !OFFER_WAIT_STATUSES.contains(&status.as_str()))
 }
 
 #[cfg(test)]
@@ -222,14 +222,14 @@ mod tests {
 
     #[test]
     fn numbers_are_no_news() {
-        let mut told = Told::default();
+        let mut printed = PrintedLines::default();
         for (line, is_new) in [
             ("1 of 3 steps complete (etcd-1 is down for 9 s)", true),
             ("1 of 3 steps complete (etcd-1 is down for 10 s)", false),
             ("2 of 3 steps complete (etcd-1 is down for 10 s)", true),
             ("2 of 3 steps complete (etcd-2 is down for 10 s)", true),
         ] {
-            assert_eq!(told.is_new(line), is_new, "{line}");
+            assert_eq!(printed.is_new(line), is_new, "{line}");
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
             status
                 .pods
                 .iter()
-                .map(|pod| under_quota(status, pod).unwrap_or_else(|| member(pod))),
+                .map(|pod| quota_row(status, pod).unwrap_or_else(|| member_row(pod))),
         )
         .collect()
 }
@@ -42,7 +42,7 @@ pub(crate) fn rows(status: &ServiceStatus, plan: &str) -> Vec<Row> {
 /// Returns the row for a pod that is blocked by the quota of the service's Mesos role. The text
 /// comes from the pod's condition, because its waiting reason mentions only the offers and not the
 /// quota.
-fn under_quota(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
+fn quota_row(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
     let conditions = &status.conditions;
     let quota = conditions
         .iter()
@@ -53,7 +53,7 @@ fn under_quota(status: &ServiceStatus, pod: &PodStatus) -> Option<Row> {
     Some(Row::new(&pod.name, Exceptional, &own.to_string()))
 }
 
-fn member(pod: &PodStatus) -> Row {
+fn member_row(pod: &PodStatus) -> Row {
     let kind = pod
         .waiting
         .as_ref()
@@ -109,9 +109,9 @@ mod tests {
             text: String::new(),
         });
         let phase = Some(Working("waiting for its successor"));
-        assert_ne!(member(&pod).kind, phase);
+        assert_ne!(member_row(&pod).kind, phase);
         pod.name += "-leaving";
-        assert_eq!(member(&pod).kind, phase);
+        assert_eq!(member_row(&pod).kind, phase);
     }
 
     #[test]
@@ -154,7 +154,7 @@ mod tests {
                 code: code.to_owned(),
                 text: String::new(),
             });
-            let row = member(&pod);
+            let row = member_row(&pod);
             assert_eq!((row.kind, row.percent), (expected.map(Working), percent));
         }
     }

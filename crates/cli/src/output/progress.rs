@@ -7,7 +7,7 @@ use console::{Style, TermTarget};
 use etcd_conditions::{Category, Code, Progress as WaitProgress};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::news::Told;
+use super::news::PrintedLines;
 use super::terminal::screen;
 use super::{Output, one_line, utc, wrap};
 
@@ -81,7 +81,7 @@ struct RowState {
     /// because a member that keeps crashing changes its phase often.
     busy_since: Instant,
     printed_phase: Option<&'static str>,
-    printed_reasons: Told,
+    printed_reasons: PrintedLines,
     bar: Option<ProgressBar>,
 }
 
@@ -92,7 +92,7 @@ impl RowState {
             phase_since: now,
             busy_since: now,
             printed_phase: None,
-            printed_reasons: Told::default(),
+            printed_reasons: PrintedLines::default(),
             bar: None,
         }
     }

@@ -27,7 +27,7 @@ pub(crate) fn can_ask() -> bool {
 }
 
 /// Prints what would be lost and the question, and returns an error unless the user answers yes.
-pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
+pub(crate) fn confirm(consequences: &str, question: &str) -> Result<(), Failure> {
     let gave_up = |why: &str| Failure::GaveUp(why.to_owned());
     if !io::stdin().is_terminal() {
         return Err(gave_up(
@@ -35,7 +35,8 @@ pub(crate) fn confirm(loses: &str, question: &str) -> Result<(), Failure> {
         ));
     }
     let mut screen = screen();
-    let text = super::wrap::to_fit(&screen, &format!("{loses}\n{question} [yes/no]"));
+    let text =
+        super::wrap::to_fit(&screen, &format!("{consequences}\n{question} [yes/no]"));
     // A client that relays the output line by line would hold back a prompt without a line break.
     let end = if screen.is_term() { ' ' } else { '\n' };
     write!(screen, "{text}{end}")?;
@@ -53,8 +54,8 @@ pub(crate) fn progress(text: &str) {
     let mut screen = screen();
     if screen.is_term() {
         // Truncate the text, because only the last row of a wrapped line could be overwritten.
-        let room = usize::from(screen.size().1) - 1;
-        let text: String = text.chars().take(room).collect();
+        let width = usize::from(screen.size().1) - 1;
+        let text: String = text.chars().take(width).collect();
         // Write errors are ignored, because the progress line is not essential.
         let _ = screen.clear_line().and_then(|()| write!(screen, "{text}"));
         let _ = screen.flush();

@@ -7,7 +7,7 @@
 use console::{Term, measure_text_width};
 
 /// The fewest columns that a hanging indent must leave for the text.
-const NARROWEST: usize = 24;
+const MIN_TEXT_COLUMNS: usize = 24;
 
 /// Wraps `text` to the width of `stream` if that is a terminal, and otherwise returns it unchanged.
 pub(crate) fn to_fit(stream: &Term, text: &str) -> String {
@@ -39,7 +39,7 @@ fn hanging_indent(line: &str, columns: usize) -> usize {
         None if line.starts_with("- ") => 2,
         None => 0,
     };
-    if indent + NARROWEST <= columns {
+    if indent + MIN_TEXT_COLUMNS <= columns {
         indent
     } else {
         4

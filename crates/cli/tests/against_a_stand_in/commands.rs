@@ -241,8 +241,8 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     };
     // At first the drain is refused, because a pod is still moving off another host. The CLI
     // retries it.
-    let (look, busy) = ("GET /v1/status", status("recovery", 0, 1));
-    let asked = [drain, drain, ask, look, ask, look, ask];
+    let (get_status, busy) = ("GET /v1/status", status("recovery", 0, 1));
+    let asked = [drain, drain, ask, get_status, ask, get_status, ask];
     let answers = [&first, &yes, &moves, &busy, &moves, &busy, &yes];
     check(&answers, 0, &asked, "10.0.0.3 may be deleted");
     // The drain is refused, but the host has no pod, so it may be deleted.
@@ -251,7 +251,7 @@ fn a_drain_that_is_waited_for_ends_when_the_host_may_be_deleted() {
     check(
         &[&yes, &moves, &busy, &stays],
         1,
-        &[drain, ask, look, ask],
+        &[drain, ask, get_status, ask],
         "etcd-2 is there",
     );
     check(

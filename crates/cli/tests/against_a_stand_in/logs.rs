@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::stand_in::{StandIn, response, run};
 use crate::{JSON, TEXT};
 
-fn part(lines: &[&str], next: &str, [more, restarted]: [bool; 2]) -> String {
+fn log_response(lines: &[&str], next: &str, [more, restarted]: [bool; 2]) -> String {
     let log = serde_json::json!({
         "pod": "etcd-1", "host": "h2", "lines": lines, "next": next, "more": more,
         "restarted": restarted,
@@ -17,10 +17,10 @@ fn part(lines: &[&str], next: &str, [more, restarted]: [bool; 2]) -> String {
 #[test]
 fn a_log_is_followed_over_restarts() {
     let stand_in = StandIn::answering(&[
-        part(&[r#"{"msg":"a"}"#], "x/1", [false, false]),
+        log_response(&[r#"{"msg":"a"}"#], "x/1", [false, false]),
         response("503 Service Unavailable", TEXT, ""),
-        part(&[], "y/0", [true, true]),
-        part(&["b"], "y/2", [false, false]),
+        log_response(&[], "y/0", [true, true]),
+        log_response(&["b"], "y/2", [false, false]),
         // This error makes `logs --follow` exit, which ends the test.
         response("404 Not Found", TEXT, "Pod etcd-1 not found"),
     ]);
@@ -49,7 +49,7 @@ fn a_log_is_followed_over_restarts() {
 
 #[test]
 fn without_lines_somebody_is_told_where_to_look() {
-    let stand_in = StandIn::answering(&[part(&[], "x", [false, false])]);
+    let stand_in = StandIn::answering(&[log_response(&[], "x", [false, false])]);
     let ended = run(&format!("logs etcd-1 --url {}", stand_in.url()), &[]);
     assert_eq!((ended.code, ended.out.as_str()), (0, ""));
     let told = "See `logs etcd-1 --executor`";
@@ -59,7 +59,7 @@ fn without_lines_somebody_is_told_where_to_look() {
 /// `logs --follow` exits when its stdout is closed, even while there are no new lines to write.
 #[test]
 fn a_reader_that_goes_away_ends_it() {
-    let stand_in = StandIn::answering(&[part(&[], "x", [false, false])]);
+    let stand_in = StandIn::answering(&[log_response(&[], "x", [false, false])]);
     let mut child = Command::new(env!("CARGO_BIN_EXE_dcos-etcd"))
         .args(["logs", "etcd-1", "--follow", "--url", &stand_in.url()])
         .stdout(Stdio::piped())

@@ -19,8 +19,8 @@ pub(crate) fn explain(error: &clap::Error, words: &[impl AsRef<str>]) -> Option<
     }
     let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let position = words.iter().position(|typed| typed.as_ref() == word)?;
-    let advice = foreign::here(&words[..position], &word).map(str::to_owned);
-    let advice = advice.or_else(|| commands_named(&word, position == 0))?;
+    let advice = foreign::advice_for(&words[..position], &word).map(str::to_owned);
+    let advice = advice.or_else(|| suggest_commands(&word, position == 0))?;
     Some(format!("unrecognized subcommand '{word}'. {advice}"))
 }
 
@@ -44,7 +44,7 @@ fn commands_below(group: &clap::Command, words: &str) -> Vec<String> {
 /// Suggests the commands whose name is `word`. Subcommands of a group are suggested only if `word`
 /// was the first argument. After a group they would mislead: a user who types `pod delete` does not
 /// want `backup delete`.
-fn commands_named(word: &str, is_first: bool) -> Option<String> {
+fn suggest_commands(word: &str, is_first: bool) -> Option<String> {
     let commands: Vec<String> = commands_below(&grammar(), "")
         .into_iter()
         .filter(|words| words == word || is_first && words.ends_with(&format!(" {word}")))

@@ -83,8 +83,8 @@ fn examples(words: &str) -> Option<String> {
 
 /// Lists the subcommands under the headings of `GROUPS` in the top-level help. This takes a custom
 /// template, because clap cannot group subcommands.
-pub(super) fn with_groups(program: Command) -> Command {
-    let width = program
+pub(super) fn with_groups(cli: Command) -> Command {
+    let width = cli
         .get_subcommands()
         .map(|command| command.get_name().len())
         .max()
@@ -94,7 +94,7 @@ pub(super) fn with_groups(program: Command) -> Command {
         template += &format!("\n{title}:\n");
         for command in names
             .split(' ')
-            .filter_map(|name| program.find_subcommand(name))
+            .filter_map(|name| cli.find_subcommand(name))
         {
             let about = command.get_about().unwrap_or_default();
             template += &format!("  {:width$}  {about}\n", command.get_name());
@@ -104,8 +104,7 @@ pub(super) fn with_groups(program: Command) -> Command {
         "\nExamples:{EXAMPLE_PREFIX}{}",
         MAIN_EXAMPLES.join(EXAMPLE_PREFIX)
     );
-    program
-        .help_template(template + "\n\nOptions of all commands:\n{options}{after-help}")
+    cli.help_template(template + "\n\nOptions of all commands:\n{options}{after-help}")
 }
 
 #[cfg(test)]

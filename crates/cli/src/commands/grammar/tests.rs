@@ -5,14 +5,16 @@ use super::*;
 use crate::arguments::{Since, since};
 use crate::commands::update::{self, UpdateCommand};
 
-fn understood<'a>(words: impl Iterator<Item = &'a str>) -> Result<Command, clap::Error> {
+fn parse_command<'a>(
+    words: impl Iterator<Item = &'a str>,
+) -> Result<Command, clap::Error> {
     let words = std::iter::once("dcos-etcd").chain(words);
     Ok(understand(&Call::new(words.map(Into::into)))?.1)
 }
 
 fn options_of(typed: &str) -> Result<String, String> {
     let Ok(Command::Update(UpdateCommand::Start(args))) =
-        understood(typed.split_whitespace())
+        parse_command(typed.split_whitespace())
     else {
         panic!("{typed}");
     };
@@ -24,7 +26,9 @@ fn options_of(typed: &str) -> Result<String, String> {
 fn what_cannot_be_meant_is_refused() {
     #[track_caller]
     fn check(typed: &[&str], expected: &str) {
-        let error = understood(typed.iter().copied()).unwrap_err().to_string();
+        let error = parse_command(typed.iter().copied())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(expected), "{typed:?}: {error}");
     }
     check(&["plna", "list"], "unrecognized subcommand 'plna'");
@@ -173,7 +177,7 @@ fn every_action_is_the_command_that_it_names() {
     ] {
         let line = action.command_line("").unwrap();
         assert!(line.trim_start().starts_with(words), "{line}");
-        understood(line.split_whitespace()).unwrap();
+        parse_command(line.split_whitespace()).unwrap();
     }
 }
 

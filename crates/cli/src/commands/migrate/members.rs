@@ -24,7 +24,7 @@ pub(super) struct Members {
     pub(super) cluster_id: u64,
     pub(super) version: String,
     /// The URLs from `--from` that responded, by member ID.
-    given: BTreeMap<u64, Source>,
+    given_urls: BTreeMap<u64, Source>,
     /// The member names or IDs from `--skip-members`.
     skipped: Vec<String>,
 }
@@ -104,7 +104,7 @@ impl Members {
             reference_id: status.member_id,
             cluster_id: status.cluster_id,
             version: status.version,
-            given: answered
+            given_urls: answered
                 .into_iter()
                 .map(|(source, status)| (status.member_id, source))
                 .collect(),
@@ -146,7 +146,7 @@ impl Members {
 
     /// Returns the first URL at which `member` itself responds. Its URL from `--from` is tried
     /// before its advertised client URLs.
-    async fn reach(&self, member: &Member) -> Result<Source, Failure> {
+    async fn find_url(&self, member: &Member) -> Result<Source, Failure> {
         // If the reference member uses TLS, skip http URLs, so that credentials are never sent in
         // plain text.
         let is_secure = self.reference.url().starts_with("https:");
@@ -154,10 +154,10 @@ impl Members {
             .client_urls
             .iter()
             .filter(|url| !is_secure || url.starts_with("https:"));
-        let advertised = advertised.map(|url| self.reference.at(url.clone()));
+        let advertised = advertised.map(|url| self.reference.with_url(url.clone()));
         let mut error = Failure::NotDone("it advertises no usable client URL".to_owned());
         for source in self
-            .given
+            .given_urls
             .get(&member.id)
             .cloned()
             .into_iter()
@@ -181,7 +181,7 @@ impl Members {
         args: &MigrateArgs,
         equal_at: Option<i64>,
     ) -> Result<Vec<String>, Failure> {
-        let other = self.reach(member).await?;
+        let other = self.find_url(member).await?;
         let (mut differences, mut compared) =
             (Vec::new(), equal_at.map(|revision| (revision, true)));
         for _ in 0..ATTEMPTS {

@@ -101,7 +101,7 @@ pub(super) fn describe_members(members: &MemberReport) -> String {
     text
 }
 
-pub(super) fn of(
+pub(super) fn build(
     database: &Database,
     version: String,
     v2: &v2::Keys,

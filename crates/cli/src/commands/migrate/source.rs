@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::MigrateArgs;
 use crate::client::{Client, chain};
-use crate::commands::keys::{self, Downloaded};
+use crate::commands::keys::{self, DownloadReader};
 use crate::commands::{backup, variable};
 use crate::failure::Failure;
 
@@ -23,7 +23,7 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(300);
 /// election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const PIECES_IN_FLIGHT: usize = 64;
+const CHUNKS_IN_FLIGHT: usize = 64;
 
 /// The URL and credentials of one member of the source cluster.
 #[derive(Clone)]
@@ -84,13 +84,13 @@ impl Source {
             // Drop any path, since the URLs that clients of the v2 API are configured with contain
             // one.
             let host = rest.split(['/', '?', '#']).next().unwrap_or(rest);
-            template.at(format!("{scheme}://{host}"))
+            template.with_url(format!("{scheme}://{host}"))
         });
         Ok(sources.collect())
     }
 
     /// Returns a `Source` for the member at `url`, with the same credentials as `self`.
-    pub(super) fn at(&self, url: String) -> Self {
+    pub(super) fn with_url(&self, url: String) -> Self {
         Source(Access {
             url,
             ..self.0.clone()
@@ -139,7 +139,7 @@ impl Source {
         &self,
         client: &Client,
     ) -> Result<(Backup, Database), Failure> {
-        let (sender, mut receiver) = mpsc::channel(PIECES_IN_FLIGHT);
+        let (sender, mut receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
         let pieces = self.snapshot().await?.and_then(move |piece| {
             let sender = sender.clone();
             async move {
@@ -199,5 +199,5 @@ async fn parse(
         is_checked: true,
         ..Wanted::default()
     };
-    keys::parse(Downloaded::new(snapshot), "the source", &wanted).await
+    keys::parse(DownloadReader::new(snapshot), "the source", &wanted).await
 }

@@ -12,7 +12,7 @@ use crate::commands::{Context, partial_restore};
 use crate::failure::Failure;
 
 /// The arguments that apply only to a partial restore (`--prefix` or `--all-keys`).
-const FOR_KEYS: [&str; 8] = [
+const PARTIAL_RESTORE_ARGS: [&str; 8] = [
     "prefix",
     "all_keys",
     "only_missing",
@@ -24,7 +24,7 @@ const FOR_KEYS: [&str; 8] = [
 ];
 
 /// The arguments that apply only to a restore of the whole cluster.
-const FOR_CLUSTER: [&str; 5] = [
+const FULL_RESTORE_ARGS: [&str; 5] = [
     "delete_old_data",
     "without_saving_present_data",
     "drop_leased_keys",
@@ -46,9 +46,9 @@ const FOR_CLUSTER: [&str; 5] = [
     // Arguments for a partial restore conflict with those for a full restore. Otherwise one set
     // would be silently ignored.
     mut_args = |arg| match arg.get_id().as_str() {
-        "prefix" => arg.conflicts_with_all(FOR_CLUSTER),
+        "prefix" => arg.conflicts_with_all(FULL_RESTORE_ARGS),
         "with_leased" => arg.conflicts_with("drop_leased_keys"),
-        id if FOR_KEYS.contains(&id) => arg.conflicts_with_all(FOR_CLUSTER).requires("keys"),
+        id if PARTIAL_RESTORE_ARGS.contains(&id) => arg.conflicts_with_all(FULL_RESTORE_ARGS).requires("keys"),
         _ => arg,
     },
 )]

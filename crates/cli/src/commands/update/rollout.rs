@@ -41,8 +41,8 @@ pub(super) async fn wait(
     output: &Output,
 ) -> Result<(), Failure> {
     let (polling, started) = (client.for_polling(), Instant::now());
-    let late = "the scheduler has not received the options yet. See the progress with `plan watch update`";
-    let id = wait::until(waiting, late, async || {
+    let unfinished_message = "the scheduler has not received the options yet. See the progress with `plan watch update`";
+    let id = wait::until(waiting, unfinished_message, async || {
         match &mut accepted {
             Accepted::ByScheduler(id) => return Ok(Look::Done(id.clone())),
             Accepted::Unchanged => {}
@@ -50,11 +50,11 @@ pub(super) async fn wait(
                 restart,
                 old_target_id,
             } => {
-                if let Some(look) =
-                    undelivered(&polling, restart, old_target_id.as_deref(), started)
+                if let Some(result) =
+                    poll_delivery(&polling, restart, old_target_id.as_deref(), started)
                         .await?
                 {
-                    return Ok(look);
+                    return Ok(result);
                 }
             }
         }
@@ -82,7 +82,7 @@ pub(super) async fn wait(
 
 /// Returns `None` once a scheduler runs with the options that Cosmos has accepted. Until then,
 /// returns whether to keep waiting or to fail.
-async fn undelivered(
+async fn poll_delivery(
     client: &Client,
     restart: &mut Option<Restart>,
     old_target_id: Option<&str>,

@@ -31,9 +31,9 @@ pub(crate) async fn until_healthy(
     waiting: &Waiting,
 ) -> Result<(), Failure> {
     let client = client.for_polling();
-    let late = "the service is not healthy yet. See `status`";
+    let unfinished_message = "the service is not healthy yet. See `status`";
     let mut blocked_since = None;
-    let headline = until(waiting, late, async || {
+    let headline = until(waiting, unfinished_message, async || {
         let status: ServiceStatus = client.read(&status_request()).await?;
         let is_deployed = status.cluster.state == ClusterState::Formed
             && status.plans.iter().any(|plan| {
