@@ -11,7 +11,7 @@ use etcd_keys::positioned::FileExt;
 use etcd_launch::{EtcdVersion, Sha256};
 
 /// The time limit for `etcd --version`. A binary that takes longer is not etcd.
-const VERSION_LIMIT: Duration = Duration::from_secs(10);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the binary with `--version`. Returns `None` if it exits successfully, but prints no version
 /// that can be parsed.
@@ -35,9 +35,9 @@ pub async fn version_of(etcd: &Path) -> Result<Option<EtcdVersion>, String> {
             }
         }
     };
-    let output = tokio::time::timeout(VERSION_LIMIT, output)
+    let output = tokio::time::timeout(VERSION_TIMEOUT, output)
         .await
-        .map_err(|_| format!("`--version` gave no answer within {VERSION_LIMIT:?}"))?
+        .map_err(|_| format!("`--version` gave no answer within {VERSION_TIMEOUT:?}"))?
         .map_err(|error| match error.raw_os_error() {
             Some(ENOEXEC) => format!(
                 "{error}: it is not a binary for this host's architecture, {}",

@@ -23,11 +23,11 @@ use crate::TlsFiles;
 use crate::member::ClientIdentity;
 
 #[derive(Debug)]
-struct Known {
+struct MemberCertVerifier {
     certificates: Vec<CertificateDer<'static>>,
     /// Verifies the chain of any certificate that is not in `certificates`. `None` accepts every
     /// certificate.
-    signed: Option<Arc<WebPkiServerVerifier>>,
+    ca_verifier: Option<Arc<WebPkiServerVerifier>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -60,15 +60,15 @@ pub(crate) fn verifier(
     roots.add_parsable_certificates(certificates.iter().cloned());
     let provider = Arc::new(aws_lc_rs::default_provider());
     let algorithms = provider.signature_verification_algorithms;
-    let signed = (verification == Verification::Required)
+    let ca_verifier = (verification == Verification::Required)
         .then(|| {
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()
         })
         .transpose()
         .map_err(|error| error.to_string())?;
-    Ok(Arc::new(Known {
+    Ok(Arc::new(MemberCertVerifier {
         certificates,
-        signed,
+        ca_verifier,
         algorithms,
     }))
 }
@@ -108,7 +108,7 @@ pub(crate) async fn client_config_with(
     config.with_client_auth_cert(chain.ok()?, key).ok()
 }
 
-impl ServerCertVerifier for Known {
+impl ServerCertVerifier for MemberCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -117,14 +117,14 @@ impl ServerCertVerifier for Known {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(signed) = self
-            .signed
+        let Some(ca_verifier) = self
+            .ca_verifier
             .as_ref()
             .filter(|_| self.certificates.iter().all(|known| known != end_entity))
         else {
             return Ok(ServerCertVerified::assertion());
         };
-        signed.verify_server_cert(
+        ca_verifier.verify_server_cert(
             end_entity,
             intermediates,
             server_name,

@@ -15,9 +15,9 @@ const PROBE_USER: &str = "etcd-mesos-auth-probe";
 /// The result of a login attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Login {
-    Works,
+    Accepted,
     Refused,
-    UsersAreOff,
+    AuthDisabled,
 }
 
 impl MemberClient {
@@ -29,7 +29,7 @@ impl MemberClient {
     ///
     /// [`EtcdError::NoQuorum`], or any other error from etcd.
     pub async fn requires_login(&self) -> Result<bool, EtcdError> {
-        Ok(self.log_in(PROBE_USER, "").await? != Login::UsersAreOff)
+        Ok(self.log_in(PROBE_USER, "").await? != Login::AuthDisabled)
     }
 
     /// Returns whether etcd rejects this password for `root`. It is always `false` while
@@ -73,14 +73,14 @@ impl MemberClient {
                 login = self.log_in(ROOT, password).await?;
             }
             match login {
-                Login::Works => return Ok(()),
+                Login::Accepted => return Ok(()),
                 // A user that was created without a password can never get one. `root` has to be
                 // created again, which etcd allows only while authentication is disabled.
                 Login::Refused => self.disable_authentication().await?,
-                Login::UsersAreOff => {}
+                Login::AuthDisabled => {}
             }
             let deleted = self.change("user delete", auth.user_delete(ROOT));
-            unless(deleted.await, "user name not found")?;
+            ignore_error(deleted.await, "user name not found")?;
         }
         let options = UserAddOptions::new();
         let options = match password {
@@ -88,8 +88,8 @@ impl MemberClient {
             None => options.with_no_pwd(),
         };
         let add = auth.user_add(ROOT, password.unwrap_or_default(), Some(options));
-        unless_known(self.change("user add", add).await)?;
-        unless_known(self.change("role add", auth.role_add(ROOT)).await)?;
+        ignore_already_exists(self.change("user add", add).await)?;
+        ignore_already_exists(self.change("role add", auth.role_add(ROOT)).await)?;
         let grant = auth.user_grant_role(ROOT, ROOT);
         self.change("user grant-role", grant).await?;
         self.change("auth enable", auth.auth_enable()).await
@@ -127,11 +127,11 @@ impl MemberClient {
         let login = auth.authenticate(user.to_owned(), password.to_owned());
         let login = self.bounded("authenticate", self.limits.quorum, login);
         let Err(error) = login.await else {
-            return Ok(Login::Works);
+            return Ok(Login::Accepted);
         };
         let why = error.to_string();
         if why.contains("authentication is not enabled") {
-            Ok(Login::UsersAreOff)
+            Ok(Login::AuthDisabled)
         } else if why.contains("authentication failed") {
             Ok(Login::Refused)
         } else {
@@ -141,12 +141,12 @@ impl MemberClient {
 }
 
 /// Treats the error that the user or role already exists as success.
-fn unless_known(added: Result<(), EtcdError>) -> Result<(), EtcdError> {
-    unless(added, "already exists")
+fn ignore_already_exists(added: Result<(), EtcdError>) -> Result<(), EtcdError> {
+    ignore_error(added, "already exists")
 }
 
 /// Treats an error whose message contains `words` as success.
-fn unless(result: Result<(), EtcdError>, words: &str) -> Result<(), EtcdError> {
+fn ignore_error(result: Result<(), EtcdError>, words: &str) -> Result<(), EtcdError> {
     match result {
         Err(error) if !error.to_string().contains(words) => Err(error),
         _ => Ok(()),

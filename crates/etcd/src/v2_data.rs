@@ -14,7 +14,7 @@ use crate::wal_end::has_v2_request_after;
 
 /// The JSON fragments that reveal clients' keys, users or roles in a `*.snap` file. They cannot
 /// match inside a value, where quotes are escaped.
-const PATHS: [&str; 3] = [
+const CLIENT_PATHS: [&str; 3] = [
     r#""Path":"/1/"#,
     r#""Path":"/2/users/"#,
     r#""Path":"/2/roles/"#,
@@ -23,7 +23,7 @@ const PATHS: [&str; 3] = [
 /// A `*.snap` file above this size is assumed to have v2 data and is not read, because etcd needs
 /// the memory. Without v2 data, the file has only a few hundred bytes for each current or former
 /// member.
-const WITHOUT_DATA_BYTES: u64 = 4 << 20;
+const MAX_BYTES_WITHOUT_V2_DATA: u64 = 4 << 20;
 
 /// Returns whether a member's data directory has v2 API data. It can be called while etcd is
 /// running.
@@ -32,16 +32,17 @@ const WITHOUT_DATA_BYTES: u64 = 4 << 20;
 ///
 /// [`EtcdError::DataDirUnreadable`] if a file cannot be read.
 pub fn has_v2_data(data_dir: &Path) -> Result<bool, EtcdError> {
-    let Some((index, path)) = newest_state(&data_dir.join("member").join("snap"))? else {
+    let Some((index, path)) = newest_snap_file(&data_dir.join("member").join("snap"))?
+    else {
         return has_v2_request_after(data_dir, 0);
     };
     let unreadable = EtcdError::unreadable(&path);
-    if fs::metadata(&path).map_err(&unreadable)?.len() > WITHOUT_DATA_BYTES {
+    if fs::metadata(&path).map_err(&unreadable)?.len() > MAX_BYTES_WITHOUT_V2_DATA {
         return Ok(true);
     }
     let state = fs::read(&path).map_err(unreadable)?;
     let state = String::from_utf8_lossy(&state);
-    match PATHS.iter().any(|it| state.contains(it)) {
+    match CLIENT_PATHS.iter().any(|it| state.contains(it)) {
         true => Ok(true),
         false => has_v2_request_after(data_dir, index),
     }
@@ -49,7 +50,7 @@ pub fn has_v2_data(data_dir: &Path) -> Result<bool, EtcdError> {
 
 /// Returns the last Raft index and the path of the newest `*.snap` file. The files are named
 /// `<term>-<index>.snap`, with 16 hexadecimal digits for each number.
-fn newest_state(directory: &Path) -> Result<Option<(u64, PathBuf)>, EtcdError> {
+fn newest_snap_file(directory: &Path) -> Result<Option<(u64, PathBuf)>, EtcdError> {
     let names = list(directory)?.unwrap_or_default().into_iter();
     let files = names.filter_map(|name| {
         let (term, index) = name.strip_suffix(".snap")?.split_once('-')?;

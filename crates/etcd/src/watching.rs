@@ -21,8 +21,8 @@ use crate::member::MemberClient;
 
 /// The size limit of an unfragmented watch response. After a larger one, the watch is reopened with
 /// fragmentation.
-const RESPONSE_BYTES: usize = 8 << 20;
-const FRAGMENT_WITHIN: Duration = Duration::from_secs(60);
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
+const FRAGMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Message)]
 struct WatchRequest {
@@ -261,14 +261,14 @@ impl Watch {
             Some((open, has_fragments)) if has_fragments == fragment => open,
             _ => {
                 self.incomplete = None;
-                let max_bytes = self.max_bytes.unwrap_or(RESPONSE_BYTES);
+                let max_bytes = self.max_bytes.unwrap_or(MAX_RESPONSE_BYTES);
                 self.client
                     .open_watch(self.next_revision, fragment, max_bytes)
                     .await?
             }
         };
         let limit = if fragment {
-            FRAGMENT_WITHIN
+            FRAGMENT_TIMEOUT
         } else {
             Duration::MAX
         };

@@ -73,12 +73,17 @@ impl MemberClient {
         let (conditions, operations): (Vec<_>, Vec<_>) = parts.unzip();
         let mut kv = self.client.kv_client();
         let written = kv.txn(Txn::new().when(conditions).and_then(operations));
-        let says = |why: &EtcdError, words| why.to_string().contains(words);
+        let mentions = |why: &EtcdError, words| why.to_string().contains(words);
         match self.bounded("txn", self.limits.quorum, written).await {
             Ok(answer) if answer.succeeded() => Ok(Ok(())),
             Ok(_) => Ok(Err(KeyRemark::Changed)),
-            Err(why) if says(&why, "lease not found") => Ok(Err(KeyRemark::LeaseEnded)),
-            Err(why) if says(&why, "is too large") || says(&why, "larger than max") => {
+            Err(why) if mentions(&why, "lease not found") => {
+                Ok(Err(KeyRemark::LeaseEnded))
+            }
+            Err(why)
+                if mentions(&why, "is too large")
+                    || mentions(&why, "larger than max") =>
+            {
                 Ok(Err(KeyRemark::TooLarge))
             }
             Err(why) => Err(why),

@@ -58,12 +58,12 @@ pub(crate) fn leased(lease: i64) -> Option<PutOptions> {
 
 /// Applies random operations to etcd, and tracks the resulting leases and the compacted revision.
 #[derive(Default)]
-pub(crate) struct History {
+pub(crate) struct RandomHistory {
     leases: Vec<(i64, i64)>,
     pub(crate) compacted: i64,
 }
 
-impl History {
+impl RandomHistory {
     pub(crate) async fn step(&mut self, client: &mut Client, random: &mut Rng) {
         let key = vec![b'/', random.u8(..12), b'/', random.u8(240..)];
         let longest = random.choice([1, 50, 50, 900, 5000, 40_000]).unwrap();
@@ -126,9 +126,9 @@ impl History {
 pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
 
 /// Returns the keys that the database file reader finds at revision `at`.
-pub(crate) fn listed(database: &Database, at: i64) -> Vec<Record> {
+pub(crate) fn keys_in_file(database: &Database, at: i64) -> Vec<Record> {
     let mut seen = Vec::new();
-    let listed = database.keys(at, &mut |name, key| {
+    let result = database.keys(at, &mut |name, key| {
         assert!(at < database.revision || key.now == key.then);
         if let Some(it) = key.then {
             let numbers = [it.create_revision, it.mod_revision, it.version, it.lease];
@@ -136,12 +136,12 @@ pub(crate) fn listed(database: &Database, at: i64) -> Vec<Record> {
         }
         Ok(())
     });
-    listed.unwrap();
+    result.unwrap();
     seen
 }
 
 /// Returns the keys that etcd itself returns at revision `at`.
-pub(crate) async fn answered(client: &Client, at: i64) -> Vec<Record> {
+pub(crate) async fn keys_in_etcd(client: &Client, at: i64) -> Vec<Record> {
     let all = GetOptions::new().with_all_keys().with_revision(at);
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let answer = kv.get("", Some(all)).await.unwrap();
@@ -162,12 +162,12 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
     let seeds = std::env::var("ETCD_HISTORY_SEEDS").map_or(2, |it| it.parse().unwrap());
     for seed in 0..seeds {
         let (cluster, mut client) = start().await;
-        let (mut history, mut random) = (History::default(), Rng::with_seed(seed));
+        let (mut history, mut random) = (RandomHistory::default(), Rng::with_seed(seed));
         for round in 0..40 {
             for _ in 0..round {
                 history.step(&mut client, &mut random).await;
             }
-            let (database, place) = (
+            let (database, context) = (
                 read(&cluster, "").await,
                 format!("seed {seed}, round {round}"),
             );
@@ -175,14 +175,14 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
             assert_eq!(
                 (database.revision, database.compacted),
                 (newest, history.compacted),
-                "{place}"
+                "{context}"
             );
             history.leases.sort_unstable();
-            assert_eq!(database.leases, history.leases, "{place}");
+            assert_eq!(database.leases, history.leases, "{context}");
             for at in [newest, random.i64(history.compacted.max(1)..=newest)] {
                 assert!(
-                    listed(&database, at) == answered(&client, at).await,
-                    "{place}, at {at}"
+                    keys_in_file(&database, at) == keys_in_etcd(&client, at).await,
+                    "{context}, at {at}"
                 );
             }
         }
@@ -205,7 +205,7 @@ async fn the_reader_sees_what_etcd_gives_after_random_histories() {
 
 /// Runs one pass of a prefix restore. To simulate a crash, transaction number `dies_at` is applied
 /// but its response is lost. With 0, there is no crash.
-async fn pass(
+async fn run_restore_pass(
     cluster: &TestCluster,
     order: &PrefixOrder,
     [backup, now]: [&Database; 2],
@@ -230,7 +230,7 @@ async fn pass(
     tokio::task::block_in_place(|| restore.carry_out(&mut transact, &mut |_| {}))
 }
 
-fn named(tally: &Tally, why: KeyRemark) -> String {
+fn keys_with_remark(tally: &Tally, why: KeyRemark) -> String {
     let of_it = tally
         .named
         .iter()
@@ -304,7 +304,9 @@ async fn a_restore_minds_leases_and_other_writers() {
         client.put("/d-late", "theirs", None).await.unwrap();
         client.lease_revoke(leases[1]).await.unwrap();
 
-        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+            .await
+            .unwrap();
         let (ended, new, remark, counts) = match is_thorough {
             true => (
                 " /d-ended=old /d-ends=old",
@@ -329,9 +331,12 @@ async fn a_restore_minds_leases_and_other_writers() {
             ],
             counts
         );
-        assert_eq!(named(&tally, remark), "/d-ended /d-ends");
-        assert_eq!(named(&tally, KeyRemark::Changed), "/d-early /d-late /went");
-        assert_eq!(named(&tally, KeyRemark::TooLarge), long);
+        assert_eq!(keys_with_remark(&tally, remark), "/d-ended /d-ends");
+        assert_eq!(
+            keys_with_remark(&tally, KeyRemark::Changed),
+            "/d-early /d-late /went"
+        );
+        assert_eq!(keys_with_remark(&tally, KeyRemark::TooLarge), long);
     }
 }
 
@@ -352,7 +357,7 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             revision: now.revision,
             ..PrefixOrder::default()
         };
-        pass(&cluster, &order, [&backup, &now], dies_at)
+        run_restore_pass(&cluster, &order, [&backup, &now], dies_at)
             .await
             .unwrap_err();
         assert_eq!(client.delete("/000", None).await.unwrap().deleted(), 1);
@@ -365,7 +370,9 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             client.compact(newest, Some(waits)).await.unwrap();
         }
         let now = read(&cluster, "/").await;
-        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+            .await
+            .unwrap();
         let expected = if compacts {
             (198, 51, "/001")
         } else {
@@ -375,7 +382,7 @@ async fn a_restore_that_dies_after_any_transaction_writes_nothing_twice() {
             (
                 tally.added,
                 tally.missing(),
-                &*named(&tally, KeyRemark::Changed)
+                &*keys_with_remark(&tally, KeyRemark::Changed)
             ),
             expected
         );
@@ -443,9 +450,11 @@ async fn a_lock_stays_with_its_owner_unless_a_flag_says_otherwise() {
             revision: now.revision,
             ..PrefixOrder::default()
         };
-        let tally = pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        let tally = run_restore_pass(&cluster, &order, [&backup, &now], 0)
+            .await
+            .unwrap();
         assert_eq!(all(&mut client).await, expected, "{flag}");
-        assert_eq!(named(&tally, remark), keys, "{flag}");
+        assert_eq!(keys_with_remark(&tally, remark), keys, "{flag}");
     }
 }
 
@@ -480,7 +489,9 @@ async fn the_preview_predicts_the_growth_of_the_database() {
             deletions: None,
         };
         let (_, predicted) = restore.preview().unwrap();
-        pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+        run_restore_pass(&cluster, &order, [&backup, &now], 0)
+            .await
+            .unwrap();
         let grown = read(&cluster, &prefix).await.live_bytes() - now.live_bytes();
         assert!(
             predicted.abs_diff(grown) < grown / 20,
@@ -507,7 +518,9 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
     };
     client.delete("/theirs", None).await.unwrap();
     let mut now = read(&cluster, "/").await;
-    pass(&cluster, &order, [&backup, &now], 0).await.unwrap();
+    run_restore_pass(&cluster, &order, [&backup, &now], 0)
+        .await
+        .unwrap();
     client.put("outside", "1", None).await.unwrap();
 
     // The first compaction keeps the tombstones that the restore has written, and the second one
@@ -535,6 +548,6 @@ async fn recorded_deletions_keep_the_tally_through_compactions() {
         let (tally, _) = after.preview().unwrap();
         let counts = [tally.added, tally.overwritten, tally.deleted, tally.same];
         assert_eq!(counts, [1, 1, 2, 1], "{compacted}");
-        assert_eq!(named(&tally, KeyRemark::Changed), "/theirs");
+        assert_eq!(keys_with_remark(&tally, KeyRemark::Changed), "/theirs");
     }
 }

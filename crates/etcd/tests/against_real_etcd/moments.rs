@@ -16,7 +16,9 @@ use fastrand::Rng;
 use tokio::time::timeout;
 
 use crate::copies::copied;
-use crate::keys::{History, Record, answered, leased, listed, revision, start};
+use crate::keys::{
+    RandomHistory, Record, keys_in_etcd, keys_in_file, leased, revision, start,
+};
 use crate::servers::START_LIMIT;
 
 const MANY: usize = 100_000;
@@ -60,7 +62,7 @@ impl Recording {
     async fn sample(&mut self, client: &mut Client) {
         self.catch_up(client).await;
         self.expected
-            .insert(self.last, answered(client, self.last).await);
+            .insert(self.last, keys_in_etcd(client, self.last).await);
     }
 
     fn build(&self, base: &File, target: i64, scratch: &Scratch) -> File {
@@ -91,7 +93,7 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
         directory: cluster.directory.path().to_owned(),
         stays_free: 0,
     };
-    let (mut history, mut random) = (History::default(), Rng::with_seed(55));
+    let (mut history, mut random) = (RandomHistory::default(), Rng::with_seed(55));
     let member = cluster.members[0].client().await;
     let mut recording = Recording {
         watch: member.watch_all(2, 50),
@@ -157,7 +159,7 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
         let mut built = recording.build(&base, *at, &scratch);
         let database = Database::read(&mut built, &wanted, &scratch).unwrap();
         assert_eq!(database.revision, *at);
-        assert!(listed(&database, *at) == *expected, "revision {at}");
+        assert!(keys_in_file(&database, *at) == *expected, "revision {at}");
         let mut leases = expected.iter().map(|it| it.1[3]);
         assert!(
             leases.all(|it| it == 0 || database.lease(it).is_some()),
@@ -186,7 +188,7 @@ async fn each_revision_is_rebuilt_as_etcd_answered_it() {
     let member = &cluster.members[0];
     let mut client = Client::connect([&member.client_url], None).await.unwrap();
     assert_eq!(revision(&mut client).await, last);
-    assert!(answered(&client, last).await == recording.expected[&last]);
+    assert!(keys_in_etcd(&client, last).await == recording.expected[&last]);
     assert_eq!(
         member.client().await.granted_ttl(lease).await.unwrap(),
         Some(7777)
