@@ -37,7 +37,7 @@ pub struct Change {
 
 /// The numeric fields of etcd's `KeyValue`, for decoding it without copying its key and value.
 #[derive(Message)]
-struct Numbers {
+struct KeyValueMetadata {
     #[prost(int64, tag = 3)]
     revision: i64,
     #[prost(int64, tag = 4)]
@@ -48,7 +48,7 @@ struct Numbers {
 
 /// The revision of a watch event's `KeyValue`.
 pub fn revision_of(record: &[u8]) -> Option<i64> {
-    Some(Numbers::decode(record).ok()?.revision)
+    Some(KeyValueMetadata::decode(record).ok()?.revision)
 }
 
 impl Change {
@@ -57,7 +57,7 @@ impl Change {
         let records = self
             .records
             .iter()
-            .filter_map(|record| Numbers::decode(&record[..]).ok());
+            .filter_map(|record| KeyValueMetadata::decode(&record[..]).ok());
         records
             .map(|record| i64::from(record.version == 1) - i64::from(record.version == 0))
             .sum()
@@ -66,7 +66,8 @@ impl Change {
     /// Returns the IDs of the leases to which this revision attaches keys.
     pub fn leases(&self) -> impl Iterator<Item = i64> {
         let records = self.records.iter();
-        let ids = records.filter_map(|it| Some(Numbers::decode(&it[..]).ok()?.lease));
+        let ids =
+            records.filter_map(|it| Some(KeyValueMetadata::decode(&it[..]).ok()?.lease));
         ids.filter(|id| *id != 0)
     }
 

@@ -123,7 +123,7 @@ pub struct Key {
     pub old_bytes: u64,
 }
 
-type Each<'a, T> = &'a mut dyn FnMut(&[u8], T) -> io::Result<()>;
+type KeyVisitor<'a, T> = &'a mut dyn FnMut(&[u8], T) -> io::Result<()>;
 
 impl Database {
     /// Returns the total size of the database pages that are in use.
@@ -164,10 +164,10 @@ impl Database {
     /// # Errors
     ///
     /// If `each` fails, or a temporary file cannot be read.
-    pub fn keys(&self, then: i64, each: Each<'_, Key>) -> io::Result<()> {
+    pub fn keys(&self, then: i64, each: KeyVisitor<'_, Key>) -> io::Result<()> {
         let mut rows = self.revisions.sorted()?;
         while let Some(name) = rows.key().map(<[u8]>::to_vec) {
-            let key = self.gather(&mut rows, &name, then)?;
+            let key = self.read_key(&mut rows, &name, then)?;
             if key.changed > 0 {
                 each(&name, key)?;
             }
@@ -209,18 +209,18 @@ impl Database {
         &self,
         other: &Database,
         then: i64,
-        each: Each<'_, (Option<Version>, Key)>,
+        each: KeyVisitor<'_, (Option<Version>, Key)>,
     ) -> io::Result<()> {
         let (mut own, mut others) = (self.revisions.sorted()?, other.revisions.sorted()?);
         while let Some(name) = own.key().into_iter().chain(others.key()).min() {
             let name = name.to_vec();
-            let here = self.gather(&mut own, &name, 0)?.now;
-            each(&name, (here, other.gather(&mut others, &name, then)?))?;
+            let here = self.read_key(&mut own, &name, 0)?.now;
+            each(&name, (here, other.read_key(&mut others, &name, then)?))?;
         }
         Ok(())
     }
 
-    fn gather(&self, rows: &mut Sorted<'_>, name: &[u8], then: i64) -> io::Result<Key> {
+    fn read_key(&self, rows: &mut Sorted<'_>, name: &[u8], then: i64) -> io::Result<Key> {
         let mut key = Key::default();
         while let Some((_, numbers)) = rows.next_of(name)? {
             let Revision { version, page, .. } = Revision::of(numbers);

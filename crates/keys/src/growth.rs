@@ -4,7 +4,7 @@
 //! once it has two entries, and it always takes whole pages. So two values of 2 KiB take 8 KiB.
 
 const PAGE: u64 = 4096;
-const FILLED: u64 = PAGE * 9 / 10;
+const FILL_LIMIT: u64 = PAGE * 9 / 10;
 const LEAF_HEADER: u64 = 16;
 const MIN_ENTRIES: u64 = 2;
 /// The bytes that each leaf takes in a branch page: an entry of 33 bytes, in a page that is filled
@@ -21,7 +21,7 @@ pub(crate) struct Growth {
 impl Growth {
     pub(crate) fn append(&mut self, entry_bytes: u64) {
         if self.open_entries >= MIN_ENTRIES
-            && LEAF_HEADER + self.open_bytes + entry_bytes > FILLED
+            && LEAF_HEADER + self.open_bytes + entry_bytes > FILL_LIMIT
         {
             *self = Growth {
                 closed_bytes: self.bytes(),

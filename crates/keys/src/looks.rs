@@ -9,7 +9,7 @@ use crate::{Database, Version, text};
 /// A callback that receives each line of the output.
 pub type Tell<'a> = &'a mut dyn FnMut(KeyLine) -> io::Result<()>;
 
-fn shown(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey> {
+fn shown_key(database: &Database, name: &[u8], it: &Version) -> io::Result<ShownKey> {
     Ok(ShownKey {
         key: text::written(name),
         create_revision: it.create_revision,
@@ -47,33 +47,33 @@ pub fn counts(database: &Database) -> io::Result<KeyCounts> {
     })
 }
 
-/// Passes the counts of the database to `tell`, followed by the first `limit` keys.
+/// Passes the counts of the database to `emit`, followed by the first `limit` keys.
 ///
 /// # Errors
 ///
-/// If `tell` fails, or a temporary file cannot be read.
-pub fn keys(database: &Database, mut limit: u64, tell: Tell<'_>) -> io::Result<()> {
-    tell(KeyLine::Contents(counts(database)?))?;
+/// If `emit` fails, or a temporary file cannot be read.
+pub fn keys(database: &Database, mut limit: u64, emit: Tell<'_>) -> io::Result<()> {
+    emit(KeyLine::Contents(counts(database)?))?;
     database.keys(0, &mut |name, key| match key.now {
         Some(version) if limit > 0 => {
             limit -= 1;
-            tell(KeyLine::Key(shown(database, name, &version)?))
+            emit(KeyLine::Key(shown_key(database, name, &version)?))
         }
         _ => Ok(()),
     })
 }
 
-/// Passes the counts of added, changed and deleted keys to `tell`, followed by the first `limit`
+/// Passes the counts of added, changed and deleted keys to `emit`, followed by the first `limit`
 /// differences. Keys are compared by value and lease, and their revisions are ignored.
 ///
 /// # Errors
 ///
-/// If `tell` fails, or a temporary file cannot be read.
+/// If `emit` fails, or a temporary file cannot be read.
 pub fn diff(
     from: &Database,
     to: &Database,
     mut limit: u64,
-    tell: Tell<'_>,
+    emit: Tell<'_>,
 ) -> io::Result<()> {
     let differ =
         |old: &Version, new: &Version| !old.has_value_of(new) || old.lease != new.lease;
@@ -92,18 +92,19 @@ pub fn diff(
         }
         Ok(())
     })?;
-    tell(KeyLine::Differences(counts))?;
+    emit(KeyLine::Differences(counts))?;
     from.beside(to, 0, &mut |name, (old, new)| {
         let line = match (old, new.now) {
             _ if limit == 0 => return Ok(()),
-            (None, Some(new)) => KeyLine::Added(shown(to, name, &new)?),
-            (Some(old), None) => KeyLine::Deleted(shown(from, name, &old)?),
-            (Some(old), Some(new)) if differ(&old, &new) => {
-                KeyLine::Changed([shown(from, name, &old)?, shown(to, name, &new)?])
-            }
+            (None, Some(new)) => KeyLine::Added(shown_key(to, name, &new)?),
+            (Some(old), None) => KeyLine::Deleted(shown_key(from, name, &old)?),
+            (Some(old), Some(new)) if differ(&old, &new) => KeyLine::Changed([
+                shown_key(from, name, &old)?,
+                shown_key(to, name, &new)?,
+            ]),
             _ => return Ok(()),
         };
         limit -= 1;
-        tell(line)
+        emit(line)
     })
 }

@@ -13,9 +13,9 @@ use serde::Serialize;
 pub use self::members::{MemberReading, MemberReport};
 use crate::{Database, Version, text};
 
-const NAMED: usize = 100;
+const MAX_NAMES: usize = 100;
 
-/// A count of differences, with the names of the first `NAMED` of them.
+/// A count of differences, with the names of the first `MAX_NAMES` of them.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
     /// The total number of differences, which can exceed the length of `names`.
@@ -28,7 +28,7 @@ impl Findings {
     /// Counts a difference, and records its name unless the list is full.
     pub fn add(&mut self, name: impl AsRef<[u8]>) {
         self.count += 1;
-        if self.names.len() < NAMED {
+        if self.names.len() < MAX_NAMES {
             self.names.push(text::written(name.as_ref()));
         }
     }
