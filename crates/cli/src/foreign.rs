@@ -28,11 +28,9 @@ const DATA_DIRECTORY: &str = "it is from a data directory, whose WAL may have ne
 /// data directory that also has a WAL.
 fn location_error(path: &Path, is_plain_copy: bool) -> Option<&'static str> {
     let path = path.canonicalize().ok()?;
-    let member = path
-        .ancestors()
-        .nth(2)
-        .filter(|_| path.ends_with("snap/db"));
-    let has_wal = is_plain_copy && member.is_some_and(|it| it.join("wal").is_dir());
+    let is_member_database = is_plain_copy && path.ends_with("snap/db");
+    let member = path.ancestors().nth(2);
+    let has_wal = is_member_database && member.is_some_and(|it| it.join("wal").is_dir());
     if has_wal || ["member", "wal"].iter().any(|it| path.join(it).is_dir()) {
         return Some(DATA_DIRECTORY);
     }

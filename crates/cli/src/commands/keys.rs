@@ -141,12 +141,12 @@ pub(super) async fn look(
         key_lines::ask(&client()?, &request, &mut show).await?;
     }
     out.flush()?;
-    match wanted_key.filter(|_| !is_found) {
-        Some(key) => Err(Failure::NoBackup {
+    match wanted_key {
+        Some(key) if !is_found => Err(Failure::NoBackup {
             id: names[0].clone(),
             why: format!("has no key {key}"),
         }),
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -229,7 +229,7 @@ pub(crate) async fn start(
     let answer = client.ask(&Request::start(request)).await?;
     let (response, fields): (Message, serde_json::Value) =
         (answer.parse()?, answer.parse()?);
-    if let Some(remarks) = fields["remarks"].as_str().filter(|_| prints_remarks) {
+    if prints_remarks && let Some(remarks) = fields["remarks"].as_str() {
         eprintln!("warning: {remarks}");
     }
     let operation = answer.operation_id()?;

@@ -62,12 +62,14 @@ fn is_number(word: &str) -> bool {
 /// Removes the waiting reasons of all steps, except of those that wait for an operator or a
 /// suitable offer, or have failed.
 pub(crate) fn without_routine_reasons(mut plan: PlanInfo) -> PlanInfo {
-    let filter = |status: &str, reason: &mut Option<String>| {
-        reason
-            .take_if(|_| !matches!(status, "WAITING" | "ERROR" | "DELAYED" | "PREPARED"));
-    };
     for step in plan.phases.iter_mut().flat_map(|phase| &mut phase.steps) {
-        filter(&step.status, &mut step.waiting);
+        let needs_attention = matches!(
+            step.status.as_str(),
+            "WAITING" | "ERROR" | "DELAYED" | "PREPARED"
+        );
+        if !needs_attention {
+            step.waiting = None;
+        }
     }
     plan
 }

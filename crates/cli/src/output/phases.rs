@@ -62,7 +62,11 @@ fn member_row(pod: &PodStatus) -> Row {
         .waiting
         .as_ref()
         .is_none_or(|waiting| waiting.condition_code() == Code::Launching);
-    let restore = restore_phase(pod).filter(|_| is_starting_or_idle);
+    let restore = if is_starting_or_idle {
+        restore_phase(pod)
+    } else {
+        None
+    };
     let is_old_member =
         Pod::try_from(pod.name.clone()).is_ok_and(|pod| pod.0.is_leaving());
     let kind = match (kind, pod.role) {

@@ -52,7 +52,10 @@ fn rows(line: &str, columns: usize) -> Vec<String> {
     for word in words(line) {
         let width = measure_text_width(word.trim_end());
         if width > 0 && measure_text_width(&row) + width > columns {
-            rows.extend(Some(row.trim_end().to_owned()).filter(|row| !row.is_empty()));
+            let finished = row.trim_end();
+            if !finished.is_empty() {
+                rows.push(finished.to_owned());
+            }
             row = " ".repeat(indent.min(columns.saturating_sub(width)));
         }
         row.push_str(word);

@@ -57,26 +57,11 @@ impl Source {
         }
         let is_plain = identity.is_none() && matches!(trust, Trust::System);
         let default_scheme = if is_plain { "http" } else { "https" };
-        let user = args.user.as_deref().map(|user| {
-            let typed = args
-                .password
-                .as_deref()
-                .map(|password| (user, password))
-                .or(user.split_once(':'));
-            typed
-                .map(|(name, password)| (name.to_owned(), password.to_owned()))
-                .or_else(|| Some((user.to_owned(), variable("ETCDCTL_PASSWORD")?)))
-                .ok_or_else(|| {
-                    Failure::Usage(
-                        "--user needs a password. Set ETCDCTL_PASSWORD".to_owned(),
-                    )
-                })
-        });
         let template = Source(Access {
             url: String::new(),
             trust,
             identity,
-            user: user.transpose()?,
+            user: credentials(args)?,
         });
         let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
         let sources = urls.map(|url| {
@@ -190,6 +175,26 @@ impl Source {
             ))
         })
     }
+}
+
+/// Returns the user name and password for the source, or `None` without `--user`. The password is
+/// taken from `--password`, from `--user NAME:PASSWORD`, or from `ETCDCTL_PASSWORD`, in that order.
+fn credentials(args: &MigrateArgs) -> Result<Option<(String, String)>, Failure> {
+    let Some(user) = args.user.as_deref() else {
+        return Ok(None);
+    };
+    if let Some(password) = &args.password {
+        return Ok(Some((user.to_owned(), password.clone())));
+    }
+    if let Some((name, password)) = user.split_once(':') {
+        return Ok(Some((name.to_owned(), password.to_owned())));
+    }
+    let Some(password) = variable("ETCDCTL_PASSWORD") else {
+        return Err(Failure::Usage(
+            "--user needs a password. Set ETCDCTL_PASSWORD".to_owned(),
+        ));
+    };
+    Ok(Some((user.to_owned(), password)))
 }
 
 async fn parse(
