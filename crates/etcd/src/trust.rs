@@ -60,12 +60,14 @@ pub(crate) fn verifier(
     roots.add_parsable_certificates(certificates.iter().cloned());
     let provider = Arc::new(aws_lc_rs::default_provider());
     let algorithms = provider.signature_verification_algorithms;
-    let ca_verifier = (verification == Verification::Required)
-        .then(|| {
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()
-        })
-        .transpose()
-        .map_err(|error| error.to_string())?;
+    let ca_verifier = match verification {
+        Verification::Required => {
+            let builder =
+                WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+            Some(builder.build().map_err(|error| error.to_string())?)
+        }
+        Verification::Skipped => None,
+    };
     Ok(Arc::new(MemberCertVerifier {
         certificates,
         ca_verifier,
@@ -117,13 +119,13 @@ impl ServerCertVerifier for MemberCertVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(ca_verifier) = self
-            .ca_verifier
-            .as_ref()
-            .filter(|_| self.certificates.iter().all(|known| known != end_entity))
-        else {
+        let Some(ca_verifier) = &self.ca_verifier else {
             return Ok(ServerCertVerified::assertion());
         };
+        let is_trusted_itself = self.certificates.iter().any(|known| known == end_entity);
+        if is_trusted_itself {
+            return Ok(ServerCertVerified::assertion());
+        }
         ca_verifier.verify_server_cert(
             end_entity,
             intermediates,

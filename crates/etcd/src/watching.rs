@@ -317,7 +317,9 @@ impl Watch {
                 _ => revisions.push((revision, vec![record])),
             }
         }
-        self.incomplete = revisions.pop_if(|_| response.fragment);
+        if response.fragment {
+            self.incomplete = revisions.pop();
+        }
         self.next_revision = revisions.last().map_or(self.next_revision, |it| it.0 + 1);
         Ok(revisions)
     }

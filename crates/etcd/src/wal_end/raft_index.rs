@@ -117,10 +117,12 @@ fn applied_index_offset(database: &Path) -> io::Result<u64> {
     let found = page[..length]
         .windows(entry.len())
         .position(|it| it == entry);
-    let found = found.filter(|_| contents.applied_index > 0);
-    let found =
-        found.ok_or_else(|| io::Error::other("the database has no applied index"))?;
-    Ok(contents.applied_page_offset + (found + APPLIED_INDEX_KEY.len()) as u64)
+    match found {
+        Some(position) if contents.applied_index > 0 => Ok(
+            contents.applied_page_offset + (position + APPLIED_INDEX_KEY.len()) as u64
+        ),
+        _ => Err(io::Error::other("the database has no applied index")),
+    }
 }
 
 fn overwrite(path: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
