@@ -32,7 +32,9 @@ pub fn counts(database: &Database) -> io::Result<KeyCounts> {
     database.keys(0, &mut |name, key| {
         if key.now.is_some_and(|it| it.lease != 0) {
             leased_keys += 1;
-            first_leased.extend((leased_keys <= 10).then(|| text::written(name)));
+            if leased_keys <= 10 {
+                first_leased.push(text::written(name));
+            }
         }
         keys += u64::from(key.now.is_some());
         Ok(())
