@@ -122,7 +122,7 @@ impl ServerCertVerifier for MemberCertVerifier {
         let Some(ca_verifier) = &self.ca_verifier else {
             return Ok(ServerCertVerified::assertion());
         };
-        let is_trusted_itself = self.certificates.iter().any(|known| known == end_entity);
+        let is_trusted_itself = self.certificates.contains(end_entity);
         if is_trusted_itself {
             return Ok(ServerCertVerified::assertion());
         }
