@@ -1,5 +1,5 @@
-//! Verifies backups. A task of its own restores each one into an etcd that nobody else uses, and
-//! tells what is there.
+//! Verifies backups by a test restore. A separate Mesos task restores the backup into a private
+//! etcd, and reports the data that it finds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,17 +27,18 @@ use crate::snapshots::Snapshots;
 use crate::state::VerificationState;
 use parking_lot::MappedMutexGuard;
 
-/// How long an agent with enough resources is looked for.
+/// How long a required verification waits for an agent with enough free resources.
 const BEGUN_WITHIN: Duration = Duration::from_secs(600);
-/// For a backup of the default schedule. Agents that are full are no fault, and operators' commands wait for this.
+/// How long the verification of a backup from the default schedule waits for an agent. It is short
+/// because full agents are not a fault, and operators' commands have to wait for the verification.
 const OPTIONAL_BEGUN_WITHIN: Duration = Duration::from_secs(60);
 
-/// What it means if no agent has the capacity for a verification.
+/// Determines what happens if no agent has the capacity for a verification.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Need {
-    /// A warning, and another attempt later.
+    /// The service raises a warning, and tries again later.
     Required,
-    /// The backup stays unverified.
+    /// The backup stays unverified, without a warning.
     Optional,
 }
 
@@ -69,11 +70,11 @@ impl Verifier {
         self.env.part(|state| &mut state.verification)
     }
 
-    /// Verifies a backup in the background.
+    /// Starts to verify the backup with this ID in the background, and returns its description.
     ///
     /// # Errors
     ///
-    /// If another one is being verified, or there is no such backup.
+    /// Fails if another backup is being verified, or if the backup does not exist.
     pub(crate) async fn begin_verification(
         self: &Arc<Self>,
         id: &str,
@@ -87,7 +88,8 @@ impl Verifier {
         })
     }
 
-    /// Verifies this backup in the background.
+    /// Starts to verify a backup in the background. The first attempt for a backup from the default
+    /// schedule is optional: it is dropped if no agent has capacity.
     pub(crate) fn verify(
         self: &Arc<Self>,
         manifest: &Manifest,
@@ -127,7 +129,8 @@ impl Verifier {
             let followed = |job: Job| {
                 catch_panic(async move {
                     let outcome = this.follow(manifest.clone(), need, &job).await;
-                    // The comparison costs a member a snapshot, so attempts that keep failing leave it out.
+                    // Comparing the continuous backup with the cluster makes a member send a
+                    // snapshot, so a retry that has failed again skips the comparison.
                     if outcome.is_ok() || is_first_attempt {
                         this.repository.reread_damaged_segments().await;
                         this.verify_moment(manifest, job).await;
@@ -149,15 +152,16 @@ impl Verifier {
             }
             this.env.notify();
             this.env.persist().await;
-            // Only now is the result written down.
+            // Mark the verification as finished only after its result has been persisted.
             this.state().running = None;
-            // A backup that was taken meanwhile has had to wait for its own.
+            // A backup that was taken in the meantime may be waiting for its own verification.
             this.start_due();
         });
         Ok(())
     }
 
-    /// Has a new backup verified as soon as no other one is, if `backup.verify` is on.
+    /// If `backup.verify` is on, queues a new backup for verification. The verification starts as
+    /// soon as no other is running.
     pub(crate) fn add_new_backup(self: &Arc<Self>, manifest: &Manifest) {
         if self.repository.config().verifies {
             self.state().new_backup = Some(manifest.id.clone());
@@ -165,7 +169,8 @@ impl Verifier {
         }
     }
 
-    /// `None` while a verification runs.
+    /// Returns the backups that are waiting for a verification or a retry, or `None` while a
+    /// verification is running.
     pub(crate) fn requests(&self) -> Option<VerifyRequests> {
         let state = self.state();
         if state.running.is_some() {
@@ -195,12 +200,12 @@ impl Verifier {
         }
     }
 
-    /// The id of the backup that is being verified.
     pub(crate) fn being_verified(&self) -> Option<String> {
         self.state().running.clone()
     }
 
-    /// Waits for the result, and writes it down. The error says why there is none.
+    /// Runs the verification task, waits for its result, and records the result in the manifest.
+    /// Returns an error with the reason if the verification ended without a result.
     async fn follow(
         &self,
         manifest: Manifest,
@@ -223,7 +228,8 @@ impl Verifier {
         let error = match found {
             Ok(Verified::Restored(seen)) => compare(&manifest, &seen).err(),
             Ok(Verified::Damaged { why }) => Some(why),
-            // Of a damaged archive, the agent sees only that the data breaks off.
+            // If the archive is damaged, the agent sees only a download that ends early. So check
+            // the archive here, which records any damage as the result.
             Err(VerificationError::Failed(_))
                 if self.repository.is_damaged(&manifest, job).await =>
             {
@@ -240,7 +246,8 @@ impl Verifier {
     }
 }
 
-/// Whether the restored data is what the member had.
+/// Checks that the restored data matches what the manifest recorded from the member: the revision,
+/// the key count and the hash. The error describes the difference.
 fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
     if seen.revision < manifest.revision {
         return Err(format!(
@@ -263,7 +270,9 @@ fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
 const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
 
 impl Verifier {
-    /// Compares the current moment with the cluster, as part of a backup's verification.
+    /// Verifies the continuous backup as part of the verification of the full backup `with`: builds
+    /// the current recovery point, and compares it with the live cluster. Does nothing unless the
+    /// continuous backup is on and `with` is a backup of the current cluster.
     pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest, job: Job) {
         if !self.repository.config().options.continuous
             || !self.env.view().supports_continuous_backup()
@@ -284,7 +293,9 @@ impl Verifier {
         self.state().comparison = Some((with.id.clone(), verified));
     }
 
-    /// Returns the revision, and what differs.
+    /// Builds the recovery point for the cluster's current revision, and compares its keys and
+    /// lease TTLs with the cluster's. Returns that revision, and a description of the difference if
+    /// there is one.
     async fn compare_moment(
         self: &Arc<Self>,
         cluster_id: &str,
@@ -298,7 +309,8 @@ impl Verifier {
         self.recorder
             .flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN)
             .await;
-        // From the backup before the newest, so that each segment is read by some verification.
+        // Build from the second newest full backup if possible, so that every segment is read by
+        // some verification.
         let catalog = self.repository.catalog();
         let timeline = catalog.timeline(cluster_id, View::Restorable);
         let mut bases = timeline.bases.iter().rev().take(2);

@@ -1,4 +1,4 @@
-//! Stand-ins for a slow line to a member, and for the faults of a backup store.
+//! Test doubles that simulate a slow connection to an etcd member and a faulty backup store.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,13 +18,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// etcd sends a snapshot in pieces of 32 kB.
+/// The size of the relay's read buffer. etcd sends a snapshot in chunks of 32 kB, so a snapshot
+/// fills this buffer.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// Less than the time after which a store counts as silent.
+/// The delay of each request while the store is slow. It is shorter than the timeout for requests
+/// to a store.
 const STORE_LATENCY: Duration = Duration::from_secs(12);
 
-/// A relay to etcd. While it is slow, large answers pass one piece at a time.
+/// A TCP relay to etcd. While it is set to slow, large responses are forwarded one chunk at a time,
+/// each after a call of `release_piece`.
 pub(super) struct Line {
     pub(super) port: u16,
     gate: Arc<Gate>,
@@ -96,13 +99,14 @@ async fn forward(
     }
 }
 
-/// The faults of a store. A full one refuses writes, and still deletes.
+/// The faults to inject into a backup store. A store that is set to full refuses writes, but still
+/// allows deletions.
 #[derive(Debug, Default)]
 pub(super) struct FaultyStore {
     is_slow: AtomicBool,
     is_full: AtomicBool,
     delayed_requests: AtomicUsize,
-    /// Listings show no backup up to this ID.
+    /// If set, listings omit all backups whose ID is less than or equal to this ID.
     hidden_until: Mutex<Option<String>>,
 }
 
@@ -224,7 +228,8 @@ impl ObjectStore for Layer {
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let hidden_until = self.faults.hidden_until.lock().unwrap().clone();
         let files = self.inner.list(prefix).try_filter(move |file| {
-            // Only the paths of backups have four parts: service, cluster, ID and file.
+            // Only the files of full backups have paths with four components: service, cluster,
+            // backup ID and file name.
             let parts: Vec<&str> = file.location.as_ref().split('/').collect();
             let is_hidden =
                 matches!(parts[..], [_, _, id, _] if Some(id) <= hidden_until.as_deref());

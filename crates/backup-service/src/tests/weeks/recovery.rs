@@ -1,4 +1,5 @@
-//! Stands in for the planner and the executors: retained volumes, full restores and adoptions.
+//! Simulates what the planner and the executors ask of the backup service: saving retained volumes,
+//! full restores and adoptions.
 
 use etcd_backup::unpacking::Unpacker;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -44,7 +45,8 @@ impl World {
         ClusterId(self.etcd().client.status().await.unwrap().cluster_id)
     }
 
-    /// A pod leaves a volume, and the operator saves it. Returns the ID of the backup.
+    /// Simulates an operator who saves the volume that a removed pod has left behind. Returns the
+    /// ID of the new backup.
     pub(super) async fn save_retained_volume(&mut self) -> String {
         let archive = self.archive_of(&self.newest_backup()).await;
         let cluster_id = self.current_cluster().await;
@@ -65,7 +67,8 @@ impl World {
         self.forget(backup);
     }
 
-    /// Replaces the cluster by one with the data of a backup or recovery point, and returns the safety backup.
+    /// Replaces the cluster with a new one that is restored from `source`, a backup or recovery
+    /// point. Returns the ID of the safety backup that holds the replaced data.
     pub(super) async fn restore_cluster(&mut self, source: &str) -> String {
         self.settle().await;
         let backups = self.backups();
@@ -82,7 +85,8 @@ impl World {
             })
             .await;
         let replaced = self.current_cluster().await;
-        // A cluster that was restored a moment ago has no backup yet, and still has the data of the same source.
+        // A cluster that has just been restored has no backup yet. Its data is still that of
+        // `source`, so `source` serves as the replaced data.
         let catalog = backups.repository.catalog();
         let newest = catalog.newest_backup().map_or(source, |backup| &backup.id);
         let replaced_data = self.archive_of(newest).await;
@@ -123,8 +127,9 @@ impl World {
         safety
     }
 
-    /// An operator tries one restore after the other. Clients write nothing meanwhile, so only the first safety backup has
-    /// their last writes.
+    /// Simulates an operator who tries several restores in a row. Clients write nothing in between,
+    /// so only the first safety backup has their last writes, and it must be kept for its full 14
+    /// days.
     pub(super) async fn restore_again_and_again(&mut self) {
         let source = self.newest_backup();
         self.write_all_keys().await;
@@ -147,7 +152,8 @@ impl World {
         assert!(self.backups().repository.pins().has_backup(&first));
     }
 
-    /// The next scheduler has none of the state, and adopts the cluster and its volumes.
+    /// Restarts the scheduler without any persisted state, so that it adopts the running cluster
+    /// and its volumes.
     pub(super) async fn lose_state(&mut self) {
         self.settle().await;
         self.kill_scheduler().await;

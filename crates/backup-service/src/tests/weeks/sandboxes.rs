@@ -1,4 +1,5 @@
-//! Restarts into a new sandbox, while one file of the former sandbox cannot be downloaded.
+//! Restarts the scheduler in a new Mesos sandbox, while one backup file in the previous sandbox
+//! cannot be downloaded.
 
 use etcd_backup::catalog::Location;
 use etcd_backup::store::ARCHIVE;
@@ -15,7 +16,7 @@ pub(super) enum BackupFile {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outage {
-    /// The file can be downloaded before Mesos collects the sandbox.
+    /// The download works again before Mesos garbage-collects the old sandbox.
     Temporary,
     Permanent,
 }
@@ -26,12 +27,14 @@ impl World {
         file: BackupFile,
         outage: Outage,
     ) {
-        // The sandbox gets a restore's source, its safety backup, and a newer backup.
+        // Fill the sandbox with three backups: the source of a restore, the safety backup of that
+        // restore, and a newer backup.
         self.restore(&self.newest_backup(), PREFIXES[0].0).await;
         self.pass(5 * HOUR).await;
         let before = self.stored_backups();
         let failing = self.random.choice(&before).unwrap().clone();
-        // With a pin, it is among the first to be fetched, and retention leaves it alone.
+        // Pin the failing backup and one other, so that they are among the first to be fetched and
+        // retention does not delete them.
         let backups = self.backups();
         let other = before.iter().find(|id| **id != failing).unwrap();
         for id in [&failing, other] {
@@ -93,7 +96,8 @@ impl World {
         }
     }
 
-    /// The IDs of the backups in the current store.
+    /// Returns the IDs of the backups in the current store, without those that lack a usable
+    /// manifest.
     fn stored_backups(&self) -> Vec<String> {
         let catalog = self.backups().repository.catalog();
         let all = catalog.listing().backups.iter();
@@ -110,11 +114,12 @@ impl World {
             .await
             .unwrap_or_else(|error| panic!("{id} has not arrived: {error}"));
         assert!(!manifest.is_in_sandbox(), "{id} has not arrived");
-        // The stream fails unless the archive matches its manifest.
+        // Read the whole archive: the stream fails unless the archive matches its manifest.
         self.run(pieces.try_collect::<Vec<_>>()).await.unwrap();
     }
 
-    /// Lets minutes pass until the service has forgotten the former sandbox.
+    /// Advances the clock minute by minute until the service has removed the previous sandbox from
+    /// the list of those to fetch backups from.
     async fn finish_fetch(&mut self) {
         for _ in 0..10 {
             advance(MINUTE).await;

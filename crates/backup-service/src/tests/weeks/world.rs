@@ -1,7 +1,9 @@
-//! One service on paused time, and what must hold for it at every step.
+//! Runs one backup service on tokio's paused clock, and checks its invariants after every step.
 //!
-//! etcd and the disk take real time, so the clock cannot jump while they work. It runs a few times faster than the real one
-//! while a job is active, and jumps only when all jobs wait, or after a stand-in has shown that it holds up a job.
+//! etcd and the disk take real time, so the simulated clock must not jump while they work. While a
+//! job is active, the simulated clock runs a few times faster than real time. It jumps only when
+//! all jobs are waiting, or when the slow connection or the slow store is known to be delaying a
+//! job.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -23,21 +25,25 @@ use crate::tests::stand_ins::AgentFaults;
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Simulated time for each real millisecond.
+/// How far the simulated clock advances for each real millisecond.
 const TICK: Duration = Duration::from_millis(4);
-/// For each piece of a snapshot on the slow line. A member's silence ends a snapshot after 30 s.
+/// The simulated time that each chunk of a snapshot takes on the slow connection. It is below the
+/// 30 s after which a snapshot from a silent member fails.
 const PIECE_TIME: Duration = Duration::from_secs(20);
-/// Real time.
+/// How long, in real time, the test waits for a future or a condition before it fails.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Retention keeps one backup of each kind, trigger and quality, the newest verified one, and one base for the window.
+/// The most unpinned backups that retention may leave. With the test's options it keeps one backup
+/// of each kind, trigger and quality, the newest verified backup, and one base backup for
+/// `backup.continuous_window`.
 const MOST_UNPINNED_BACKUPS: usize = 12;
 
-/// Where the backups are.
+/// Which store the simulated service writes its backups to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StoreKind {
     /// `backup.store` names a directory.
     Directory,
-    /// `backup.store` is not set, and the state directory is in a sandbox.
+    /// `backup.store` is not set, so the backups go to the scheduler's state directory, which is in
+    /// a Mesos sandbox.
     DefaultInSandbox,
 }
 
@@ -45,21 +51,22 @@ pub(super) struct World {
     pub(super) random: fastrand::Rng,
     pub(super) line: Line,
     pub(super) store: Arc<FaultyStore>,
-    /// The verifying agent finds each new backup damaged.
+    /// Whether the simulated agent reports every backup that it verifies as damaged.
     pub(super) are_uploads_damaged: bool,
-    /// The archive that `status` names as the one from before an upgrade.
+    /// The path of the archive that `status` reports as the backup from before an etcd upgrade.
     pub(super) upgrade_archive: Option<String>,
-    /// Taken out while it restarts.
+    /// `None` only while etcd is being restarted or restored.
     etcd: Option<Etcd>,
     site: Site,
     scheduler: Scheduler,
     promises: Vec<Promise>,
     copied_bytes: Cell<u64>,
-    /// While a blocking task runs, paused time does not jump over the waits for etcd.
+    /// Keeps a blocking task alive. While a blocking task runs, tokio does not auto-advance the
+    /// paused clock, which would make requests to etcd time out at once.
     _no_auto_advance: std::sync::mpsc::Sender<()>,
 }
 
-/// What outlasts a scheduler.
+/// The part of the simulated environment that survives a restart of the scheduler.
 struct Site {
     clock: Clock,
     options: Options,
@@ -80,7 +87,7 @@ struct Scheduler {
     tasks: Vec<(&'static str, JoinHandle<()>)>,
 }
 
-/// A backup or recovery point that has to stay restorable.
+/// The expectation that a backup or recovery point stays restorable until `until_ms`.
 #[derive(Debug)]
 struct Promise {
     id: String,
@@ -112,7 +119,8 @@ impl World {
         let etcd = Etcd::start("ours").await;
         let line = Line::to(etcd.port).await;
         let view = samples::view_on(&etcd, line.port, samples::NOW_MS).await;
-        // A snapshot of this has enough pieces to outlast a job's deadline on the slow line.
+        // This value makes a snapshot large enough that, on the slow connection, it takes longer
+        // than a job's deadline.
         let mut bulk = vec![0; 900_000];
         random.fill(&mut bulk);
         kv_client(&etcd)
@@ -182,13 +190,14 @@ impl World {
         self.scheduler.backups.cluster.edit_view(edit);
     }
 
-    /// The next scheduler gets an empty state directory and state store.
+    /// Gives the next scheduler an empty state directory and an empty state store.
     pub(super) fn discard_state(&mut self) {
         self.site.state = Arc::default();
         self.leave_state_directory();
     }
 
-    /// The next scheduler gets an empty state directory. Returns the former one.
+    /// Gives the next scheduler an empty state directory, and returns the path of the previous
+    /// directory.
     pub(super) fn leave_state_directory(&mut self) -> PathBuf {
         let directory = tempfile::tempdir().unwrap();
         let state_dir = &mut self.site.options.scheduler.state_dir;
@@ -201,7 +210,7 @@ impl World {
         *self.site.agent_faults.lock() = faults;
     }
 
-    /// What a backup of the state store would have now.
+    /// Returns a copy of the persisted state, as a backup of the state store would contain it now.
     pub(super) async fn copy_state(&mut self) -> StateCopy {
         self.settle().await;
         self.run(self.backups().persist()).await;
@@ -232,7 +241,8 @@ impl World {
         tokio::task::yield_now().await;
     }
 
-    /// The next scheduler has the same state store.
+    /// Kills the scheduler, starts a new one on the same state store, and waits for its first
+    /// listing of the backups.
     pub(super) async fn restart_scheduler(&mut self) {
         self.kill_scheduler().await;
         self.scheduler = self.site.start_scheduler(&self.store);
@@ -247,7 +257,8 @@ impl World {
         self.etcd = Some(etcd);
     }
 
-    /// Starts a new cluster with the snapshot of the backup `source`, and shows it in the view.
+    /// Replaces etcd with a new cluster restored from `snapshot`, and updates the service's view of
+    /// the cluster. `source` is the ID of the backup that the snapshot came from.
     pub(super) async fn restore_member(&mut self, snapshot: &[u8], source: &str) {
         let mut etcd = self.etcd.take().unwrap();
         let token = format!("restored-{}", self.now_ms());
@@ -285,7 +296,8 @@ impl World {
             .len()
     }
 
-    /// Lets one real millisecond pass.
+    /// Sleeps for one real millisecond, advances the simulated clock, and checks that no job is
+    /// overdue.
     async fn tick(&self) {
         spawn_blocking(|| std::thread::sleep(Duration::from_millis(1)))
             .await
@@ -316,7 +328,7 @@ impl World {
         }
     }
 
-    /// Runs the clock until `work` has ended.
+    /// Advances the simulated clock until `work` completes, and returns its output.
     pub(super) async fn run<T>(&self, work: impl Future<Output = T>) -> T {
         let (started, mut work) = (std::time::Instant::now(), Box::pin(work));
         loop {
@@ -346,7 +358,8 @@ impl World {
         }
     }
 
-    /// On a busy machine, a request to etcd can time out. A refusal repeats itself, and fails the test.
+    /// Runs `command` up to five times, because a request to etcd can time out on a busy machine. A
+    /// real refusal occurs on every attempt, and fails the test.
     pub(super) async fn retry<T, E: Debug>(
         &self,
         what: &str,
@@ -363,7 +376,8 @@ impl World {
         panic!("{what} is refused: {errors:#?}");
     }
 
-    /// Lets time pass, with the backup and the verification that are then due.
+    /// Advances the clock by `time`, runs the backup and the verification that become due, and
+    /// checks that all expected backups are still restorable.
     pub(super) async fn pass(&mut self, time: Duration) {
         self.settle().await;
         advance(time).await;
@@ -371,12 +385,14 @@ impl World {
         self.check_promises().await;
     }
 
-    /// Returns when no job is left. Plays the agent for each verification, which takes up to 50 minutes.
+    /// Runs until all background jobs are idle. Simulates the agent for each verification, which
+    /// takes up to 50 minutes of simulated time.
     pub(super) async fn settle(&mut self) {
         let backups = self.backups();
         let (jobs, verifier) = (&backups.env.jobs, &backups.verifier);
         loop {
-            // One job starts the next a moment after its own end.
+            // A job may start the next job shortly after it ends, so wait for several idle ticks in
+            // a row.
             let idle_ticks = Cell::new(0);
             self.run_until("the end of all jobs", || {
                 let is_idle = jobs.are_idle() && !backups.full.is_running();
@@ -429,7 +445,8 @@ impl World {
         });
     }
 
-    /// The operator has deleted this backup, or its volume.
+    /// Stops expecting a backup and its recovery points to be kept, for example because the
+    /// operator has deleted the backup or its volume.
     pub(super) fn forget(&mut self, backup: &str) {
         self.promises
             .retain(|promise| backup_id::split(&promise.id).0 != backup);
@@ -439,7 +456,8 @@ impl World {
         self.promises.retain(|promise| promise.why != why);
     }
 
-    /// Compares the store's files with what was promised, and notes what is promised now.
+    /// Checks that every backup and recovery point that is expected to be kept is still restorable.
+    /// First adds expectations for the current pins and for the restore that `status` advises.
     async fn check_promises(&mut self) {
         let backups = self.backups();
         let overview = self
