@@ -8,7 +8,8 @@ use crate::StoreError;
 use crate::settings::{CA_BUNDLE, Settings, is_pem};
 use crate::trusted_certificates::{self, HostCas};
 
-/// The TLS settings for a store. `None` without a bundle.
+/// Returns the TLS configuration for a store whose settings include `AWS_CA_BUNDLE`, or `None` if
+/// they do not.
 pub(crate) fn client_config(
     settings: &Settings,
 ) -> Result<Option<ClientConfig>, StoreError> {
@@ -27,7 +28,10 @@ pub(crate) fn client_config(
     Ok(Some(config.map_err(unusable)?.with_no_client_auth()))
 }
 
-/// `value` is PEM text, or the path of a file with it. It may be a secret in the wrong line, so errors repeat only an absolute path.
+/// Parses the value of `AWS_CA_BUNDLE`, which is either PEM text or the path of a PEM file.
+///
+/// The value could be a secret that was pasted into the wrong setting, so error messages quote it
+/// only if it is an absolute path.
 fn read_certificates(value: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let pem = if is_pem(value) {
         value.as_bytes().to_vec()

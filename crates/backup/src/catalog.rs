@@ -1,13 +1,18 @@
-//! Decides what can be restored, advised and deleted. It does no I/O, and the time is an input.
+//! The backup catalog decides which backups can be restored, which to recommend, and which may be
+//! deleted. It does no I/O, and takes the current time as an input.
+//!
+//! A *timeline* is the history of one etcd cluster ID. Each restore or reseed starts a new
+//! timeline. An *installation* is one deployment of the service, with all the timelines that it has
+//! run.
 //!
 //! | question | file |
 //! |---|---|
-//! | which timelines are ours, and which cluster was lost? | `ancestry.rs` |
-//! | what does a target resolve to? | `resolution.rs` |
+//! | which timelines belong to this installation, and which cluster was lost? | `ancestry.rs` |
+//! | which files have the data for `latest`, a time or a revision? | `resolution.rs` |
 //! | which newer data does `latest` leave out? | `omissions.rs` |
-//! | what is restorable now, what is due, and what would a change cost? | `coverage.rs` |
-//! | what may be deleted? | `expiry.rs` |
-//! | which warnings hold, and what is unknown? | `warnings.rs` |
+//! | what is restorable now, which backup is due, and what would a change lose? | `coverage.rs` |
+//! | what may retention delete? | `expiry.rs` |
+//! | which warnings apply, and what is unknown? | `warnings.rs` |
 
 mod ancestry;
 mod coverage;
@@ -33,32 +38,35 @@ use crate::store::{PinFile, Segment};
 use crate::timeline::{Head, Timeline};
 use crate::{Keep, Manifest};
 
-/// The segments of each timeline, in order.
+/// The segments of the continuous backup for each timeline, ordered by revision.
 pub type Segments = BTreeMap<TimelineId, Vec<Segment>>;
 
-/// What is known about the stores, with the results of verifications. Cloning it is cheap.
+/// The known contents of the current and earlier backup stores, including the results of
+/// verifications. Cloning it is cheap.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// In the [order](crate::order) of their age.
+    /// The full backups, oldest first, as sorted by [`crate::order`].
     pub backups: Arc<Vec<Entry>>,
-    /// The pin files beside those backups, including the ones that have ended.
+    /// The pin files of the listed backups, including pins that have expired.
     pub pins: Arc<BTreeSet<PinFile>>,
-    /// Those of the current store.
+    /// The segments in the current store. Segments in earlier stores are not used.
     pub segments: Arc<Segments>,
-    /// How far this scheduler has recorded each timeline.
+    /// How far this scheduler's continuous backup has recorded the changes of each timeline.
     pub heads: BTreeMap<TimelineId, Head>,
     /// Whether the current store's full backups have been listed.
     pub has_backups_listed: bool,
-    /// The same for its segments.
+    /// Whether the current store's segments have been listed.
     pub has_segments_listed: bool,
     /// Why the last listing failed.
     pub error: Option<String>,
-    /// The URLs of earlier stores that cannot be read, and why.
+    /// The URL and the error message of each earlier store that cannot be read.
     pub unreadable_stores: Vec<(String, String)>,
 }
 
 impl Listing {
-    /// Adapts it to a change of `backup.store`.
+    /// Updates the listing after `backup.store` has changed from `old_url` to `new_url`. The
+    /// backups at `old_url` become backups of an earlier store. Everything but the backups and
+    /// their pins is forgotten.
     pub fn change_store(&mut self, old_url: &str, new_url: &str) {
         let backups = self.backups.iter().map(|entry| {
             let mut manifest = entry.manifest.clone();
@@ -73,7 +81,8 @@ impl Listing {
         };
     }
 
-    /// Removes a backup, its pins, and the doubts that refer to it.
+    /// Removes a backup and its pins. Later backups that were suspected of data loss in comparison
+    /// with this backup lose their `doubt` mark.
     pub fn remove(&mut self, id: &str) {
         Arc::make_mut(&mut self.pins).retain(|file| file.pin.backup != id);
         Arc::make_mut(&mut self.backups).retain_mut(|entry| {
@@ -90,64 +99,72 @@ impl Listing {
     }
 }
 
-/// The installation that asks.
+/// What the catalog needs to know about this installation of the service.
 #[derive(Clone, Debug, Default)]
 pub struct Service {
-    /// `None` before it has one.
+    /// The current cluster, or `None` if the service has no cluster yet.
     pub cluster: Option<Cluster>,
-    /// Whether a scheduler without state has taken the service over. The origin of its cluster may then be unknown.
+    /// Whether a scheduler without persisted state has adopted the running cluster. The origin of
+    /// an adopted cluster may be unknown.
     pub is_adopted: bool,
-    /// Whether that cluster has a quorum.
+    /// Whether the current cluster has a quorum.
     pub is_serving: bool,
-    /// The timelines that it is known to have run, the oldest first.
+    /// The timelines that this installation is known to have run, oldest first.
     pub history: Vec<TimelineInfo>,
-    /// All of them decrypt, and the last one encrypts.
+    /// The IDs of the configured encryption keys. All keys are used for decryption, and the last
+    /// key for encryption.
     pub keys: Vec<KeyId>,
-    /// Of the members. Empty if unknown.
+    /// The etcd version of the members. Empty if unknown.
     pub etcd_version: String,
 }
 
-/// The options that concern the catalog.
+/// The backup options that affect the catalog's decisions.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
-    /// `backup.keep_*`.
+    /// The retention counts from the options `backup.keep_*`.
     pub keep: Keep,
-    /// `backup.continuous`.
+    /// Whether `backup.continuous` is on.
     pub is_continuous: bool,
-    /// `backup.continuous_window`.
+    /// How far back the continuous backup must stay restorable: `backup.continuous_window`.
     pub window_ms: u64,
-    /// Whether the store is the scheduler's disk, which is small and not shared.
+    /// Whether the store is the default store on the scheduler's own disk, which is small and not
+    /// shared with other installations.
     pub is_own_disk: bool,
-    /// `backup.take_over`.
+    /// The cluster IDs in `backup.take_over`. Retention may delete the backups of these clusters
+    /// too.
     pub taken_over: Vec<String>,
 }
 
-/// Which intact files count.
+/// Selects which of the undamaged backups and segments a query considers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {
-    /// Those that work with the current keys and etcd version.
+    /// Only the files that can be restored with the current encryption keys and etcd version.
     Restorable,
-    /// All of them.
+    /// All undamaged files, even if they need another key or a newer etcd.
     Stored,
 }
 
-/// The answers for one state of the stores and the service.
+/// Answers queries about the backups, for one fixed state of the stores, the service, the options
+/// and the clock.
 #[derive(Clone, Debug)]
 pub struct Catalog {
-    /// With placeholders.
+    /// The listing as it was given, including the placeholders for backups without a usable
+    /// manifest.
     source: Listing,
-    /// Without them, since their revision, kind and key are unknown.
+    /// The listing without placeholders. Most queries cannot use a placeholder, since its revision,
+    /// kind and encryption key are unknown.
     listing: Listing,
     service: Service,
     policy: Policy,
     now_ms: u64,
     timelines: BTreeMap<TimelineId, ancestry::Span>,
-    /// Only for timelines that also have segments with a missing key.
+    /// The segments that a configured key can decrypt. Only timelines that also have undecryptable
+    /// segments have an entry.
     decryptable: Segments,
 }
 
 impl Catalog {
-    /// Takes time linear in the number of files.
+    /// Builds the catalog, in time linear in the number of files.
     #[must_use]
     pub fn new(source: Listing, service: Service, policy: Policy, now_ms: u64) -> Self {
         let mut listing = source.clone();
@@ -183,7 +200,7 @@ impl Catalog {
         }
     }
 
-    /// The catalog after a hypothetical change.
+    /// Returns a copy of the catalog with a hypothetical change applied to its inputs.
     #[must_use]
     pub fn with(
         &self,
@@ -200,7 +217,7 @@ impl Catalog {
         Catalog::new(listing, service, policy, now_ms)
     }
 
-    /// What it was built from.
+    /// Returns the listing that the catalog was built from, including placeholders.
     #[must_use]
     #[expect(
         clippy::misnamed_getters,
@@ -210,31 +227,32 @@ impl Catalog {
         &self.source
     }
 
-    /// The time of its answers, in milliseconds since 1970.
+    /// Returns the time that the catalog treats as the present, in milliseconds since 1970.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Whether no `backup.store` is set.
+    /// Whether the backups go to the default store, because `backup.store` is not set.
     #[must_use]
     pub fn is_default_store(&self) -> bool {
         self.policy.is_own_disk
     }
 
-    /// `backup.continuous`.
+    /// Whether `backup.continuous` is on.
     #[must_use]
     pub fn has_continuous_backup(&self) -> bool {
         self.policy.is_continuous
     }
 
-    /// The full backup with an ID.
+    /// Returns the full backup with this ID. The entry may be a placeholder for an unusable
+    /// manifest.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<&Entry> {
         self.source.backups.iter().find(|entry| *entry.id == *id)
     }
 
-    /// Why a backup cannot be restored now.
+    /// Returns why a backup cannot be restored now, or `None` if it can.
     #[must_use]
     pub fn defect(&self, manifest: &Manifest) -> Option<Defect> {
         match manifest.verification_error() {
@@ -249,11 +267,11 @@ impl Catalog {
         }
     }
 
-    /// Checks the etcd version that wrote a database.
+    /// Checks that the members can read a database that was written by the etcd version `backup`.
     ///
     /// # Errors
     ///
-    /// If the members have an older minor version.
+    /// Fails if the members run an older minor version.
     pub fn validate_version(&self, backup: &str) -> Result<(), Defect> {
         let service = &self.service.etcd_version;
         match minor_version(backup).zip(minor_version(service)) {
@@ -265,7 +283,8 @@ impl Catalog {
         }
     }
 
-    /// The regular backups and the segments that a timeline has in the current store.
+    /// Returns the regular full backups and the segments that a timeline has in the current store,
+    /// filtered by `view`.
     #[must_use]
     pub fn timeline(&self, id: &str, view: View) -> Timeline<'_> {
         let bases = self
@@ -306,7 +325,8 @@ impl Catalog {
 }
 
 impl Service {
-    /// Releases before 1.2.0 did not record the key, so any key may fit their files.
+    /// Whether a file is unencrypted, or a configured key can decrypt it. Releases before 1.2.0 did
+    /// not record the key ID, so any key is assumed to fit their files.
     fn has_key(&self, is_encrypted: bool, key_id: Option<KeyId>) -> bool {
         !is_encrypted
             || self

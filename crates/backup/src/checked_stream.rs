@@ -1,4 +1,5 @@
-//! An archive's stream ends well only if it is the one that its manifest describes.
+//! Verifies an archive while it is streamed. The stream ends without an error only if the archive
+//! matches its manifest.
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -9,7 +10,8 @@ use crate::{Manifest, StoreError};
 
 type Pieces<Piece> = BoxStream<'static, Result<Piece, StoreError>>;
 
-/// Compares size and checksum, and passes on the last piece only after that.
+/// Wraps the stream of an archive so that it fails if the size or the SHA-256 checksum differs from
+/// the manifest. The last chunk is yielded only after both checks have passed.
 pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Bytes> {
     let start = (
         archive,
@@ -42,8 +44,9 @@ pub(crate) fn checked(archive: Pieces<Bytes>, manifest: &Manifest) -> Pieces<Byt
     hold_back_end(pieces.boxed())
 }
 
-/// Passes on each piece only when another one, or the end, has followed it without an error. A reader that knows the
-/// length can then never have all of a stream that fails.
+/// Delays each chunk until the next chunk or the end of the stream has arrived without an error. So
+/// a reader that knows the total length never receives all bytes of a stream that fails, and cannot
+/// mistake it for a success.
 pub fn hold_back_end<Piece: AsRef<[u8]> + Send + 'static>(
     pieces: Pieces<Piece>,
 ) -> Pieces<Piece> {

@@ -1,9 +1,9 @@
-//! Opens a store, and says how patient calls to it are.
+//! Opens a backup store, and sets the timeouts of its requests.
 //!
-//! Nothing else in this crate retries a call. `object_store` does, up to 10 times within 3 minutes:
-//! after a broken connection, an answer of 500 and above, and silence. `rclone` has
-//! its own retries. An error that comes through ends the backup, and the scheduler decides when it
-//! takes the next one.
+//! This crate does not retry requests itself. `object_store` retries up to 10 times within 3
+//! minutes, after a broken connection, an HTTP status of 500 or above, or a timeout. `rclone` has
+//! its own retries. An error that remains after those retries fails the backup, and the scheduler
+//! decides when to take the next backup.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,10 +24,11 @@ use crate::settings::{self, Settings};
 use crate::store::Folders;
 use crate::{StoreError, ca_bundle};
 
-/// For the next piece of an answer. The whole answer may take as long as it needs.
+/// How long to wait for the next chunk of a response. The response as a whole has no time limit.
 pub(crate) const SILENT_FOR: Duration = Duration::from_secs(30);
 
-/// Shuffles the addresses, as the resolver of `object_store` does, to spread the load.
+/// A DNS resolver that shuffles the addresses to spread the load, as the default resolver of
+/// `object_store` does.
 #[derive(Debug)]
 struct Resolver;
 
@@ -42,7 +43,8 @@ impl DnsResolver for Resolver {
     }
 }
 
-/// Builds a store of a cloud with these settings.
+/// Builds the client for a cloud store from an `object_store` builder type, a URL, the operator's
+/// settings and an HTTP connector.
 macro_rules! built {
     ($builder:ty, $url:expr, $settings:expr, $connector:expr) => {{
         let options = ClientOptions::new()
@@ -62,7 +64,7 @@ macro_rules! built {
     }};
 }
 
-/// Opens a store. Returns also how its folders are reached.
+/// Opens the store at `url`. Also returns the handle for listing and removing its directories.
 pub(crate) fn connect(
     url: &str,
     settings: Settings,
@@ -95,7 +97,9 @@ pub(crate) fn connect(
     let store: Arc<dyn ObjectStore> = match kind {
         ObjectStoreScheme::Local => Arc::new(LocalFileSystem::new().with_fsync(true)),
         ObjectStoreScheme::AmazonS3 => {
-            // Files are deleted one by one anyway, and some servers lack `DeleteObjects`. A later setting overrides this.
+            // Disable bulk deletion: files are deleted one by one anyway, and some S3 servers lack
+            // `DeleteObjects`. This default comes first, so that the operator's settings can
+            // override it.
             settings.insert(0, ("aws_disable_bulk_delete".to_owned(), true.to_string()));
             let checksum = connector.checksum.clone();
             let s3 = built!(AmazonS3Builder, url, settings, connector).map_err(wrong)?;
@@ -106,7 +110,8 @@ pub(crate) fn connect(
             built!(MicrosoftAzureBuilder, url, settings, connector).map_err(wrong)?,
         ),
         ObjectStoreScheme::GoogleCloudStorage => {
-            // Compatible servers may lack the batch API, and object_store does not retry a failure within a batch.
+            // Disable bulk deletion: GCS-compatible servers may lack the batch API, and
+            // `object_store` does not retry a failure within a batch.
             settings.insert(
                 0,
                 ("google_disable_bulk_delete".to_owned(), true.to_string()),

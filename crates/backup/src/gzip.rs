@@ -1,17 +1,22 @@
-//! One gzip member (RFC 1952) that stores what does not compress. Deflating random or encrypted values takes
-//! five times the CPU of text, and saves nothing.
+//! A gzip encoder (RFC 1952, a single member) that writes incompressible data as uncompressed
+//! "stored" blocks. Deflating random or encrypted values takes five times as much CPU as deflating
+//! text, and saves nothing.
 
 use std::io;
 
 use flate2::{Compress, Compression, Crc, FlushCompress};
 
-/// Without a time or name, with the fastest level, from an unknown system.
+/// The gzip header: no modification time, no file name, fastest compression level, unknown
+/// operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 4, 0xff];
-/// The most that a stored block holds (RFC 1951, 3.2.4).
+/// The maximum size of a stored (uncompressed) block (RFC 1951, 3.2.4).
 const BLOCK_BYTES: usize = u16::MAX as usize;
-/// Values of a few pages leave up to a fifth of them empty, which is not worth the CPU.
+/// A block counts as incompressible if deflating leaves more than this percentage of its size.
+/// Incompressible values that span a few database pages leave up to a fifth of those pages empty,
+/// and saving only that is not worth the CPU.
 const WORTHWHILE_PERCENT: usize = 75;
-/// One of this many blocks is still deflated, to notice when the data changes.
+/// After at most this many uncompressed blocks, one block is deflated again, to notice when the
+/// data becomes compressible.
 const MOST_STORED_IN_A_ROW: u32 = 64;
 
 pub(crate) struct Encoder {
@@ -19,7 +24,9 @@ pub(crate) struct Encoder {
     crc: Crc,
     block: Vec<u8>,
     output: Vec<u8>,
-    /// How many blocks are stored after the next one that does not compress, and how many are left of those.
+    /// How many blocks to write uncompressed after the next block that turns out to be
+    /// incompressible. `to_store` counts down the blocks that remain of the current uncompressed
+    /// run.
     to_store_next: u32,
     to_store: u32,
 }
@@ -27,7 +34,8 @@ pub(crate) struct Encoder {
 impl Encoder {
     pub(crate) fn new() -> Self {
         Encoder {
-            // The store or the network is slower than this, and a higher level saves little.
+            // The fastest level still outpaces the store or the network, and a higher level saves
+            // little space.
             deflate: Compress::new(Compression::fast(), false),
             crc: Crc::new(),
             block: Vec::with_capacity(BLOCK_BYTES),
@@ -51,14 +59,16 @@ impl Encoder {
         Ok(())
     }
 
-    /// What is ready, without spare capacity: an upload holds thousands of these pieces.
+    /// Takes the output that has been produced so far. The returned vector has no spare capacity,
+    /// because an upload holds thousands of them in memory.
     pub(crate) fn take(&mut self) -> Vec<u8> {
         let ready = self.output.clone();
         self.output.clear();
         ready
     }
 
-    /// Exchanges the content of `buffer` for what is ready, and goes on in its memory.
+    /// Swaps the output that has been produced so far into `buffer`, and reuses the old allocation
+    /// of `buffer` for further output.
     pub(crate) fn take_into(&mut self, buffer: &mut Vec<u8>) {
         buffer.clear();
         std::mem::swap(&mut self.output, buffer);
@@ -81,7 +91,8 @@ impl Encoder {
             return Ok(());
         }
         let (start, consumed) = (self.output.len(), self.deflate.total_in());
-        // Fixed codes have at most 9 bits for a byte. The flush ends on a byte, so a stored block can follow.
+        // Twice the block size is enough, since deflate's fixed Huffman codes use at most 9 bits
+        // per byte. The sync flush ends on a byte boundary, so a stored block can follow.
         self.output.reserve(2 * BLOCK_BYTES);
         self.deflate
             .compress_vec(&self.block, &mut self.output, FlushCompress::Sync)?;
@@ -91,7 +102,8 @@ impl Encoder {
             return Err(io::Error::other("a block was not deflated completely"));
         }
         if (self.output.len() - start) * 100 > BLOCK_BYTES * WORTHWHILE_PERCENT {
-            // Later blocks must not refer back across bytes that the compressor has not seen.
+            // The next blocks bypass the compressor. Reset it, or its later back-references would
+            // have wrong distances.
             self.deflate.reset();
             self.to_store = self.to_store_next;
             self.to_store_next = (2 * self.to_store_next).min(MOST_STORED_IN_A_ROW);
@@ -154,7 +166,7 @@ mod tests {
                 "{} bytes",
                 data.len()
             );
-            // Deflated, random bytes would grow by a twentieth.
+            // If random bytes were deflated, they would grow by 5% and exceed this limit.
             let limit = if data.len() > 4_000_000 {
                 data.len() / 2
             } else {

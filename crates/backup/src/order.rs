@@ -1,18 +1,19 @@
-//! Which backup is newer? The clock of a host may have been wrong when one was taken.
+//! Orders backups by age, allowing for a host clock that was wrong when a backup was taken.
 
 use crate::Manifest;
 
-/// Clocks differ by less.
+/// The largest difference between the clocks of hosts that is considered normal.
 const AHEAD_MS: u64 = 10 * 60 * 1000;
 
-/// Whether this time has not come yet, so that the clock was ahead.
+/// Whether `at_ms` lies so far in the future that the clock that recorded it must have been ahead.
 #[must_use]
 pub fn is_ahead(at_ms: u64, now_ms: u64) -> bool {
     at_ms > now_ms.saturating_add(AHEAD_MS)
 }
 
-/// Puts the oldest backup first. The time of a backup from the future says nothing, but its revision
-/// does: it comes before all others that have this revision, too.
+/// Sorts backups from oldest to newest. The time of a backup that is dated in the future is
+/// unreliable, so that backup is placed by its revision instead: before the first other backup with
+/// the same or a higher revision.
 pub fn sort(manifests: &mut Vec<Manifest>, now_ms: u64) {
     manifests.sort_by(|one, other| one.id.cmp(&other.id));
     let is_ahead = |it: &mut Manifest| is_ahead(it.begun_at_ms, now_ms);
@@ -55,11 +56,11 @@ mod tests {
     fn a_backup_from_the_future_is_not_the_newest() {
         let ten_years = 10 * 365 * 24 * 60;
         check(&[(-2, 5), (-1, 7), (ten_years, 6)], &[5, 6, 7]);
-        // If no other has its data, it is.
+        // The backup from the future is the newest if it has the highest revision.
         check(&[(-2, 5), (-1, 7), (ten_years, 8)], &[5, 7, 8]);
-        // Our own clock is behind.
+        // The scheduler's own clock is behind, so that several backups seem to be from the future.
         check(&[(20, 9), (30, 10), (-9, 3)], &[3, 9, 10]);
-        // Clocks differ a little.
+        // A small difference between clocks is tolerated, and the backups are ordered by time.
         check(&[(-1, 7), (9, 6)], &[7, 6]);
         check(&[], &[]);
     }

@@ -20,15 +20,18 @@ use reqwest::header::AUTHORIZATION;
 
 type Provider = dyn CredentialProvider<Credential = AwsCredential>;
 
-/// Leaves requests unchanged until it has credentials.
+/// Adds a signed `Content-MD5` header to S3 uploads. It leaves requests unchanged until
+/// [`Self::sign_with`] has supplied the credentials.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct S3Checksum {
-    /// Weak, since a provider can own an HTTP client, which owns this.
+    /// The reference is weak to avoid a cycle: a credential provider can own an HTTP client, which
+    /// owns this struct.
     credentials: Arc<OnceLock<Weak<Provider>>>,
 }
 
 impl S3Checksum {
-    /// Sets the credentials, which exist only after the store's HTTP client.
+    /// Sets the credentials for signing. They cannot be passed at construction, because the store
+    /// creates them only after its HTTP client.
     pub(crate) fn sign_with(&self, credentials: &AwsCredentialProvider) {
         self.credentials.get_or_init(|| Arc::downgrade(credentials));
     }
@@ -61,7 +64,8 @@ impl S3Checksum {
     }
 }
 
-/// The inputs of a Signature Version 4 that signing again must keep.
+/// The parameters of a request's AWS Signature Version 4 that must stay the same when the request
+/// is signed again.
 struct Signature {
     region: String,
     /// `None` for `UNSIGNED-PAYLOAD`.
@@ -71,13 +75,14 @@ struct Signature {
 impl Signature {
     fn of_upload(request: &HttpRequest) -> Option<Self> {
         let headers = request.headers();
-        // Directory buckets are signed with session keys, and have no Object Lock.
+        // Skip requests to S3 directory buckets, which are signed with session keys and have no
+        // Object Lock.
         if request.method() != Method::PUT
             || headers.contains_key("x-amz-s3session-token")
         {
             return None;
         }
-        // Credential=KEY/DATE/REGION/s3/aws4_request
+        // The header contains `Credential=KEY/DATE/REGION/s3/aws4_request`.
         let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;
         let (scope, _) = authorization.split_once("/s3/aws4_request")?;
         let (_, region) = scope.rsplit_once('/')?;

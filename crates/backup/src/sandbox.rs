@@ -1,4 +1,5 @@
-//! The default store of an earlier scheduler, as a read-only store. The scheduler supplies the way to its files.
+//! Exposes the backups in the Mesos sandbox of an earlier scheduler as a read-only store. The
+//! scheduler supplies the function that downloads the files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,14 +20,16 @@ use tokio::time::Instant;
 
 use crate::store::MANIFEST;
 
-/// How the URL of such a store starts. The agent's host name and the directory follow.
+/// The URL scheme of a store in an earlier scheduler's sandbox. The agent's host name and the
+/// directory follow it.
 pub const SANDBOX_SCHEME: &str = "sandbox://";
 
-/// Gives the content of a file, from its path below the store's directory.
+/// A function that streams the content of a file, given its path relative to the store's directory.
 pub type Download =
     Arc<dyn Fn(&str) -> BoxStream<'static, io::Result<Bytes>> + Send + Sync>;
 
-/// The files of a sandbox. They do not change, since their scheduler has ended.
+/// The backup files in the sandbox of an earlier scheduler. They do not change, because that
+/// scheduler has exited.
 #[derive(Clone)]
 pub struct SandboxFiles {
     sizes: Arc<BTreeMap<Path, u64>>,
@@ -34,12 +37,14 @@ pub struct SandboxFiles {
 }
 
 impl SandboxFiles {
-    /// `sizes` has the length of each file by its path below the store's directory.
+    /// `sizes` lists each file with its path relative to the store's directory, and its size in
+    /// bytes.
     pub fn new(
         sizes: impl IntoIterator<Item = (String, u64)>,
         download: Download,
     ) -> Self {
-        // `object_store` gives unfinished files a suffix with this character, and does not list them on a disk.
+        // Skip unfinished uploads. On a disk, `object_store` gives them a suffix with `#`, and
+        // omits them from its own listings.
         let finished = sizes.into_iter().filter(|(path, _)| !path.contains('#'));
         let sizes =
             finished.filter_map(|(path, size)| Some((Path::parse(path).ok()?, size)));
@@ -49,8 +54,9 @@ impl SandboxFiles {
         }
     }
 
-    /// Hides each backup whose manifest cannot be downloaded, since one such file would fail the listing of all others.
-    /// Returns the paths of those manifests with their errors. It tries no further ones after `patience`.
+    /// Hides each backup whose manifest cannot be downloaded, because one such manifest would fail
+    /// the listing of all backups. Returns the paths of those manifests with their errors. Once
+    /// `patience` has elapsed, the remaining manifests are not checked.
     pub async fn remove_unreadable_backups(
         &mut self,
         patience: Duration,
@@ -87,7 +93,8 @@ fn metadata(path: &Path, size: u64) -> ObjectMeta {
     }
 }
 
-/// Never `NotFound`, which would prove a backup damaged. Mesos may have collected a sandbox whose backup was fetched.
+/// Wraps an error as a generic store error. It must never be `NotFound`, which would mark the
+/// backup as damaged: Mesos may have garbage-collected the sandbox after the backup was fetched.
 fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::Generic {
         store: "sandbox",

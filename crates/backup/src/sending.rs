@@ -1,5 +1,7 @@
-//! Sends the parts of archives, also over slow lines. `reqwest` can limit how long an answer takes, but
-//! then the time counts in which a part is sent. Here only silence counts.
+//! An HTTP client for uploading the parts of archives, even over slow connections.
+//!
+//! The response timeout of `reqwest` includes the time spent sending the request body, so it would
+//! abort a slow upload. This client times out only when an upload makes no progress.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,22 +23,25 @@ use tokio::time::timeout;
 
 use crate::s3_checksum::S3Checksum;
 
-/// The network takes nothing for so long, or the server does not answer. The system has a few megabytes
-/// on their way when we have handed over all.
+/// How long an upload may go without the network accepting more data or the server responding. It
+/// is generous because the kernel still has a few megabytes to send after it has accepted the last
+/// chunk.
 const SILENT_FOR: Duration = Duration::from_secs(120);
 
-/// As in the client of `object_store`.
+/// The connect timeout, which is the same as in the default client of `object_store`.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How much is handed over at once.
+/// The size of the chunks in which a request body is passed to the HTTP client. Each accepted chunk
+/// counts as progress.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// Connects to a store.
+/// Creates the HTTP clients through which `object_store` reaches a cloud store.
 #[derive(Debug)]
 pub(crate) struct Connector {
     silent_for: Duration,
     pub(crate) checksum: S3Checksum,
-    /// `None` trusts only the host's CAs.
+    /// The TLS configuration with additional trusted certificates. With `None`, only the host's CAs
+    /// are trusted.
     tls: Option<ClientConfig>,
 }
 
@@ -54,14 +59,16 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let unusable = |why: reqwest::Error| Error::Generic {
             store: "HTTP",
-            // `reqwest` itself says only "builder error".
+            // Report the underlying cause, because the message of the `reqwest` error is only
+            // "builder error".
             source: match std::error::Error::source(&why) {
                 Some(cause) => format!("{cause}. Is ca-certificates installed?").into(),
                 None => why.into(),
             },
         };
         let builder = || client(options, self.tls.as_ref());
-        // The library's own client takes no TLS settings of ours.
+        // The default client of `object_store` does not accept a custom TLS configuration, so build
+        // an equivalent client if there is one.
         let usual = match self.tls {
             Some(_) => {
                 let usual = builder().and_then(|builder| {
@@ -83,7 +90,8 @@ impl HttpConnector for Connector {
     }
 }
 
-/// A client with the settings that operators can choose, and without a limit for answers.
+/// Returns an HTTP client builder with the operator's proxy and TLS settings, and without a
+/// response timeout.
 fn client(
     options: &ClientOptions,
     tls: Option<&ClientConfig>,
@@ -165,7 +173,8 @@ impl HttpService for Service {
     }
 }
 
-/// The store tries again, as a part can be sent twice.
+/// Converts a failed upload into an error that `object_store` retries. Sending a part twice is
+/// safe.
 fn failed(why: reqwest::Error) -> HttpError {
     let kind = match why.is_connect() {
         true => HttpErrorKind::Connect,
@@ -187,7 +196,8 @@ mod tests {
     const LENGTH: usize = 24 << 20;
     const SILENT_FOR: Duration = Duration::from_secs(2);
 
-    /// Sends a part to a server that reads so much of it, slowly.
+    /// Uploads a part of `LENGTH` bytes to a server that slowly reads `read` bytes of it. The
+    /// server responds only if that is the whole part.
     async fn send(read: usize) -> Result<u16, HttpErrorKind> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/part", listener.local_addr().unwrap());
@@ -202,7 +212,7 @@ mod tests {
                 let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
                 client.write_all(answer).await.unwrap();
             }
-            // Goes on to hold the connection.
+            // Keep the connection open.
             std::future::pending::<()>().await;
         });
         let connector = Connector {
@@ -245,7 +255,7 @@ mod tests {
         while !head.ends_with("\r\n\r\n") {
             head.push(client.read_u8().await.unwrap().into());
         }
-        // Of the text "test".
+        // The expected value is the MD5 of "test", the content that `try_writing` uploads.
         assert!(
             head.contains("content-md5: CY9rzUYh03PK3k6DJie09g=="),
             "{head}"

@@ -1,5 +1,6 @@
-//! What one cluster's full backups and segments cover, what is due, and what may be deleted. A restore
-//! or reseed makes a new cluster, and so a new timeline. Times are milliseconds since 1970.
+//! Computes, for the full backups and segments of one etcd cluster, which revisions they can
+//! restore, whether a full backup is due, and which files retention must keep. A restore or reseed
+//! creates a new cluster, and so a new timeline. Times are milliseconds since 1970.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,72 +8,78 @@ use crate::Manifest;
 use crate::manifest::Auth;
 use crate::store::Segment;
 
-/// A full backup at least this often bounds the time to build a moment, and lets segments expire.
+/// The longest interval between full backups while the data changes. Regular full backups bound the
+/// time to build a recovery point, and allow old segments to expire.
 const FULL_EVERY_MS: u64 = 24 * 3600 * 1000;
 
-/// How far the running watch has got.
+/// How far the continuous backup's watch on the cluster has recorded changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The last revision that is not waiting for its upload.
+    /// The last revision that is not still waiting to be uploaded.
     pub revision: i64,
-    /// No later revision was acknowledged before this time.
+    /// A time up to which the recording is complete: etcd acknowledged no revision after `revision`
+    /// before this time.
     pub until_ms: u64,
 }
 
-/// Consecutive revisions that can be recovered.
+/// A range of consecutive revisions that can be restored. It starts at a full backup, and continues
+/// through segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// The revision of its first full backup.
+    /// The first revision, which is that of the range's first full backup.
     pub first: i64,
-    /// Its last revision.
+    /// The last revision, inclusive.
     pub last: i64,
-    /// The time of that backup.
+    /// When the range's first full backup began.
     pub from_ms: u64,
-    /// The last time that it covers.
+    /// The last time that the range covers.
     pub until_ms: u64,
 }
 
-/// Revisions after a range that cannot be recovered.
+/// The revisions after a restorable range that cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The revisions and times that it costs.
+    /// The revisions and the period that are lost.
     pub cost: Range,
-    /// The segment that should have its first revision. `None` if the store has none.
+    /// The unusable segment that contains the first lost revision, or `None` if the store has no
+    /// segment for that revision.
     pub damaged: Option<Segment>,
 }
 
 /// Why a full backup is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// No full backup and segments lead to the changes that are recorded now.
+    /// No full backup is connected by segments to the changes that are being recorded now.
     Uncovered,
-    /// A watch does not show users and roles.
+    /// Users or roles have changed. A watch does not report those changes, so only a full backup
+    /// captures them.
     AuthChanged,
-    /// The newest one is a day old.
+    /// The newest full backup is a day old, and the data has changed since.
     Old,
-    /// The newest one has another encryption key than new segments.
+    /// The newest full backup has a different encryption key than new segments.
     KeyChanged,
-    /// Another installation has restored a backup, and would look like this one's successor.
+    /// Another installation has restored a backup, and would look like the successor of this
+    /// installation. A new full backup shows that this installation is still running.
     Forked,
 }
 
-/// What the retention keeps.
+/// The files of a timeline that retention must keep.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Needed<'a> {
-    /// The ids of full backups.
+    /// The IDs of the full backups to keep.
     pub backups: Vec<&'a str>,
-    /// Segments that end after this revision.
+    /// Segments that end after this revision must be kept.
     pub after: i64,
 }
 
-/// The backups of one cluster.
+/// The full backups and segments of one etcd cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Timeline<'a> {
-    /// Its good full backups, by revision and then by time.
+    /// The usable full backups, sorted by revision and then by time.
     pub bases: Vec<&'a Manifest>,
-    /// Its segments, in order. They may overlap.
+    /// The segments, sorted by revision. They may overlap.
     pub segments: &'a [Segment],
-    /// `None` unless the cluster is being watched.
+    /// How far the continuous backup has recorded, or `None` if it is not watching this cluster.
     pub head: Option<Head>,
 }
 
@@ -81,7 +88,7 @@ impl<'a> Timeline<'a> {
         self.segments.iter().filter(|it| !it.is_damaged)
     }
 
-    /// What can be recovered, in order.
+    /// Returns the restorable ranges of revisions, in ascending order.
     #[must_use]
     pub fn ranges(&self) -> Vec<Range> {
         let mut ranges = Vec::<Range>::new();
@@ -109,7 +116,8 @@ impl<'a> Timeline<'a> {
         ranges
     }
 
-    /// What is lost between a range and the next one, or the end of the segments.
+    /// Returns the unrestorable revisions between `range` and the next range or, after the last
+    /// range, the end of the segments. Returns `None` if there are none.
     #[must_use]
     pub fn gap_after(&self, range: &Range) -> Option<Gap> {
         let next = self.bases.iter().find(|it| it.revision > range.last);
@@ -129,7 +137,8 @@ impl<'a> Timeline<'a> {
         })
     }
 
-    /// The segments that lead from one revision to a later one. `None` if one is missing.
+    /// Returns the segments that lead from the revision `from` to the revision `to`, or `None` if a
+    /// needed segment is missing or damaged.
     #[must_use]
     pub fn chain(&self, from: i64, to: i64) -> Option<Vec<Segment>> {
         let (mut chain, mut reached) = (Vec::new(), from);
@@ -142,8 +151,9 @@ impl<'a> Timeline<'a> {
         (from <= to && reached >= to).then_some(chain)
     }
 
-    /// The newest full backup from which a revision can be built. One from after `at_ms` may have other
-    /// users at the same revision, and does not count.
+    /// Returns the newest full backup from which segments lead to `revision`. If `at_ms` is given,
+    /// backups taken after it are skipped, because they may have different users at the same
+    /// revision.
     #[must_use]
     pub fn base_for(&self, revision: i64, at_ms: Option<u64>) -> Option<&'a Manifest> {
         let base = self.bases.iter().rfind(|it| {
@@ -152,21 +162,25 @@ impl<'a> Timeline<'a> {
         self.chain(base.revision, revision).map(|_| *base)
     }
 
-    /// The segment with the first change that was seen after a time. `None` if the range has none.
+    /// Returns the segment with the first change that was seen after `at_ms`, or `None` if the
+    /// range has no such change.
     #[must_use]
     pub fn segment_after(&self, range: &Range, at_ms: u64) -> Option<Segment> {
         let chain = self.chain(range.first, range.last)?;
-        // From the end, so that an earlier time when the clock was ahead does not matter.
+        // Search from the end, so that the result is not affected by an earlier segment that was
+        // written while the clock was ahead.
         let later = chain.into_iter().rev().take_while(|it| it.until_ms > at_ms);
         later.last()
     }
 
-    /// The time up to which every acknowledged write can be recovered.
+    /// Returns the time up to which every acknowledged write can be restored, or `None` without a
+    /// full backup.
     #[must_use]
     pub fn recovery_point_ms(&self) -> Option<u64> {
         let (range, base) = (self.ranges().pop()?, self.bases.last()?);
         Some(match self.head {
-            // Segments that catch up were seen later than the changes that still wait.
+            // Use the head's time, not the range's. While the watch catches up, a segment's time is
+            // when its changes were seen, which can be later than writes that are not stored yet.
             Some(head) if head.revision <= range.last => {
                 head.until_ms.max(base.begun_at_ms)
             }
@@ -174,7 +188,8 @@ impl<'a> Timeline<'a> {
         })
     }
 
-    /// Where a new watch continues. `None` if nothing was recorded yet.
+    /// Returns the position after which a new watch continues recording, or `None` if nothing has
+    /// been recorded yet.
     #[must_use]
     pub fn end(&self) -> Option<Head> {
         let segments = self.intact().map(|it| (it.last, it.from_ms));
@@ -184,7 +199,8 @@ impl<'a> Timeline<'a> {
         Some(Head { revision, until_ms })
     }
 
-    /// Whether the watched cluster needs a full backup.
+    /// Returns why the continuous backup needs a new full backup, or `None` if it needs none or is
+    /// not watching the cluster. `auth` is the last known state of the cluster's users and roles.
     #[must_use]
     pub fn due(&self, auth: Option<Auth>, now_ms: u64) -> Option<Due> {
         let head = self.head?;
@@ -193,7 +209,7 @@ impl<'a> Timeline<'a> {
         let Some((newest, saved)) = newest.and_then(|it| Some((it, it.auth?))) else {
             return Some(Due::Uncovered);
         };
-        // The backup may know a later state than the last answer.
+        // `auth` may be older than the backup, so a lower auth revision does not count as a change.
         if auth.is_some_and(|it| it != saved && it.revision >= saved.revision) {
             return Some(Due::AuthChanged);
         }
@@ -201,7 +217,8 @@ impl<'a> Timeline<'a> {
         (is_old && head.revision > newest.revision).then_some(Due::Old)
     }
 
-    /// What it takes to recover every covered moment since a time, and the newest one however old.
+    /// Returns the files that are needed to restore every recovery point since `since_ms`, and also
+    /// the newest recovery point, however old it is.
     #[must_use]
     pub fn needed(&self, since_ms: u64) -> Needed<'a> {
         let ranges = self.ranges();
@@ -211,7 +228,8 @@ impl<'a> Timeline<'a> {
         let spans = kept.clone().filter(|it| it.until_ms > it.from_ms);
         let backups = spans.flat_map(|it| self.needed_bases(it, since_ms));
         let oldest = kept.flat_map(|it| self.needed_bases(it, since_ms)).next();
-        // Segments without a full backup wait for one that may still be copied into the store.
+        // Keep all segments within the window, even without a full backup to build on. That backup
+        // may still be copied into the store.
         let expired = self.segments.iter().take_while(|it| it.until_ms < since_ms);
         let expired = expired.map(|it| it.last).max().unwrap_or_default();
         Needed {
@@ -220,8 +238,11 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// A range's last full backup before a time, and the later ones with changed users or key. Also one
-    /// a day: without a successor for the first, no segment could ever expire.
+    /// Returns the full backups of a range that retention must keep: the last one before
+    /// `since_ms`, and each later one at which the users or the encryption key changed.
+    ///
+    /// One backup of each day is kept too. Without a later backup to take over from the first, no
+    /// segment could ever expire.
     fn needed_bases(&self, range: &Range, since_ms: u64) -> Vec<&'a Manifest> {
         let mut bases = self.bases.clone();
         bases.retain(|it| (range.first..=range.last).contains(&it.revision));

@@ -1,8 +1,9 @@
-//! Verifies a server's certificate against a file of trusted ones, as curl does.
+//! Verifies a server's certificate against a file of trusted certificates, as curl does.
 //!
-//! `openssl req -x509` marks a self-signed certificate as a CA, and rustls refuses such a certificate from a server even
-//! if it is trusted. curl, Amazon's tools and the `dcos` client accept it. So it is accepted here if the file has that
-//! very certificate, and if its dates and its name are right.
+//! `openssl req -x509` marks a self-signed certificate as a CA, and rustls refuses a CA certificate
+//! as a server certificate even if it is trusted. curl, Amazon's tools and the `dcos` client accept
+//! it. So this module accepts it too, if the file contains exactly that certificate, and its
+//! validity period and host name are right.
 
 use std::sync::Arc;
 
@@ -19,20 +20,19 @@ use rustls::{
 };
 use rustls_platform_verifier::Verifier;
 
-/// Whether the CAs of the host are trusted too.
+/// Whether the host's CAs are trusted in addition to the given certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HostCas {
-    /// They are.
     Trusted,
-    /// Only the given certificates are.
+    /// Only the given certificates are trusted.
     Ignored,
 }
 
-/// The TLS settings of a client that trusts these certificates.
+/// Returns a builder for the TLS configuration of a client that trusts `certificates`.
 ///
 /// # Errors
 ///
-/// If there is no certificate to trust, or one cannot be used.
+/// Fails if there is no certificate to trust, or if a certificate cannot be used.
 pub fn client_config(
     certificates: Vec<CertificateDer<'static>>,
     host_cas: HostCas,
@@ -68,7 +68,7 @@ pub fn client_config(
 
 #[derive(Debug)]
 struct BundleVerifier {
-    /// Verifies chains to a trusted CA.
+    /// The standard verifier, which checks for a certificate chain to a trusted CA.
     chains: Arc<dyn ServerCertVerifier>,
     certificates: Vec<CertificateDer<'static>>,
 }
@@ -90,7 +90,9 @@ impl ServerCertVerifier for BundleVerifier {
             ocsp_response,
             now,
         ) {
-            // webpki checks the dates before the CA flag (`Other`) and the issuer, and the name after them.
+            // Accept a listed certificate despite its CA flag (reported as `Other`) or an unknown
+            // issuer. webpki checks the validity period before these two, so the dates are valid.
+            // It checks the host name after them, so that check is made here.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
             )) if is_listed => {

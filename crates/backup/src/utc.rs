@@ -1,10 +1,11 @@
-//! Times in backups are milliseconds since 1970, in UTC.
+//! Converts between UTC dates and the times in backups, which are milliseconds since 1970.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-/// A time beyond the year 9999 becomes the last one that has a date.
+/// Converts milliseconds since 1970 to a UTC date and time. A time beyond the year 9999 is clamped
+/// to the latest representable time.
 pub(crate) fn date_time(at_ms: u64) -> DateTime {
     let at = i64::try_from(at_ms)
         .ok()
@@ -12,7 +13,8 @@ pub(crate) fn date_time(at_ms: u64) -> DateTime {
     Offset::UTC.to_datetime(at.unwrap_or(Timestamp::MAX))
 }
 
-/// `None` if the text does not have this `strftime` format, or is a time before 1970.
+/// Parses a UTC time in the `strftime` format `format` to milliseconds since 1970. Returns `None`
+/// if the text does not match, or is a time before 1970.
 pub(crate) fn parse_ms(format: &str, text: &str) -> Option<u64> {
     let time = DateTime::strptime(format, text).ok()?;
     Offset::UTC

@@ -13,7 +13,8 @@ use tokio_rustls::TlsAcceptor;
 use super::*;
 use crate::Store;
 
-/// As `openssl req -x509` makes it, which sets the CA flag.
+/// Returns the parameters of a self-signed certificate with the CA flag set, as `openssl req -x509`
+/// creates it.
 fn self_signed(host: &str) -> CertificateParams {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, host);
@@ -21,7 +22,8 @@ fn self_signed(host: &str) -> CertificateParams {
     params
 }
 
-/// Writes to a stand-in for S3 that has real TLS, and accepts every request. Returns the error, or "ok".
+/// Writes an object to a mock S3 server that presents `certificate` and accepts every request. The
+/// client has `bundle` as its `AWS_CA_BUNDLE`. Returns the error message, or "ok".
 async fn write(certificate: &Certificate, key: &KeyPair, bundle: &str) -> String {
     let config =
         ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
@@ -101,7 +103,8 @@ async fn a_listed_certificate_or_ca_is_trusted_for_its_names_and_dates() {
             "cannot read the file of AWS_CA_BUNDLE (/missing.pem)",
         ),
     ];
-    // The library retries a refused connection for some seconds.
+    // Run the cases concurrently, because `object_store` retries a refused connection for some
+    // seconds.
     let results = cases
         .iter()
         .map(|(certificate, bundle, _)| write(certificate, &key, bundle));

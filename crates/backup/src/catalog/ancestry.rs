@@ -1,4 +1,5 @@
-//! Which timelines are this installation's, and which ones its data came from. Another installation, such
+//! Determines which timelines (the histories of single etcd clusters) this installation has run,
+//! and which timelines its data was restored from. This matters because another installation, such
 //! as a recovery drill, may use the same store and service name.
 
 use std::cmp::Reverse;
@@ -9,49 +10,50 @@ use serde::{Deserialize, Serialize};
 use super::{BackupKind, Catalog, Entry, Listing, Service, TimelineId};
 use crate::order::is_ahead;
 
-/// What a cluster started with.
+/// The data that a cluster started with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Origin {
-    /// No data, as far as is known.
+    /// The cluster started without data, as far as is known.
     Empty,
-    /// Data of this timeline. `None` for an import, and if it is unknown.
+    /// The cluster was restored from a backup of the given timeline. `None` if the source was an
+    /// imported snapshot, or is unknown.
     Restored(Option<TimelineId>),
 }
 
 /// The current cluster, as the planner knows it.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// Its ID.
     pub id: TimelineId,
-    /// When it was bootstrapped or adopted.
+    /// When the cluster was bootstrapped or adopted, in milliseconds since 1970.
     pub started_ms: u64,
-    /// What it started with.
     pub origin: Origin,
 }
 
-/// A timeline's entry in the history. Each of its manifests has a copy, which survives the installation.
+/// Records where a timeline came from and which installation ran it. The entry is in the persisted
+/// history, and is also copied into each manifest of the timeline, so that it survives the loss of
+/// the installation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimelineInfo {
-    /// Its ID.
     pub id: TimelineId,
-    /// What it started with.
     pub origin: Origin,
-    /// When it started.
+    /// When the timeline's cluster was bootstrapped or adopted, in milliseconds since 1970.
     pub started_ms: u64,
-    /// The installation's first recorded timeline, which identifies it.
+    /// Identifies the installation that ran this timeline, by the ID of the installation's first
+    /// recorded timeline.
     pub installation: TimelineId,
-    /// When that one started.
+    /// When the installation's first recorded timeline started.
     pub installed_ms: u64,
-    /// When this entry was made. Older files are from an earlier release.
+    /// When this entry was created. Any older files of the timeline were written by an earlier
+    /// release.
     pub recorded_ms: u64,
 }
 
-/// When a timeline is known to have run.
+/// A timeline, with the period in which its backups and segments show it running.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) id: TimelineId,
-    /// `None` if only releases before 1.2.0 have run it.
+    /// The timeline's history entry. `None` if only releases before 1.2.0 have run the timeline.
     pub(super) info: Option<TimelineInfo>,
     first_ms: u64,
     last_ms: u64,
@@ -124,7 +126,8 @@ pub(super) fn spans(
         let Some(id) = &entry.timeline else { continue };
         let span = span_of(&mut spans, id);
         span.continues_data |= entry.continues_data();
-        // A safety backup may be uploaded after its cluster has ended.
+        // Only regular backups show that the cluster was running. A safety backup may be uploaded
+        // after its cluster has been replaced.
         if entry.kind == BackupKind::Regular {
             span.include(entry.manifest.begun_at_ms, now_ms);
         }
@@ -155,33 +158,38 @@ pub(super) fn spans(
     spans
 }
 
-/// How a timeline belongs to this installation's past.
+/// The reason why a timeline counts as part of this installation's past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Relation {
-    /// This installation ran it, or restored from the one that did.
+    /// The history records that this installation ran the timeline, or restored data from the
+    /// installation that ran it.
     Recorded,
-    /// This installation started empty, presumably to restore it.
+    /// This installation started empty, presumably in order to restore the data of this timeline.
     Predecessor,
-    /// It is older than the recorded history.
+    /// The timeline has no history entry, and is older than all recorded history.
     Unknown,
 }
 
 pub(super) struct Ancestor<'a> {
     pub(super) span: &'a Span,
     pub(super) relation: Relation,
-    /// From then on, it is not this installation's past.
+    /// The time at which the timeline stops being part of this installation's past, for example
+    /// because its data was restored into a new cluster. `u64::MAX` if there is no such time.
     pub(super) until_ms: u64,
 }
 
-/// The cluster that a new installation would restore.
+/// The presumably lost cluster whose data a new, empty installation would restore.
 pub(super) struct Predecessor<'a> {
     pub(super) span: &'a Span,
-    /// The last timelines of the installations that ran at the same time.
+    /// The last timeline of each other installation that ran at the same time as the predecessor's
+    /// installation.
     pub(super) concurrent: Vec<&'a Span>,
 }
 
 impl Predecessor<'_> {
-    /// An installation that started beside an older one and outlived it is a drill or a migration.
+    /// Whether the operator has to choose the cluster to restore. If the predecessor's installation
+    /// started while an older installation was still running, and outlived it, it may be a recovery
+    /// drill or a migration. The store does not show which.
     pub(super) fn is_ambiguous(&self) -> bool {
         self.concurrent
             .iter()
@@ -190,7 +198,8 @@ impl Predecessor<'_> {
 }
 
 impl Catalog {
-    /// The history entry of a timeline.
+    /// Returns the history entry of a timeline, or `None` if the timeline is unknown or has no
+    /// entry.
     #[must_use]
     pub fn info(&self, timeline: &str) -> Option<&TimelineInfo> {
         self.timelines.get(timeline)?.info.as_ref()
@@ -202,7 +211,11 @@ impl Catalog {
         self.info(&self.service.cluster.as_ref()?.id)
     }
 
-    /// The entry to append to [`Service::history`]. After state loss, the store may have it already.
+    /// Returns the history entry of the current cluster if it still has to be appended to
+    /// [`Service::history`].
+    ///
+    /// With an empty history, this returns `None` until the store has been listed. The scheduler
+    /// may have lost its state, and the manifests may already have the entry.
     #[must_use]
     pub fn unrecorded(&self) -> Option<&TimelineInfo> {
         self.current()
@@ -219,8 +232,9 @@ impl Catalog {
             .is_some_and(|cluster| *cluster.id == *timeline)
     }
 
-    /// The ID of this installation. `None` before it has a cluster, and until the store is listed: after a state loss,
-    /// only the manifests know it.
+    /// Returns the ID of this installation. Returns `None` before the service has a cluster, and
+    /// until the store has been listed, because after a loss of the scheduler's state only the
+    /// manifests have the ID.
     #[must_use]
     pub fn installation(&self) -> Option<&TimelineId> {
         let own = self.current().or(self.service.history.last())?;
@@ -240,7 +254,8 @@ impl Catalog {
             .is_some_and(|info| info.origin != Origin::Empty)
     }
 
-    /// Whether this installation has neither restored data nor an undoubted backup.
+    /// Whether this installation has no data worth restoring yet: its cluster was not restored from
+    /// a backup, and it has no regular backup that is free of suspected data loss.
     #[must_use]
     pub fn is_new(&self) -> bool {
         !self.is_restored()
@@ -251,7 +266,8 @@ impl Catalog {
             })
     }
 
-    /// Whether another installation has restored our data, and nothing in the store shows that we still run.
+    /// Whether another installation would look like the successor of this one: it has restored a
+    /// backup, and nothing in the store shows that our cluster has run since then.
     pub(super) fn looks_succeeded(&self) -> bool {
         let current = self.current().and_then(|info| self.timelines.get(&info.id));
         current.is_some_and(|current| {
@@ -283,7 +299,8 @@ impl Catalog {
             .into_values()
             .filter(|other| other.last_ms > first.started_ms())
             .collect();
-        // If all backups of its last cluster are damaged, an earlier one has the newest data.
+        // If all backups of the installation's last cluster are damaged, an earlier cluster of that
+        // installation has the newest usable data.
         let has_data = |other: &&Span| {
             other.installation() == span.installation()
                 && self
@@ -294,7 +311,8 @@ impl Catalog {
         Some(Predecessor { span, concurrent })
     }
 
-    /// The timelines that a time or revision may mean, the preferred one first.
+    /// Returns the timelines that make up this installation's past. These are the timelines in
+    /// which a requested time or revision is looked up, in order of preference.
     pub(super) fn lineage(&self) -> Vec<Ancestor<'_>> {
         let mut lineage = Vec::new();
         self.extend(&mut lineage, Relation::Recorded, u64::MAX, &|span| {
@@ -313,7 +331,8 @@ impl Catalog {
                 installations.contains(&span.installation())
             });
         }
-        // Ends, since no timeline is added twice.
+        // Add the installations that each timeline was restored from, transitively. The loop
+        // terminates because no timeline is added twice.
         let mut next = 0;
         while let Some(&Ancestor {
             span: child,
@@ -362,7 +381,8 @@ impl Catalog {
         }));
     }
 
-    /// The regular backups of the lineage, the oldest first.
+    /// Returns the regular backups of this installation and of the timelines that its data came
+    /// from, oldest first.
     pub(super) fn lineage_backups(&self) -> Vec<&Entry> {
         let until: BTreeMap<_, _> = self
             .lineage()
@@ -381,7 +401,8 @@ impl Catalog {
             .collect()
     }
 
-    /// The timelines whose changes are this installation's past, each up to a time. The newest comes first.
+    /// Returns the timelines of this installation's past that the continuous backup has recorded,
+    /// newest first. Each comes with the time up to which its changes belong to that past.
     #[must_use]
     pub fn recorded_past(&self) -> Vec<(&TimelineId, u64)> {
         let past = self

@@ -1,4 +1,5 @@
-//! What is restorable now, which backup is due, and what a change would cost.
+//! Computes what is restorable now, which backup is due, and which data a change would make
+//! unrestorable.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,21 +13,22 @@ use crate::manifest::Auth;
 use crate::order::is_ahead;
 use crate::timeline::{Due, Gap, Range, Timeline};
 
-/// Normally the lag of the continuous backup is at most 10 s.
+/// The lag above which the continuous backup is reported as behind. Normally the lag is at most 10
+/// s.
 pub(super) const BEHIND_AFTER_MS: u64 = 60_000;
 
-/// RFC 3339, from milliseconds since 1970.
+/// Formats milliseconds since 1970 as an RFC 3339 time in UTC.
 #[must_use]
 pub fn utc(at_ms: u64) -> String {
     format!("{:.3}Z", crate::utc::date_time(at_ms))
 }
 
-/// What is restorable now, and would not be after a change.
+/// The data that is restorable now, but would not be after a proposed change.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cost {
-    /// Full backups, the oldest first.
+    /// The full backups that would be lost, oldest first.
     pub backups: Vec<BackupId>,
-    /// Ranges of the continuous backup.
+    /// The revision ranges of the continuous backup that would be lost.
     pub ranges: Vec<(TimelineId, Range)>,
 }
 
@@ -59,7 +61,7 @@ impl fmt::Display for Cost {
     }
 }
 
-/// The parts of a range that none of the sorted `others` has.
+/// Returns the parts of the range `rest` that no range in `others` covers. `others` must be sorted.
 fn subtract(mut rest: Range, others: &[Range]) -> Vec<Range> {
     let mut parts = Vec::new();
     for other in others {
@@ -104,14 +106,15 @@ pub(super) fn describe_gap(timeline: &Timeline<'_>, range: &Range) -> Option<Str
         "Revisions {} to {}, from {} to {}, cannot be recovered: {cause}",
         cost.first,
         cost.last,
-        // A segment is seen later than its writes were made, so it can end after the next one begins.
+        // The two times may be in reverse order. A segment's end time is when the scheduler saw its
+        // last write, which can be after the next range begins.
         utc(cost.from_ms.min(cost.until_ms)),
         utc(cost.from_ms.max(cost.until_ms))
     ))
 }
 
 impl Catalog {
-    /// What the continuous backup can restore now, the oldest range first.
+    /// Returns the ranges of revisions that the continuous backup can restore now, oldest first.
     #[must_use]
     pub fn ranges(&self) -> Vec<RecoveryRange> {
         let mut spans: Vec<_> = self
@@ -125,7 +128,8 @@ impl Catalog {
         for span in spans {
             let timeline = self.timeline(&span.id, View::Restorable);
             let gaps = self.gaps_of(&span.id);
-            // A lone full backup is shown only if segments should follow it.
+            // A range that consists of a single full backup is shown only if segments should follow
+            // it: the backup was taken within the window, while the continuous backup was on.
             let lacks_segments = |range: &Range| {
                 timeline.bases.iter().any(|base| {
                     base.revision == range.first
@@ -151,7 +155,8 @@ impl Catalog {
         ranges
     }
 
-    /// The timeline for [`describe_gap`], which also has the segments that need another key.
+    /// Returns the timeline to pass to [`describe_gap`]. It includes the segments whose encryption
+    /// key is missing, so that the description can name them as the cause of a gap.
     pub(super) fn gaps_of(&self, id: &str) -> Timeline<'_> {
         Timeline {
             segments: self.listing.segments.get(id).map_or(&[], Vec::as_slice),
@@ -159,21 +164,25 @@ impl Catalog {
         }
     }
 
-    /// For how long writes would be lost with all members, given for how long the recorder has been on.
+    /// Returns how far the continuous backup is behind: the period of writes that would be lost if
+    /// all members were lost now. Without a recovery point, that is `recording_for`, the time since
+    /// recording began.
     #[must_use]
     pub fn lag(&self, recording_for: Duration) -> Duration {
         let age = |at_ms| Duration::from_millis(self.now_ms.saturating_sub(at_ms));
         self.recovery_point_ms().map_or(recording_for, age)
     }
 
-    /// The lag, if it deserves a warning. A recorder that has just started gets time to catch up.
+    /// Returns the lag of the continuous backup if it is large enough for a warning. Recording that
+    /// has only just begun gets time to catch up.
     #[must_use]
     pub fn excessive_lag(&self, recording_for: Duration) -> Option<Duration> {
         let lag = self.lag(recording_for);
         (lag.min(recording_for) > Duration::from_millis(BEHIND_AFTER_MS)).then_some(lag)
     }
 
-    /// The time up to which all writes can be restored. `None` if unknown, or without a continuous backup.
+    /// Returns the time up to which all writes can be restored, or `None` if that is unknown or the
+    /// continuous backup is off.
     #[must_use]
     pub fn recovery_point_ms(&self) -> Option<u64> {
         if !self.policy.is_continuous || !self.listing.has_segments_listed {
@@ -183,14 +192,17 @@ impl Catalog {
             .recovery_point_ms()
     }
 
-    /// The backup that the schedule counts from. One that failed its verification counts: each new one
-    /// reads all data of a member, and may fail alike. A restored cluster needs one of its own.
+    /// Returns the newest backup, from which the schedule computes the time of the next backup.
+    ///
+    /// A backup that failed its verification counts too, because each new backup reads all data of
+    /// a member and may fail in the same way. For a restored or adopted cluster, only that
+    /// cluster's own backups count.
     #[must_use]
     pub fn newest_backup(&self) -> Option<&Manifest> {
         self.newest_where(|_| true)
     }
 
-    /// The same without those that are known to be damaged.
+    /// Like [`Self::newest_backup`], but skips backups that are known to be damaged.
     #[must_use]
     pub fn newest_intact_backup(&self) -> Option<&Manifest> {
         self.newest_where(Entry::is_intact)
@@ -219,7 +231,9 @@ impl Catalog {
         Some(verified?.is_intact())
     }
 
-    /// When a schedule wants its next backup. `None` until the store is listed.
+    /// Returns when the next scheduled backup is due, or `None` until there is a cluster and the
+    /// store has been listed. `next_after` gives the schedule's first time after a given time. A
+    /// restored cluster without a backup is due at once.
     pub fn next_scheduled_ms(
         &self,
         next_after: impl FnOnce(u64) -> Option<u64>,
@@ -236,7 +250,8 @@ impl Catalog {
         }
     }
 
-    /// Whether the continuous backup needs a full backup, given the cluster's users and roles.
+    /// Returns why the continuous backup needs a new full backup, or `None` if it needs none.
+    /// `auth` is the current state of the cluster's users and roles.
     #[must_use]
     pub fn full_backup_due(&self, auth: Auth) -> Option<Due> {
         let timeline = self.timeline(&self.current()?.id, View::Restorable);
@@ -248,7 +263,8 @@ impl Catalog {
         })
     }
 
-    /// The highest revision that clients may have seen, as far as the stores tell.
+    /// Returns the highest revision in any listed backup or segment. Clients may have seen this
+    /// revision.
     #[must_use]
     pub fn highest_revision(&self) -> Option<i64> {
         let backups = self
@@ -267,7 +283,8 @@ impl Catalog {
             .max()
     }
 
-    /// The recovery points that depend on a full backup, if any.
+    /// Returns the recovery points that would be lost if this full backup were deleted, or `None`
+    /// if none depend on it.
     #[must_use]
     pub fn deletion_cost(&self, id: &str) -> Option<Cost> {
         let ranges = self.ranges_lost_in(&self.with(|listing, _, _| listing.remove(id)));
@@ -277,7 +294,8 @@ impl Catalog {
         })
     }
 
-    /// What is restorable in this catalog and not in `after`, if anything.
+    /// Returns the backups and revision ranges that are restorable in this catalog but not in
+    /// `after`, or `None` if there are none.
     #[must_use]
     pub fn lost_in(&self, after: &Catalog) -> Option<Cost> {
         let backups = self

@@ -1,5 +1,9 @@
-//! What retention may delete. A file stays if either [`View`] needs it, so a key that is missing for a while
-//! neither expires its files nor lets them displace restorable ones.
+//! Decides which backups and segments retention may delete.
+//!
+//! Retention is computed both for the restorable files and for all undamaged files (see [`View`]),
+//! and a file is kept if either result needs it. So while an encryption key is temporarily missing,
+//! its files are not deleted for being unrestorable, and they do not push restorable files out of
+//! the retention counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +16,8 @@ use crate::order::is_ahead;
 const VIEWS: [View; 2] = [View::Restorable, View::Stored];
 
 impl Catalog {
-    /// Whether retention applies to all files in the folder of a timeline, or of imports.
+    /// Whether retention applies to all files in a folder of the store. `folder` is a cluster ID,
+    /// or the name of the folder for imports.
     #[must_use]
     pub fn manages(&self, folder: &str) -> bool {
         self.policy.is_own_disk
@@ -20,8 +25,9 @@ impl Catalog {
             || self.policy.taken_over.iter().any(|id| id == folder)
     }
 
-    /// This installation's earlier timelines without files of an earlier release, once the current one has
-    /// a backup of its own.
+    /// Returns this installation's earlier timelines whose files retention may delete. The set is
+    /// empty until the current cluster has a good backup of its own. A timeline with files from a
+    /// release before 1.2.0 is never included.
     fn superseded(&self) -> BTreeSet<&str> {
         let is_backed_up = self.current().is_some_and(|info| {
             self.timeline(&info.id, View::Restorable)
@@ -60,12 +66,13 @@ impl Catalog {
     }
 
     fn is_complete(&self) -> bool {
-        // Without the continuous backup, a store need not allow listing segments.
+        // With the continuous backup off, the store's permissions need not allow listing segments.
         self.listing.has_backups_listed
             && (self.listing.has_segments_listed || !self.policy.is_continuous)
     }
 
-    /// The full backups to delete. None while the listing is incomplete.
+    /// Returns the full backups that retention should delete. Returns nothing while the store has
+    /// not been listed completely.
     #[must_use]
     pub fn expired_backups(&self) -> Vec<&Entry> {
         let superseded = self.superseded();
@@ -83,7 +90,8 @@ impl Catalog {
             })
             .collect();
         let mut kept = self.kept_by_count(managed.iter().copied(), None);
-        // An interrupted deletion leaves a manifest. It goes if its backup would have expired even with an archive.
+        // An interrupted deletion leaves a manifest without its archive. Delete such a manifest if
+        // the backup would have expired even with an intact archive.
         for entry in &managed {
             let is_partial =
                 entry.manifest.is_archive_incomplete && !entry.manifest.is_placeholder();
@@ -108,7 +116,8 @@ impl Catalog {
             ),
         );
         kept.extend(self.newest_verified());
-        // Deleting it would clear the doubt.
+        // If the newest backup is suspected of data loss, keep the better backup that it was
+        // compared with. Deleting the better backup would clear the suspicion.
         let last = self
             .lineage_backups()
             .into_iter()
@@ -131,8 +140,9 @@ impl Catalog {
         managed
     }
 
-    /// The newest backups that a verification has proven good, with and without a doubt. The ones after them may yet turn
-    /// out to be damaged.
+    /// Returns the IDs of the newest backup that has passed verification, and of the newest one
+    /// that is also not suspected of data loss. Retention keeps these because later, unverified
+    /// backups may yet turn out to be damaged.
     fn newest_verified(&self) -> Vec<&str> {
         let mut verified = self.lineage_backups();
         verified.retain(|entry| entry.is_base() && entry.manifest.verified.is_some());
@@ -148,7 +158,11 @@ impl Catalog {
             .collect()
     }
 
-    /// Only backups of the same owner, kind and quality displace each other, and no scheduled one a requested one.
+    /// Returns the IDs of the backups that the `backup.keep_*` counts keep.
+    ///
+    /// The counts apply separately to each group of backups with the same owner, kind and quality
+    /// (damaged, suspected of data loss, dated in the future), so that a bad backup never pushes
+    /// out a good one. Scheduled and requested backups are counted separately too.
     fn kept_by_count<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
@@ -185,7 +199,7 @@ impl Catalog {
         kept.map(|backup| backup.id.as_str()).collect()
     }
 
-    /// For each timeline, the revision up to which its segments are to be deleted.
+    /// Returns, for each timeline, the revision up to which retention should delete its segments.
     #[must_use]
     pub fn expired_segments(&self) -> Vec<(&TimelineId, i64)> {
         let superseded = self.superseded();
@@ -210,7 +224,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Whether a backup without a usable manifest may be the only base of a timeline's segments.
+    /// Whether the only full backup that a timeline's segments could build on may be a backup
+    /// without a usable manifest.
     fn has_unknown_base(&self, id: &TimelineId) -> bool {
         let mut backups = self.source.backups.iter();
         backups.any(|entry| {
@@ -218,12 +233,13 @@ impl Catalog {
         }) && self.timeline(id, View::Stored).bases.is_empty()
     }
 
-    /// Whether segments of a timeline may be needed together with a backup that is in use.
+    /// Whether a timeline's segments must be kept because one of its full backups is in use.
+    /// `is_held` returns whether the backup with a given ID is in use.
     pub fn are_segments_held(&self, id: &str, is_held: impl Fn(&str) -> bool) -> bool {
         self.backups_of(id).any(|entry| is_held(&entry.id))
     }
 
-    /// The catalog after retention has run.
+    /// Returns the catalog as it would be after retention has deleted all expired files.
     #[cfg(test)]
     pub(crate) fn pruned(&self) -> Catalog {
         let expired: BTreeSet<_> = self
@@ -240,7 +256,8 @@ impl Catalog {
         })
     }
 
-    /// The catalog once a good backup has been taken and verified at a time, or now. That backup has an empty ID.
+    /// Returns the catalog as it would be after one more good backup has been taken and verified,
+    /// at `at_ms` or else now. The hypothetical backup has an empty ID.
     #[must_use]
     pub fn after_next_backup(&self, trigger: Trigger, at_ms: Option<u64>) -> Catalog {
         let begun_at_ms = at_ms.unwrap_or_default().max(self.now_ms);

@@ -1,5 +1,6 @@
-//! Random histories of a production service and its recovery drills, checked against what really happened.
-//! `ETCD_CATALOG_SEEDS` sets their number, and `PROPTEST_RNG_SEED` the first one.
+//! A model test of the catalog. It plays random histories of a production service and its recovery
+//! drills, and checks the catalog's answers against what really happened. `ETCD_CATALOG_SEEDS` sets
+//! the number of histories, and `PROPTEST_RNG_SEED` the first seed.
 
 mod checks;
 mod faults;
@@ -40,11 +41,12 @@ struct World {
     store_number: u32,
     listing: Listing,
     policy: Policy,
-    /// The installation that acts, and its number.
+    /// The installation that is currently acting: production or a drill. The field `installation`
+    /// is the number that identifies it.
     service: Service,
     installation: u32,
     runs: BTreeMap<TimelineId, Run>,
-    /// How often each check had something to compare.
+    /// How often each check was exercised, by the name of the check.
     checked: BTreeMap<&'static str, u32>,
 }
 
@@ -147,7 +149,8 @@ impl World {
         }
     }
 
-    /// One revision, in a segment of its own.
+    /// Writes one revision, after which the cluster has `keys` keys, and stores the revision in a
+    /// segment of its own.
     fn write(&mut self, keys: u64) {
         let id = self.current();
         let revision = self.tip().0 + 1;
@@ -226,7 +229,8 @@ impl World {
     fn restore(&mut self, point: &RecoveryPoint) {
         let data = self.build(point).expect("the point cannot be built");
         self.back_up(BackupKind::Safety);
-        // Drills and production reuse each other's revisions.
+        // Revisions are bumped only past what this installation has seen, so drills and production
+        // reuse each other's revision numbers.
         let revision = point.revision.max(self.tip().0) + 1000;
         self.start_cluster(
             Origin::Restored(Some(TimelineId::new(&point.base.cluster_id))),
@@ -235,7 +239,8 @@ impl World {
         );
     }
 
-    /// A new installation follows the manual.
+    /// Simulates disaster recovery as the manual describes it: a new, empty installation restores
+    /// `latest`.
     fn rebuild(&mut self) {
         let lost = self.current();
         self.install();
@@ -258,7 +263,7 @@ impl World {
         (self.service, self.installation, self.listing.heads) = production;
     }
 
-    /// A verification or a read finds it.
+    /// Marks a random segment or backup as damaged, as a verification or a failed read would.
     fn damage_file(&mut self) {
         let segments = Arc::make_mut(&mut self.listing.segments)
             .values_mut()
@@ -312,7 +317,7 @@ impl World {
                 );
             }
             19 => {
-                // A restart, perhaps after the loss of the state store.
+                // The scheduler restarts, and may have lost its persisted state.
                 self.listing.heads.clear();
                 if self.rng.bool() {
                     self.service.history.clear();

@@ -1,8 +1,10 @@
-//! Files that may have newer data than `latest`, though they are no candidates for it.
+//! Finds files that may have newer data than `latest` but cannot be chosen as `latest`, so that the
+//! operator can be told about them.
 
 use super::{BackupKind, Catalog, Entry, Latest, RecoveryPoint, View, Warning, utc};
 
-/// IDs, and so the times of placeholders, have whole seconds.
+/// The time of a placeholder is parsed from its backup ID, which has only whole seconds, so the
+/// real time may be up to this much later.
 const SECOND_MS: u64 = 1000;
 
 fn time_of(point: &RecoveryPoint) -> u64 {
@@ -11,7 +13,8 @@ fn time_of(point: &RecoveryPoint) -> u64 {
 }
 
 impl Catalog {
-    /// Whether a timeline may continue the data of `chosen`, or of this installation without it.
+    /// Whether `timeline` may hold a later state of the data in the `chosen` timeline. If `chosen`
+    /// is `None`, the question is about this installation's data.
     fn may_continue(&self, timeline: &str, chosen: Option<&str>) -> bool {
         let is_rebuild =
             self.is_new() && chosen.is_none_or(|chosen| !self.is_own(chosen));
@@ -78,7 +81,8 @@ impl Catalog {
             .backups_of(chosen)
             .filter(|entry| entry.kind == BackupKind::Safety)
             .last();
-        // The backup of a retained volume is taken long after the restore, and does not name it.
+        // A safety backup may also come from a retained volume. Such a backup is taken long after
+        // the restore, so it shows neither when the data was replaced nor by which restore.
         if safety.is_some_and(|entry| {
             !entry.manifest.by.starts_with(BackupKind::SAFETY_PREFIX)
         }) {
@@ -108,7 +112,8 @@ impl Catalog {
         latest
     }
 
-    /// Names the newest backup after this time that `latest` leaves out because it lacks data.
+    /// Returns a note about the newest backup after `at_ms` that `latest` skips because the backup
+    /// is suspected of data loss.
     fn newer_backup_with_less_data(&self, at_ms: u64) -> Option<String> {
         let mut newest_first = self.listing.backups.iter().rev();
         newest_first.find_map(|Entry { id, manifest, .. }| {
@@ -119,10 +124,12 @@ impl Catalog {
         })
     }
 
-    /// Sentences on segments that are newer than `latest`, and whose timeline has no full backup.
+    /// Returns a sentence for each timeline that has segments but no usable full backup, if those
+    /// segments may have data that `latest` lacks.
     pub(super) fn segments_without_base(&self) -> Vec<String> {
         let mut timelines: Vec<_> = self.listing.segments.iter().collect();
-        // The first full backup of a serving cluster is on its way.
+        // Skip the current cluster while it is serving, because its first full backup is about to
+        // be taken.
         timelines.retain(|(id, _)| {
             !(self.is_current(id) && self.service.is_serving)
                 && self.timeline(id, View::Stored).bases.is_empty()
@@ -135,7 +142,8 @@ impl Catalog {
         let sentences = timelines.into_iter().filter_map(|(id, segments)| {
             let (first, last) = (segments.first()?, segments.last()?);
             let is_newer = latest.as_ref().is_none_or(|point| last.until_ms > time_of(point));
-            // A cluster that started empty may have taken the place of that one.
+            // Even segments older than `latest` may matter: their cluster may have been lost, and
+            // replaced by a cluster that started empty.
             let mut backups = self.listing.backups.iter().filter(|entry| entry.is_base() && entry.is_intact());
             let may_be_lost = !self.is_restored()
                 && backups.all(|entry| self.is_own(&entry.manifest.cluster_id) || entry.manifest.begun_at_ms < last.until_ms);
@@ -151,7 +159,8 @@ impl Catalog {
         sentences.collect()
     }
 
-    /// Retention never deletes such a backup, so an operator has to decide.
+    /// Returns a warning about the newest backup without a usable manifest. Retention never deletes
+    /// such a backup, so an operator has to repair or delete it.
     pub(super) fn placeholder_warning(&self) -> Option<Warning> {
         let mut own = self.placeholders().filter(|entry| {
             let folder = &entry.manifest.cluster_id;
@@ -168,7 +177,8 @@ impl Catalog {
         )))
     }
 
-    /// A sentence on the changes that the continuous backup lacks at its end.
+    /// Returns a sentence that says since when no changes have been recorded, if the continuous
+    /// backup is off or behind.
     #[must_use]
     pub fn end_of_recording(&self) -> Option<String> {
         let (id, _) = *self.recorded_past().first()?;

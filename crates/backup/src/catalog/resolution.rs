@@ -1,4 +1,4 @@
-//! From `latest`, a time or a revision to the files that have its data.
+//! Resolves `latest`, a time or a revision to the full backup and the segments that have its data.
 
 use std::collections::BTreeSet;
 
@@ -11,21 +11,21 @@ use crate::Manifest;
 use crate::store::Segment;
 use crate::timeline::{Range, Timeline};
 
-/// Why a target has no data.
+/// Why `latest`, a time or a revision cannot be resolved to a recovery point.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     /// No backup qualifies as `latest`.
     #[error("there is no complete backup")]
     Empty,
-    /// No range has the point.
+    /// No restorable range of the continuous backup contains the requested time or revision.
     #[error("the continuous backup does not cover {}. {hint}", describe(*.point))]
     NotCovered {
-        /// What was asked for.
         point: Point,
-        /// The cause, and the nearest alternative.
+        /// Text for the operator with the cause and the nearest recovery point that exists.
         hint: String,
     },
-    /// Each candidate's timeline, and the ID that selects it.
+    /// Several clusters could be meant. Holds the timeline of each candidate, and the ID that the
+    /// operator can type to select it.
     #[error("several clusters qualify, and one of them may be a recovery drill. Name one: {}", choices(.0))]
     Ambiguous(Vec<(TimelineId, String)>),
 }
@@ -44,19 +44,22 @@ fn choices(candidates: &[(TimelineId, String)]) -> String {
     choices.collect::<Vec<_>>().join(", ")
 }
 
-/// What `latest` means.
+/// The result of resolving the backup name `latest`.
 #[derive(Clone, Debug)]
 pub struct Latest {
-    /// It has a defect only if all candidates have one.
+    /// The chosen recovery point. It is unrestorable only if all candidates are.
     pub point: RecoveryPoint,
-    /// Newer data that cannot be restored now.
+    /// Newer backups and recovery points that were passed over because they cannot be restored now,
+    /// each with the reason.
     pub skipped: Vec<(RecoveryPoint, Defect)>,
-    /// Sentences for a preview.
+    /// Sentences to show to the operator in the preview of a restore.
     pub notes: Vec<String>,
 }
 
 impl Latest {
-    /// The newest of the skipped data that may still exist. A restore then needs the ID of the older data.
+    /// Returns the newest skipped recovery point whose defect may be repairable, such as a missing
+    /// key. If there is one, `restore latest` is refused, and the operator has to name the older
+    /// data by its ID.
     #[must_use]
     pub fn obstacle(
         skipped: &[(RecoveryPoint, Defect)],
@@ -65,13 +68,12 @@ impl Latest {
     }
 }
 
-/// The range that covers a time or revision.
+/// The restorable range of the continuous backup that contains a requested time or revision.
 pub struct Located<'a> {
-    /// Its timeline.
+    /// The ID of the timeline that the range belongs to.
     pub id: &'a str,
-    /// The range.
     pub range: Range,
-    /// Sentences for a preview.
+    /// Sentences to show to the operator in the preview of a restore.
     pub notes: Vec<String>,
     timeline: Timeline<'a>,
     point: Point,
@@ -79,17 +81,19 @@ pub struct Located<'a> {
 }
 
 impl Located<'_> {
-    /// The segment that tells the revision of a time. `None` if it is the last one of the range.
+    /// Returns the segment that has to be read to find out which revision was current at `at_ms`.
+    /// Returns `None` if the range has no later change, so that its last revision was current.
     #[must_use]
     pub fn segment_at(&self, at_ms: u64) -> Option<Segment> {
         self.timeline.segment_after(&self.range, at_ms)
     }
 
-    /// The files for the point, once its revision is known.
+    /// Returns the full backup and the segments that restore `revision`, the revision that the
+    /// requested time or revision has been resolved to.
     ///
     /// # Errors
     ///
-    /// If no full backup leads to it.
+    /// Fails if no full backup is connected to the revision by segments.
     pub fn recovery_point(&self, revision: i64) -> Result<RecoveryPoint, ResolveError> {
         let at_ms = match self.point {
             Point::Time(at_ms) => Some(at_ms),
@@ -136,11 +140,12 @@ fn ends_before(range: &Range, point: Point) -> bool {
 }
 
 impl Catalog {
-    /// The newest full backup of a serving cluster, or the newest recovery point of a lost one.
+    /// Resolves the backup name `latest`: to the newest full backup if the cluster is serving, and
+    /// to the newest recovery point if the cluster is lost.
     ///
     /// # Errors
     ///
-    /// If there is none, or it is unclear which cluster was lost.
+    /// Fails if there is no backup, or if it is unclear which cluster was lost.
     pub fn latest(&self) -> Result<Latest, ResolveError> {
         let latest = match self.latest_with_manifest() {
             Err(ResolveError::Empty) => {
@@ -241,7 +246,8 @@ impl Catalog {
     }
 
     pub(super) fn latest_of_lost(&self, id: &str) -> Option<Latest> {
-        // The safety backup of an ended timeline has data that an operator wanted to replace.
+        // Safety backups count only for the current cluster. Those of an earlier cluster have data
+        // that an operator chose to replace.
         let counts = |entry: &Entry| self.is_current(id) || entry.continues_data();
         let stored = self.furthest(id, View::Stored, i64::MAX, &|entry| {
             counts(entry) && self.may_be_intact(entry)
@@ -282,7 +288,8 @@ impl Catalog {
         })
     }
 
-    /// The newest data of a timeline that can be restored now, from any kind of backup.
+    /// Returns the newest recovery point of a timeline that can be restored now. It may build on
+    /// any kind of backup.
     #[must_use]
     pub fn newest_point(&self, timeline: &str) -> Option<RecoveryPoint> {
         self.newest_point_until(timeline, i64::MAX)
@@ -298,16 +305,19 @@ impl Catalog {
         })
     }
 
-    /// What to rank with the members' volumes after a quorum loss.
+    /// Returns the newest recovery point of the current cluster. After a quorum loss, it is ranked
+    /// against the members' volumes to find the newest data.
     #[must_use]
     pub fn newest_of_current(&self) -> Option<Latest> {
         Some(self.with_omissions(self.latest_of_lost(&self.current()?.id)?))
     }
 
-    /// The point that goes furthest in each cluster, and when a regular backup last showed that cluster serving.
+    /// Returns, for each cluster, the recovery point with the highest revision, and the last time
+    /// at which a regular backup showed that the cluster was serving.
     ///
-    /// A safety backup counts for the point. It has no such time, since it is taken when a later cluster runs. But a
-    /// restore never lowers the revision, so a cluster with only safety backups follows those with lower revisions.
+    /// A safety backup can provide the recovery point, but not the time, because it is taken while
+    /// a later cluster runs. A restore never lowers the revision, though. So a cluster that has
+    /// only safety backups gets a time just after those of all clusters with lower revisions.
     #[must_use]
     pub fn best_of_each_cluster(&self) -> Vec<(RecoveryPoint, Option<u64>)> {
         let entries = self.listing.backups.iter();
@@ -344,7 +354,8 @@ impl Catalog {
         let bases = self
             .backups_of(id)
             .filter(|entry| entry.manifest.revision <= limit && accepts(entry));
-        // No older backup leads further: its segments would also continue this one.
+        // The backup with the highest revision is enough. If segments led further from an older
+        // backup, they would also continue this backup.
         let base = &bases.max_by_key(|entry| entry.manifest.revision)?.manifest;
         let timeline = Timeline {
             bases: vec![base],
@@ -353,7 +364,8 @@ impl Catalog {
         build(&timeline, base, timeline.ranges().pop()?.last.min(limit))
     }
 
-    /// Whether a point may be among the changes that the recorder has not stored yet.
+    /// Whether a time or revision lies after the last stored change of the current cluster, and so
+    /// may be among the changes that have not been uploaded yet.
     #[must_use]
     pub fn is_after_stored(&self, point: Point) -> bool {
         let last = self
@@ -362,12 +374,16 @@ impl Catalog {
         last.is_some_and(|range| ends_before(&range, point))
     }
 
-    /// Finds a point on the timeline of a named backup, or else in this installation's past. Files that need
-    /// another key or etcd are the last resort, so that using them names the cause.
+    /// Finds the range that contains a time or revision. It searches the timeline of the `named`
+    /// backup if one is given, and otherwise the timelines of this installation's past.
+    ///
+    /// Files that need another encryption key or a newer etcd are used as a last resort, so that
+    /// reading them fails with an error that names the real cause.
     ///
     /// # Errors
     ///
-    /// If no timeline covers it, or several whose ancestry does not decide.
+    /// Fails if no timeline covers the point, or if several do and their ancestry does not show
+    /// which one is meant.
     pub fn locate<'a>(
         &'a self,
         named: Option<&'a Manifest>,
@@ -433,7 +449,8 @@ impl Catalog {
     ) -> Option<Located<'a>> {
         let named = named.filter(|named| self.defect(named).is_none());
         let mut timeline = self.timeline(id, view);
-        // A safety backup, or one in an earlier store, is a base only by name.
+        // A safety backup, or a backup in an earlier store, serves as the base for segments only if
+        // the operator names it.
         if let Some(named) = named
             && matches!(point, Point::Revision(_))
         {

@@ -1,4 +1,5 @@
-//! What the model test does not have: files of earlier releases, unclear ancestry, and option changes.
+//! Tests of the cases that the model test does not cover: files of earlier releases, unclear
+//! ancestry, and option changes.
 
 use etcd_api::backup_id::Point;
 
@@ -6,7 +7,7 @@ use super::*;
 use crate::doubt::Doubt;
 use crate::manifest::Verified;
 
-/// As release 1.1.0 wrote it. Its revision is its time.
+/// Returns a manifest as release 1.1.0 wrote it, with `at_ms` as both its time and its revision.
 fn backup(cluster: &str, at_ms: u64) -> Manifest {
     Manifest {
         id: format!("b{at_ms}"),
@@ -17,7 +18,8 @@ fn backup(cluster: &str, at_ms: u64) -> Manifest {
     }
 }
 
-/// The cluster `new` started at 1,000. Each segment continues the backup of its first time.
+/// Builds a catalog at time 2,000 whose current cluster, `new`, started at time 1,000. Each segment
+/// is given as `(cluster, from_ms, until_ms)`, and continues the backup taken at `from_ms`.
 fn catalog(
     backups: Vec<Manifest>,
     segments: &[(&str, u64, u64)],

@@ -1,4 +1,5 @@
-//! The catalog's vocabulary. Stored and typed text is converted here.
+//! The basic types of the catalog, and their conversion from stored manifests and from the text
+//! that operators type.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -18,7 +19,6 @@ macro_rules! text_id {
         pub struct $name(String);
 
         impl $name {
-            /// From its text.
             pub fn new(id: impl ToString) -> Self {
                 $name(id.to_string())
             }
@@ -60,30 +60,33 @@ text_id! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyId(pub u32);
 
-/// Why a backup exists.
+/// The purpose of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
     /// Taken on request, on schedule, before an upgrade or for the continuous backup.
     Regular,
-    /// Has the data that a restore replaced.
+    /// Holds the data that a restore replaced, or the data of a retained volume.
     Safety,
-    /// A snapshot from elsewhere.
+    /// A snapshot that was imported from outside the service.
     Import,
 }
 
 impl BackupKind {
-    /// How `by` starts in a safety backup. Releases before 1.2.0 recorded the kind only there.
+    /// The prefix of the manifest field `by` in a safety backup. Releases before 1.2.0 recorded the
+    /// kind of a backup only in this way.
     pub const SAFETY_PREFIX: &str = "the restore of";
 
-    /// What follows [`Self::SAFETY_PREFIX`] in the safety backup of a prefix restore.
+    /// The text that follows [`Self::SAFETY_PREFIX`] in the safety backup of a prefix restore.
     pub const OF_A_PREFIX: &str = "a prefix of";
 
-    /// The folder of imports, in place of a cluster ID.
+    /// The name of the store's folder for imports. Other backups are in a folder named after their
+    /// cluster ID.
     pub const IMPORT_FOLDER: &str = "import";
 
-    /// Whether it is the safety backup of a full restore, a reseed or a rollback. Only `by` tells it from that of a prefix
-    /// restore or a retained volume.
+    /// Whether a backup is the safety backup of a full restore, a reseed or a rollback. Only the
+    /// manifest field `by` distinguishes these from the safety backup of a prefix restore or of a
+    /// retained volume.
     #[must_use]
     pub fn has_replaced_data(manifest: &Manifest) -> bool {
         let restored = manifest.by.strip_prefix(Self::SAFETY_PREFIX);
@@ -91,7 +94,8 @@ impl BackupKind {
             && restored.is_some_and(|it| !it.trim_start().starts_with(Self::OF_A_PREFIX))
     }
 
-    /// Also for a manifest of an earlier release.
+    /// Returns the kind of a backup. For a manifest of an earlier release, which has no `kind`
+    /// field, the kind is inferred from the folder and the `by` field.
     #[must_use]
     pub fn of(manifest: &Manifest) -> Self {
         match manifest.kind {
@@ -103,21 +107,23 @@ impl BackupKind {
     }
 }
 
-/// Whether somebody has asked for a backup.
+/// What caused a backup to be taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Trigger {
-    /// A command, or a procedure that a command has started.
+    /// An operator's command, or a procedure that a command has started.
     Request,
     /// A `backup.schedule` that an operator has set, or the continuous backup.
     Schedule,
-    /// The default of `backup.schedule`, or the loss of a sandbox. Nobody has asked for such a backup, so it displaces only
-    /// its own kind, and gives way to all others.
+    /// The default value of `backup.schedule`, or the loss of the backups in an earlier sandbox. No
+    /// operator has asked for such a backup, so it pushes only other backups with this trigger out
+    /// of retention, and it yields to all other backups.
     DefaultSchedule,
 }
 
 impl Trigger {
-    /// Also for a manifest without the field, which has the trigger only in `by`.
+    /// Returns the trigger of a backup. For a manifest without the `trigger` field, the trigger is
+    /// inferred from the `by` field.
     #[must_use]
     pub fn of(manifest: &Manifest) -> Self {
         match (manifest.trigger, manifest.by.as_str()) {
@@ -134,27 +140,23 @@ impl Trigger {
     }
 }
 
-/// Which store has a backup.
+/// The store that holds a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// `backup.store`.
+    /// The store that `backup.store` currently names.
     Current,
-    /// An earlier value of it.
+    /// A store that was used earlier, with its URL.
     Earlier(String),
 }
 
-/// A full backup.
+/// A full backup in the catalog.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its ID.
     pub id: BackupId,
-    /// Its kind.
     pub kind: BackupKind,
-    /// `None` for an import.
+    /// The timeline of the cluster that the backup was taken from. `None` for an import.
     pub timeline: Option<TimelineId>,
-    /// Its store.
     pub location: Location,
-    /// The rest.
     pub manifest: Manifest,
 }
 
@@ -176,7 +178,8 @@ impl From<Manifest> for Entry {
 }
 
 impl Entry {
-    /// Whether the schedule and the continuous backup count on it.
+    /// Whether this is a regular backup in the current store. Only such backups satisfy the
+    /// schedule, and serve as a base for the segments of the continuous backup.
     pub(super) fn is_base(&self) -> bool {
         self.kind == BackupKind::Regular && self.location == Location::Current
     }
@@ -185,7 +188,8 @@ impl Entry {
         self.manifest.verification_error().is_none()
     }
 
-    /// Whether it is a regular backup, and not of an empty cluster that took the place of a lost one.
+    /// Whether this is a regular backup that carries on the service's data, as opposed to a backup
+    /// of an empty cluster that replaced a lost cluster.
     pub(super) fn continues_data(&self) -> bool {
         self.kind == BackupKind::Regular
             && self
@@ -199,48 +203,52 @@ impl Entry {
 /// Why a backup or recovery point cannot be restored now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Defect {
-    /// Reading or restoring it has failed.
+    /// An attempt to read or restore the backup has failed.
     #[error("{0}")]
     Damaged(String),
-    /// Its archive is missing or short. The store may still be being copied.
+    /// The archive is missing or truncated. This may be temporary, if somebody is still copying
+    /// files into the store.
     #[error("{0}")]
     Incomplete(String),
-    /// No configured key decrypts it.
+    /// No configured key can decrypt the data.
     #[error("it is encrypted with a key that is not set as AGE_SECRET_KEY")]
     MissingKey,
-    /// etcd cannot read the data of a later minor version.
+    /// The backup is from a later minor version of etcd, whose data the members cannot read.
     #[error("it is from etcd {backup}, and the service has etcd {service}")]
     NewerEtcd {
-        /// The backup's version.
+        /// The etcd version that wrote the backup.
         backup: String,
-        /// The members' version.
+        /// The etcd version of the members.
         service: String,
     },
 }
 
 impl Defect {
-    /// Whether the data may still exist.
+    /// Whether the data may still be intact, so that it could become restorable once the cause is
+    /// fixed.
     #[must_use]
     pub fn is_repairable(&self) -> bool {
         !matches!(self, Defect::Damaged(_))
     }
 }
 
-/// What an operator asks to read or restore.
+/// The backup or recovery point that an operator asks to read or restore.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// `None` for `latest`.
+    /// The full backup that the operator has named, or `None` for `latest`.
     pub backup: Option<BackupId>,
-    /// A time or revision on that backup's timeline.
+    /// A time or revision on the backup's timeline. `None` selects the backup itself.
     pub point: Option<Point>,
-    /// Whether leased keys are kept.
+    /// Whether keys that are attached to a lease are kept.
     pub leases: Leases,
-    /// When the users were saved that replace the backup's, in milliseconds since 1970.
+    /// Selects saved users and roles to replace those in the backup, by the time at which they were
+    /// saved, in milliseconds since 1970.
     pub users_saved_at_ms: Option<u64>,
 }
 
 impl Target {
-    /// `None` if the text has an unknown suffix.
+    /// Parses a backup ID or `latest`, with optional suffixes. Returns `None` if the text has an
+    /// unknown suffix.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (backup, point, leases) = backup_id::parse(text)?;
@@ -253,14 +261,15 @@ impl Target {
     }
 }
 
-/// The files that give the data of one revision. It is displayed as its ID.
+/// The full backup and the segments that together restore the data of one revision. `Display`
+/// prints the ID of the recovery point.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RecoveryPoint {
-    /// The full backup.
+    /// The full backup to start from.
     pub base: Manifest,
-    /// The changes to apply to it, in order.
+    /// The segments whose changes are applied to the full backup, in order.
     pub segments: Vec<Segment>,
-    /// Where to stop.
+    /// The last revision to apply.
     pub revision: i64,
 }
 

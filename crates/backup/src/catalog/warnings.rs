@@ -1,4 +1,5 @@
-//! What is wrong with the stored backups, what to do about it, and what the catalog does not know.
+//! Warnings about the stored backups with their remedies, and caveats about what the catalog does
+//! not know.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::{Doubt, Manifest, doubt};
 const LATE_AFTER_MS: u64 = 10 * 60 * 1000;
 const STORE_CHANGE_SHOWN_FOR_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// The revision of an etcd without writes.
+/// The revision of an etcd cluster that has never been written to.
 const EMPTY_REVISION: i64 = 1;
 
 /// A warning for `status`, the metrics and the events.
@@ -76,7 +77,7 @@ pub enum Warning {
 }
 
 impl Warning {
-    /// The label in the metrics.
+    /// Returns the label value that identifies this kind of warning in the metrics.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -98,7 +99,7 @@ impl Warning {
         }
     }
 
-    /// How many backups it is about.
+    /// Returns how many backups the warning is about.
     #[must_use]
     pub fn count(&self) -> usize {
         match self {
@@ -110,7 +111,7 @@ impl Warning {
         }
     }
 
-    /// Whether recent writes are not being backed up.
+    /// Whether the warning means that recent writes are not being backed up.
     #[must_use]
     pub fn is_failure(&self) -> bool {
         matches!(
@@ -126,21 +127,24 @@ impl Warning {
     }
 }
 
-/// Finds the run of revisions that deletes the most keys (Kadane's algorithm).
+/// Locates a mass deletion: finds the run of consecutive revisions that deletes the most keys
+/// (Kadane's algorithm).
 #[derive(Debug, Default)]
 pub struct DeletionSearch {
     weight: i64,
     started_after: i64,
     heaviest: i64,
-    /// The last revision before that run.
+    /// The last revision before the mass deletion, or `None` if no deletion has been found.
     pub intact_revision: Option<i64>,
 }
 
 impl DeletionSearch {
-    /// This many other revisions outweigh one deleted key, so ordinary churn does not extend a run.
+    /// How many revisions without a deletion cancel out one deleted key. This penalty keeps
+    /// ordinary churn from extending a run of deletions.
     const REVISIONS_PER_KEY: i64 = 16;
 
-    /// Takes the next revision, and by how much it changes the number of keys.
+    /// Adds the next revision to the search. `key_delta` is the change in the number of keys at
+    /// that revision.
     pub fn add(&mut self, revision: i64, key_delta: i64) {
         if self.weight <= 0 {
             self.weight = 0;
@@ -154,18 +158,20 @@ impl DeletionSearch {
     }
 }
 
-/// The loss of data that a doubted backup shows.
+/// A suspected loss of data, shown by a backup that has less data than an earlier backup.
 struct Loss<'a> {
     doubt: &'a Doubt,
-    /// The last backup before it.
+    /// The last good backup before the loss.
     better: &'a Manifest,
-    /// Whether another cluster has taken the place of the one with the data.
+    /// Whether the whole cluster was lost and replaced by another, as opposed to keys being deleted
+    /// within one cluster.
     is_whole_cluster: bool,
     advised: Option<RecoveryPoint>,
 }
 
 impl Catalog {
-    /// Why a new backup must not displace older ones.
+    /// Checks a new backup for signs of data loss. Returns the reason for suspicion, or `None`.
+    /// Retention does not let a suspect backup push out older backups.
     #[must_use]
     pub fn doubt(&self, new: &Manifest) -> Option<Doubt> {
         let earlier = self
@@ -176,7 +182,8 @@ impl Catalog {
         let is_first = earlier
             .iter()
             .all(|backup| backup.cluster_id != new.cluster_id);
-        // An operator has chosen the data of a restored cluster.
+        // The first backup of a restored cluster is never suspect, because an operator has chosen
+        // that data.
         if BackupKind::of(new) != BackupKind::Regular || is_first && self.is_restored() {
             return None;
         }
@@ -221,7 +228,10 @@ impl Catalog {
         })
     }
 
-    /// The segments in which a doubted backup lost its keys, and the revision that they continue.
+    /// Returns the segments between the last good backup and a backup suspected of data loss,
+    /// together with the good backup's revision. The caller searches these segments for the
+    /// deletions. Returns `None` if the deletions have been located already, or if no segments
+    /// connect the two backups.
     #[must_use]
     pub fn segments_with_loss(&self, doubted: &Manifest) -> Option<(i64, Vec<Segment>)> {
         let better = &self.get(&doubted.doubt.as_ref()?.better)?.manifest;
@@ -236,14 +246,16 @@ impl Catalog {
         Some((better.revision, segments))
     }
 
-    /// The last revision before the deletions that followed a backup, if a later backup has recorded it.
+    /// Returns the last revision before the mass deletion that followed the backup `better`, if the
+    /// manifest of a later backup has recorded that revision.
     #[must_use]
     pub fn intact_revision(&self, better: &str) -> Option<i64> {
         self.doubted_against(better)
             .find_map(|backup| backup.intact_revision)
     }
 
-    /// This installation's backups that have less data than this one.
+    /// Returns this installation's backups that are suspected of data loss because they have less
+    /// data than the backup `better`.
     pub fn doubted_against(&self, better: &str) -> impl Iterator<Item = &Manifest> {
         let backups = self
             .lineage_backups()
@@ -257,8 +269,10 @@ impl Catalog {
         })
     }
 
-    /// `due_ms` is from [`Catalog::next_scheduled_ms`]. `unverified` is the backup whose verification failed
-    /// last, and how.
+    /// Returns the warnings about the stored backups.
+    ///
+    /// `due_ms` is the result of [`Catalog::next_scheduled_ms`]. `unverified` is the ID and the
+    /// failure message of the last backup whose verification ended without a result.
     #[must_use]
     pub fn warnings(
         &self,
@@ -291,7 +305,8 @@ impl Catalog {
             .collect()
     }
 
-    /// Names the files that anyone with access to the store can read, although there is a key.
+    /// Returns a message that lists the unencrypted files in the store, if an encryption key is
+    /// configured. Anyone with access to the store can read those files.
     #[must_use]
     pub fn unencrypted(&self) -> Option<String> {
         let backups = self.listing.backups.iter().map(|entry| &entry.manifest);
@@ -317,7 +332,8 @@ impl Catalog {
             .then(|| format!("Not encrypted in the backup store: {}", files.join(", ")))
     }
 
-    /// The key shares a file with the store's credentials, and is easily lost when those are rewritten.
+    /// Warns if there are encrypted backups but no key is configured. The key is in the same file
+    /// as the store's credentials, so it is easily lost when the credentials are rewritten.
     fn encryption_ended(&self, bases: &[&Entry]) -> Option<Warning> {
         let encrypted = bases
             .iter()
@@ -344,8 +360,9 @@ impl Catalog {
         })
     }
 
-    /// The data that the warning [`Warning::Worse`] relies on: the last good backup, and the recovery point that it
-    /// advises to restore. Empty without that warning.
+    /// Returns the data that [`Warning::Worse`], the warning about suspected data loss, refers to:
+    /// the last good backup, and the recovery point that the warning advises restoring. Returns
+    /// nothing if there is no such warning.
     #[must_use]
     pub fn points_before_loss(&self) -> Vec<RecoveryPoint> {
         let mut backups = self.lineage_backups().into_iter();
@@ -369,7 +386,8 @@ impl Catalog {
         let is_whole_cluster =
             doubt.begins_anew || better.cluster_id != manifest.cluster_id;
         let advised = if is_whole_cluster {
-            // Restoring `latest` explains what is ambiguous or skipped.
+            // If `latest` is ambiguous or skips newer data, name no recovery point. The warning
+            // then advises `restore latest`, which explains the problem.
             let latest = self
                 .latest()
                 .ok()
@@ -417,7 +435,8 @@ impl Catalog {
         })
     }
 
-    /// A backup from the future will be the newest when its time comes.
+    /// Warns about a backup that is dated in the future and can be deleted without losing data.
+    /// Once its date is reached, that backup would wrongly count as the newest.
     fn ahead(&self, bases: &[&Entry]) -> Option<Warning> {
         let (mut ahead, others): (Vec<&Entry>, Vec<&Entry>) = bases
             .iter()
@@ -436,7 +455,9 @@ impl Catalog {
         })
     }
 
-    /// Sandboxes are left out: nobody has changed `backup.store` for them, and their backups are being fetched.
+    /// Returns the warnings about earlier stores that still have recent backups or cannot be read.
+    /// Sandboxes of earlier schedulers are skipped: they do not come from a change of
+    /// `backup.store`, and their backups are fetched automatically.
     fn earlier_stores(&self) -> impl Iterator<Item = Warning> {
         let mut times: BTreeMap<&String, Vec<u64>> = BTreeMap::new();
         for entry in self.listing.backups.iter() {
@@ -468,7 +489,7 @@ impl Catalog {
         )
     }
 
-    /// Why the catalog's answers may be incomplete, as sentences.
+    /// Returns sentences for the operator that say why the catalog's answers may be incomplete.
     #[must_use]
     pub fn caveats(&self) -> Vec<String> {
         let listing = &self.listing;

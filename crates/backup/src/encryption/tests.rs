@@ -1,4 +1,5 @@
-//! That the program `age` reads and writes the same is tested with the other stores.
+//! Unit tests of the encryption of archives. Compatibility with the `age` binary is tested
+//! elsewhere, together with the other kinds of stores.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -7,13 +8,14 @@ use super::*;
 
 const TAG_BYTES: usize = 16;
 
-/// As `age-keygen` prints it.
+/// A secret key in the format that `age-keygen` prints.
 pub(crate) const KEY: &str =
     "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
 const OTHER_KEY: &str =
     "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
 
-/// What release 0.1.0 has stored, with a part that means nothing.
+/// The age header of a file that release 0.1.0 wrote. It includes a "grease" stanza, which readers
+/// have to ignore.
 const HEADER: &str = "\
 age-encryption.org/v1
 -> X25519 hcf6OC85nSdOMaxsjUl0HgWBYVkPkJ+LDw/tbG1ldAM
@@ -32,7 +34,7 @@ fn read_key(text: &str) -> Result<Key, String> {
     key.map(Option::unwrap)
 }
 
-/// Decrypts a file that comes in pieces of so many bytes.
+/// Decrypts `file`, feeding it to the decryptor in chunks of `pieces` bytes.
 async fn decrypt(file: &[u8], pieces: usize, key: &str) -> Result<Vec<u8>, String> {
     let pieces: Vec<_> = file.chunks(pieces).map(Bytes::copy_from_slice).collect();
     let archive = stream::iter(pieces).map(Ok).boxed();
@@ -79,7 +81,7 @@ nBTQlVKtxeAoJb5T2kAyKH5zV6YGWrPy0qjoSp9plu8
     assert_eq!(decrypt(&file, 7, KEY).await.unwrap(), b"a snapshot");
 }
 
-/// Around the ends of pieces, where mistakes would be.
+/// Uses lengths around the chunk boundaries, where mistakes are most likely.
 #[tokio::test]
 async fn every_length_is_read_again() {
     for length in [
@@ -114,7 +116,7 @@ async fn a_changed_or_shorter_file_is_noticed() {
         let refused = decrypt(&changed, 1 << 20, KEY).await;
         assert!(refused.is_err(), "a change of byte {byte} was not noticed");
     }
-    // The second piece comes first.
+    // Reorder the encrypted chunks, so that the second chunk comes first.
     let mut moved = file.clone();
     moved[begin..].rotate_left(PIECE_BYTES + TAG_BYTES);
     assert!(decrypt(&moved, 1 << 20, KEY).await.is_err());

@@ -1,7 +1,9 @@
-//! Copies backups and segments from another store of the same service, which was opened with the same keys.
+//! Copies backups and segments from another store of the same service. Both stores must have been
+//! opened with the same encryption keys.
 //!
-//! Each copy is checked, and encrypted if this store has a key. A file whose key is missing cannot be checked. It is copied
-//! as it is, since the key may come back after the other store has gone.
+//! Each file is verified while it is copied, and is encrypted if this store has a key. A file whose
+//! key is missing cannot be verified. It is copied unchanged, because the key may be configured
+//! again after the source store is gone.
 
 use std::sync::Arc;
 
@@ -21,11 +23,13 @@ impl Store {
         is_encrypted && !self.key_ids().iter().any(fits)
     }
 
-    /// Copies a backup that `source` has listed, and returns its new manifest. `progress` is called for each piece.
+    /// Copies a backup from `source` into this store, and returns its new manifest. `progress` is
+    /// called for each chunk.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Damaged`] if the archive differs from its manifest, and whatever either store says.
+    /// Returns [`StoreError::Damaged`] if the archive does not match its manifest, and passes on
+    /// the errors of both stores.
     pub async fn copy_backup(
         &self,
         source: &Store,
@@ -54,11 +58,12 @@ impl Store {
         writing.finish(backup.clone()).await
     }
 
-    /// Copies a segment that `source` has listed, and returns what its new name says.
+    /// Copies a segment from `source` into this store, and returns the metadata of the copy.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Damaged`] if its checksum is wrong, and whatever either store says.
+    /// Returns [`StoreError::Damaged`] if the segment's checksum is wrong, and passes on the errors
+    /// of both stores.
     pub async fn copy_segment(
         &self,
         source: &Store,
@@ -100,7 +105,7 @@ impl Store {
             Ok(())
         };
         if let Err(error) = copied.await {
-            // What is left is deleted later.
+            // A failed abort is ignored, because leftovers of unfinished uploads are deleted later.
             let _ = file.abort().await;
             return Err(error);
         }

@@ -1,4 +1,5 @@
-//! Removes the folders of deleted backups. On WebDAV, a listing needs one request for each, even if it is empty.
+//! Removes the empty folders of deleted backups. They slow down listings on WebDAV, which needs one
+//! request for each folder.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -11,18 +12,20 @@ use tokio::time::{Instant, timeout};
 use super::{ID_FORMAT, SILENT_FOR, Store, StoreError};
 use crate::rclone::Rclone;
 
-/// A younger folder may be that of a running upload, which some servers show only at its end.
+/// The age below which an empty folder is left alone. It may belong to a running upload, whose file
+/// some servers show only once it is complete.
 const MIN_AGE_MS: u64 = 24 * 3600 * 1000;
 
-/// With `rclone`, each removal is a process, and the verification of a new backup waits for them.
+/// The time budget of one call of `remove_empty_folders`. With `rclone`, each removal starts a
+/// process, and the verification of a new backup waits for the removals.
 const TIME_PER_CALL: Duration = Duration::from_secs(20);
 
-/// How the folders of a store are reached.
+/// How to list and remove the folders of a store, which `object_store` cannot do.
 #[derive(Clone)]
 pub(crate) enum Folders {
-    /// An object store has only names with slashes.
+    /// An object store has no real folders, only object names that contain slashes.
     None,
-    /// The directory of the whole store.
+    /// A store on a local disk, with its root directory.
     Disk(PathBuf),
     Rclone(Rclone),
 }
@@ -39,7 +42,8 @@ fn names_in(directory: &std::path::Path) -> Vec<String> {
 }
 
 impl Folders {
-    /// Removes a folder if it is empty, and returns whether it did. A folder that stays loses no data, so that is no error.
+    /// Removes a folder if it is empty, and returns whether it was removed. A failure is not an
+    /// error, because a leftover folder loses no data.
     pub(crate) async fn remove(&self, folder: &Path) -> bool {
         let removal = async {
             match self {
@@ -53,7 +57,7 @@ impl Folders {
         timeout(SILENT_FOR, removal).await.unwrap_or(false)
     }
 
-    /// Each `CLUSTER/ID` below the folder of a service.
+    /// Lists the folders of backups, `CLUSTER/ID`, below the folder of a service.
     async fn of_backups(&self, service: &Path) -> object_store::Result<Vec<Path>> {
         match self {
             Folders::None => Ok(Vec::new()),

@@ -1,4 +1,5 @@
-//! Where the backups of a cluster continue after a change of the store: `SERVICE@state/moved.CLUSTER.json`.
+//! Forwarding notes. After a change of `backup.store`, the file `SERVICE@state/moved.CLUSTER.json`
+//! in the old store names the store that has the cluster's later backups.
 
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -8,15 +9,17 @@ use super::{SILENT_FOR, Store, StoreError, read_whole};
 use crate::Manifest;
 
 const FORMAT: u32 = 1;
-/// A larger file is not ours.
+/// The maximum size of a forwarding note. A larger file was not written by the scheduler, and is
+/// ignored.
 const LIMIT_BYTES: u64 = 16 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Forwarding {
     format: u32,
-    /// The URL of the next store.
+    /// The URL of the store that has the later backups.
     to: String,
-    /// When the cluster's last backup here began. A later one shows that the service has come back.
+    /// When the cluster's last backup in this store began. If the store has a later backup, the
+    /// service has returned to this store, and the note is obsolete.
     after_ms: u64,
 }
 
@@ -26,11 +29,12 @@ impl Store {
             .join(format!("moved.{}.json", backup.cluster_id))
     }
 
-    /// Notes that the backups after `last` go to the store with the URL `to`. The note is not encrypted.
+    /// Writes a note that the backups after `last` go to the store with the URL `to`. The note is
+    /// not encrypted.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the write or does not answer.
     pub async fn put_forwarding(
         &self,
         last: &Manifest,

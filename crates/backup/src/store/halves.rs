@@ -1,4 +1,4 @@
-//! Deletes what is left of backups that were broken off.
+//! Deletes the unfinished uploads that interrupted backups leave behind.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::PathBuf;
@@ -10,10 +10,11 @@ use object_store::path::Path;
 
 use super::{ARCHIVE, DELETED_AT_ONCE, MANIFEST, Store, StoreError, placeholders};
 
-/// An archive that has no manifest after this time never will have one.
+/// How long an unfinished upload must have been without a manifest before it counts as abandoned.
 const HALF_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// An unfinished upload under a temporary name. An archive with its final name may be intact, and is never one.
+/// An unfinished upload of an archive, under a temporary name. An archive that has its final name
+/// may be intact, so it never counts as unfinished, even without a manifest.
 #[derive(Debug)]
 pub struct Half {
     path: Path,
@@ -21,7 +22,7 @@ pub struct Half {
 }
 
 impl Half {
-    /// The cluster in whose folder it lies.
+    /// Returns the ID of the cluster whose folder contains the file.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         self.path.as_ref().rsplit('/').nth(2).unwrap_or_default()
@@ -46,9 +47,12 @@ impl Half {
 }
 
 impl Store {
-    /// Deletes archives that have had no manifest for a day, as their backups were broken off. While
-    /// somebody copies backups into the store, a manifest can come after its archive. So `seen` has
-    /// since when each one was without a manifest. Returns what became of those that were old enough.
+    /// Deletes the unfinished uploads that have been without a manifest for a day, and returns the
+    /// result of each deletion.
+    ///
+    /// The wait is needed because a manifest can arrive after its archive while somebody copies
+    /// backups into the store. `seen` records when each upload was first seen without a manifest,
+    /// and the caller keeps it between calls.
     pub async fn delete_halves(
         &self,
         halves: &[Half],
@@ -56,7 +60,8 @@ impl Store {
         seen: &mut BTreeMap<String, u64>,
     ) -> Vec<Result<(), StoreError>> {
         let old = now_ms.saturating_sub(HALF_FOR.as_millis() as u64);
-        // One that still grows is another one each time.
+        // The key includes the file's size, so the wait starts over while an upload is still
+        // growing.
         let halves = halves.iter();
         let halves = halves.map(|it| (format!("{} {}", it.path, it.bytes), &it.path));
         let halves: BTreeMap<String, &Path> = halves.collect();
@@ -73,8 +78,9 @@ impl Store {
     }
 }
 
-/// Deletes what `object_store` had written of an archive on a disk when the process was killed. It
-/// does not list such files.
+/// Deletes the temporary archive files that `object_store` leaves on a local disk when the process
+/// is killed, if they were last written before `before_ms`. Its listings omit such files. Returns
+/// how many were deleted.
 fn delete_parts(service: &std::path::Path, before_ms: u64) -> usize {
     let below = |directory: PathBuf| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();

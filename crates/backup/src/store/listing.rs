@@ -1,4 +1,5 @@
-//! Which backups there are. Each manifest is read once, as long as its file does not change.
+//! Lists the backups in a store. Manifests are cached, and are read again only when their file
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -19,52 +20,56 @@ use crate::manifest::Verified;
 use crate::place::is_archived;
 use crate::{Doubt, Manifest};
 
-/// Manifests that are read at once.
+/// How many manifests are read concurrently.
 const READ_AT_ONCE: usize = 8;
-/// A store that says nothing for so long does not answer.
+/// How long to wait for a response from a store before the request fails.
 pub const SILENT_FOR: Duration = Duration::from_secs(20);
-/// An earlier store may be gone for good, and must not hold up the present one.
+/// The shorter response timeout for an earlier store, which may be gone permanently and must not
+/// delay the listing of the current store.
 const EARLIER_SILENT_FOR: Duration = Duration::from_secs(5);
 
-/// What is in a store.
+/// The result of listing the current store and the earlier stores.
 #[derive(Debug, Default)]
 pub struct Listed {
-    /// The oldest one comes first. Some may be [placeholders](Manifest::is_placeholder).
+    /// The manifests, oldest first. Some may be [placeholders](Manifest::is_placeholder).
     pub manifests: Vec<Manifest>,
-    /// The URLs of earlier stores that cannot be read, and why.
+    /// The URL and the error message of each earlier store that cannot be read.
     pub unread: Vec<(String, String)>,
     /// The pin files of the listed backups, including expired ones.
     pub pins: BTreeSet<PinFile>,
-    /// Unfinished uploads.
+    /// The unfinished uploads in the current store.
     pub halves: Vec<Half>,
 }
 
-/// The manifests that were read before, also by a scheduler before this one.
+/// A cache of the manifests that have been read. It can be saved and loaded, so that it survives a
+/// restart of the scheduler.
 #[derive(Debug, Default)]
 pub struct Known(Mutex<Read>);
 
 #[derive(Debug, Default)]
 struct Read {
     stores: Stores,
-    /// Of the last listing, by the URL of the store.
+    /// The placeholders for unusable manifests that the last listing produced, by store URL.
     placeholders: BTreeMap<String, Vec<Manifest>>,
-    /// How much stores have told.
+    /// Counts the files that stores have listed and the manifests that were read or written.
+    /// Callers watch it to detect progress.
     heard: u64,
     has_changed: bool,
 }
 
-/// By the URL of the store and the path of the file.
+/// The cached manifests, by store URL and then by file path.
 type Stores = BTreeMap<String, BTreeMap<String, File>>;
 
-/// A manifest, and what tells whether its file was changed since.
+/// A cached manifest, with the file metadata that shows whether the file has changed since it was
+/// read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct File {
     bytes: u64,
     modified_ms: i64,
     e_tag: Option<String>,
-    /// `None` if it is damaged.
+    /// `None` if the file cannot be parsed as a manifest.
     manifest: Option<Manifest>,
-    /// What the last look found wrong with the archive beside it.
+    /// Set if the last listing found the backup's archive missing or truncated.
     #[serde(skip)]
     archive_fault: Option<Verified>,
 }
@@ -87,7 +92,9 @@ impl File {
     }
 }
 
-/// An earlier verification says nothing of an archive that has been deleted or cut since.
+/// Returns a failed verification result if the archive is missing or shorter than its manifest
+/// says. This result overrides an earlier successful verification, since the archive may have been
+/// deleted or truncated afterwards.
 fn archive_fault(manifest: &Manifest, stored_bytes: Option<u64>) -> Option<Verified> {
     let error = match stored_bytes {
         None => "its archive is missing from the store".to_owned(),
@@ -120,7 +127,8 @@ fn with_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
 }
 
 impl Known {
-    /// What [`Known::changed`] gave. Another text counts as nothing: then all is read again.
+    /// Loads the cache from the JSON that [`Known::changed`] returned. Invalid input gives an empty
+    /// cache, so that all manifests are read again.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
         Known(Mutex::new(Read {
@@ -129,7 +137,7 @@ impl Known {
         }))
     }
 
-    /// All of it, if there is something new since the last call.
+    /// Returns the whole cache as JSON if it has changed since the last call.
     pub fn changed(&self) -> Option<Vec<u8>> {
         let mut read = self.lock();
         let has_changed = std::mem::take(&mut read.has_changed);
@@ -137,7 +145,8 @@ impl Known {
         has_changed.then(|| serde_json::to_vec(&read.stores).unwrap_or_default())
     }
 
-    /// Grows with each file that a store names, and each manifest that is read.
+    /// Returns a counter that grows with each file that a store lists and each manifest that is
+    /// read. It shows whether a slow listing is making progress.
     pub fn heard(&self) -> u64 {
         self.lock().heard
     }
@@ -146,7 +155,7 @@ impl Known {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes what a file has now, or that it was deleted.
+    /// Updates the cache entry of a manifest file. `None` removes the entry.
     fn note(&self, url: &str, path: &Path, file: Option<File>) {
         let mut read = self.lock();
         read.heard += 1;
@@ -162,7 +171,8 @@ impl Known {
         };
     }
 
-    /// The files that must be read. Those that the store does not have any more are dropped.
+    /// Returns the listed manifest files that are new or changed, and so have to be read. Also
+    /// drops the cache entries of files that the store no longer has.
     fn unread<'a>(&self, url: &str, found: &[&'a ObjectMeta]) -> Vec<&'a ObjectMeta> {
         let mut read = self.lock();
         let files = read.stores.entry(url.to_owned()).or_default();
@@ -203,7 +213,8 @@ impl Known {
         let mut manifests: Vec<Manifest> = manifests.chain(placeholders).collect();
         let ids: HashSet<String> = manifests.iter().map(|it| it.id.clone()).collect();
         for manifest in &mut manifests {
-            // The operator has deleted the better one.
+            // Clear a suspicion of data loss if the operator has deleted the better backup that it
+            // refers to.
             let is_gone = |doubt: &mut Doubt| !ids.contains(&doubt.better);
             manifest.doubt.take_if(is_gone);
         }
@@ -212,23 +223,24 @@ impl Known {
 }
 
 impl Store {
-    /// All complete backups of the service, also those of its earlier clusters and stores. The oldest
-    /// one comes first. A damaged manifest counts as none.
+    /// Lists all complete backups of the service, oldest first, including those of its earlier
+    /// clusters and stores. Backups with a damaged manifest are omitted.
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// Fails if the store does not answer.
     pub async fn list(&self) -> Result<Vec<Manifest>, StoreError> {
         let mut manifests = self.look().await?.manifests;
         manifests.retain(|manifest| !manifest.is_placeholder());
         Ok(manifests)
     }
 
-    /// The same, with what is wrong.
+    /// Lists the backups like [`Self::list`], but also returns the pins and the problems:
+    /// placeholders for unusable manifests, unreadable earlier stores, and unfinished uploads.
     ///
     /// # Errors
     ///
-    /// If the present store does not answer.
+    /// Fails if the current store does not answer.
     pub async fn look(&self) -> Result<Listed, StoreError> {
         let files = self.read_new(SILENT_FOR).await?;
         let mut pins = vec![(None, pins_in(&files))];
@@ -242,7 +254,8 @@ impl Store {
             }
         }
         let manifests = self.remembered(&unread);
-        // Of a backup that several stores have, only one copy is listed.
+        // If several stores have the same backup, only one copy is listed. Keep only the pins of
+        // that copy.
         let listed: HashSet<(Option<&String>, &str)> = manifests
             .iter()
             .map(|manifest| (manifest.earlier_store.as_ref(), manifest.id.as_str()))
@@ -258,18 +271,19 @@ impl Store {
         })
     }
 
-    /// Asks for the start of a listing.
+    /// Checks that the store is reachable, by requesting the first entry of a listing.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the request or does not answer.
     pub async fn probe(&self) -> Result<(), StoreError> {
         self.answer(SILENT_FOR, self.store.list(Some(&self.service)).try_next())
             .await
             .map(drop)
     }
 
-    /// What is known without asking the stores, apart from those that cannot be read.
+    /// Returns the cached manifests of the current and earlier stores, without sending any request.
+    /// The earlier stores listed in `unread` are skipped.
     #[must_use]
     pub fn remembered(&self, unread: &[(String, String)]) -> Vec<Manifest> {
         let mut manifests = self.known.manifests(&self.place.url);
@@ -284,7 +298,8 @@ impl Store {
                 ..it
             }));
         }
-        // Somebody may have copied a backup to the present store, or only a part of it.
+        // Somebody may have copied a backup into the current store, perhaps incompletely. Keep one
+        // copy of each backup, and prefer a complete copy.
         manifests.sort_by(|one, other| {
             (&one.id, one.is_archive_incomplete)
                 .cmp(&(&other.id, other.is_archive_incomplete))
@@ -301,7 +316,8 @@ impl Store {
         self.read_new(EARLIER_SILENT_FOR).await
     }
 
-    /// Reads the manifests that are not known yet. Returns all files.
+    /// Lists the service's files, reads the new and changed manifests into the cache, and returns
+    /// all listed files.
     pub(super) async fn read_new(
         &self,
         silent_for: Duration,
@@ -332,7 +348,8 @@ impl Store {
         Ok(files)
     }
 
-    /// Returns the file's path if it is in an archive storage class. It is then read again by each listing.
+    /// Reads one manifest into the cache. If the file is in an archive storage class, such as S3
+    /// Glacier, this returns its path and caches nothing, so that every listing tries again.
     async fn read_file(
         &self,
         found: ObjectMeta,
@@ -350,7 +367,8 @@ impl Store {
         Ok(None)
     }
 
-    /// All files of the service. The limit is for one answer: a long list has many.
+    /// Lists all files of the service. The timeout applies to each response separately, because a
+    /// long listing takes many responses.
     async fn files(&self, silent_for: Duration) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut found: BoxStream<'_, _> = self.store.list(Some(&self.service));
         let mut files = Vec::new();
@@ -361,7 +379,8 @@ impl Store {
         Ok(files)
     }
 
-    /// An answer of the store, if it comes in time.
+    /// Awaits a request to the store with a timeout, and converts a failure into a [`StoreError`]
+    /// that names the store.
     pub(super) async fn answer<T>(
         &self,
         within: Duration,
@@ -373,7 +392,8 @@ impl Store {
         }
     }
 
-    /// The outer `None` stands for a file that was deleted meanwhile, the inner one for a damaged one.
+    /// Reads and parses a manifest. Returns `None` if the file has been deleted in the meantime,
+    /// and `Some(None)` if the file cannot be parsed.
     async fn read_manifest(
         &self,
         path: &Path,
@@ -395,7 +415,8 @@ impl Store {
         Ok(text.map(|text| serde_json::from_slice(&text).ok()))
     }
 
-    /// Notes what was written to a manifest. The next look reads it.
+    /// Updates the cache after a manifest has been written, or deleted if `manifest` is `None`. The
+    /// entry has no file metadata, so the next listing reads the file again.
     pub(super) fn note(&self, path: &Path, manifest: Option<&Manifest>) {
         let file = manifest.map(|it| File {
             manifest: Some(it.clone()),
@@ -404,11 +425,13 @@ impl Store {
         self.known.note(&self.place.url, path, file);
     }
 
-    /// What is known of this backup now, or `None` if it was deleted or only a listing can tell.
+    /// Reads the manifest of a backup again, and checks the size of its archive. Returns `None` if
+    /// the manifest is deleted or damaged, or if `known` is a placeholder, which only a listing can
+    /// refresh.
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// Fails if the store does not answer.
     pub async fn read_again(
         &self,
         known: &Manifest,

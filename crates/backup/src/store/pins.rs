@@ -1,7 +1,9 @@
-//! Pins in the store: `pin.REASON.INSTALLATION.END[.rREVISION][.tTARGET]`, in the folder of their backup.
+//! Pin files, which exempt a backup from retention. Each is named
+//! `pin.REASON.INSTALLATION.END[.rREVISION][.tTARGET]`, and lies in the folder of its backup.
 //!
-//! The name has all that retention needs, so a listing reads no pin, and a pin also ends in a store that refuses to
-//! delete its file. The content only describes the pin to people.
+//! The name contains everything that retention needs. So a listing does not have to read pin files,
+//! and a pin expires even in a store that refuses to delete its file. The content is only a
+//! description for people.
 
 use etcd_api::backups::BackupPin;
 use object_store::path::Path;
@@ -15,19 +17,22 @@ use crate::catalog::{TimelineId, utc};
 const PREFIX: &str = "pin.";
 const NO_END: &str = "never";
 
-/// A pin that the store has, or is about to get.
+/// A pin file that is in the store, or is about to be written.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PinFile {
-    /// Without `etcd_version`, which the backup's manifest has.
+    /// The pin, without its `etcd_version`. That version is in the backup's manifest.
     pub pin: BackupPin,
-    /// Who has written it. No other installation removes it while its backup exists.
+    /// The installation that wrote the pin. No other installation removes the pin while its backup
+    /// exists.
     pub installation: TimelineId,
-    /// As it was listed, since a later release may add reasons and fields.
+    /// The file name as it was listed. It cannot be rebuilt from `pin`, because a later release may
+    /// add reasons and fields.
     name: String,
 }
 
 impl PinFile {
-    /// The file for a pin of this installation.
+    /// Creates the description of a new pin file, including its name. This writes nothing to the
+    /// store.
     #[must_use]
     pub fn new(pin: BackupPin, installation: TimelineId) -> Self {
         let reason = serde_json::to_value(pin.reason).unwrap_or_default();
@@ -80,11 +85,11 @@ impl Store {
         self.folder_of(backup).join(file.name.as_str())
     }
 
-    /// Writes a pin beside its backup.
+    /// Writes a pin file into the folder of its backup.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the write or does not answer.
     pub async fn put_pin(
         &self,
         backup: &Manifest,
@@ -97,11 +102,11 @@ impl Store {
         store.answer(SILENT_FOR, put).await.map(drop)
     }
 
-    /// Removes a pin's file.
+    /// Deletes a pin file.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the deletion or does not answer.
     pub async fn delete_pin(
         &self,
         backup: &Manifest,

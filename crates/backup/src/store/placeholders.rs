@@ -1,5 +1,5 @@
-//! Backups whose manifest cannot be used. Each is listed with a placeholder, which has only what its path
-//! tells and a defect that may be repairable.
+//! Placeholder manifests for backups whose real manifest is missing or unusable. A placeholder has
+//! only the information that the backup's path gives, and a defect that may be repairable.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,17 @@ use object_store::path::Path;
 use super::{ID_FORMAT, MANIFEST, archive_name};
 use crate::Manifest;
 
-/// Whether a file is a whole archive by its name. Stores give unfinished uploads other names.
+/// Whether a file has the name of a completely uploaded archive. Stores give unfinished uploads
+/// other names.
 pub(super) fn is_archive(path: &Path) -> bool {
     [false, true]
         .iter()
         .any(|is_encrypted| path.filename() == Some(&archive_name(*is_encrypted)))
 }
 
-/// One for each folder with a manifest or an archive. `fault` says what is wrong with a manifest, if anything.
+/// Returns a placeholder for each backup folder that has an unusable manifest, or an archive
+/// without a manifest. `fault` returns what is wrong with a manifest file, if anything, and
+/// `locate` returns the location of a backup's archive.
 pub(super) fn find(
     files: &[ObjectMeta],
     fault: impl Fn(&Path) -> Option<&'static str>,

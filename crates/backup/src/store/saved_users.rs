@@ -1,7 +1,8 @@
-//! The users and roles that a running restore keeps: `SERVICE@state/users.MILLISECONDS.gz`, encrypted like backups.
+//! Saves the etcd users and roles that a running restore has to preserve, in the file
+//! `SERVICE@state/users.MILLISECONDS.gz`. The file is encrypted like a backup.
 //!
-//! Once the members have stopped, a scheduler that takes over can get them nowhere else. They have password hashes, so
-//! they do not belong in the state store.
+//! Once the members have stopped, a scheduler that takes over the restore can get the users nowhere
+//! else. They include password hashes, so they do not belong in the state store.
 
 use std::io::{Read, Write};
 use std::sync::Arc;
@@ -23,17 +24,18 @@ impl Store {
             .join(format!("users.{saved_at_ms}.gz{extension}"))
     }
 
-    /// Stores users and roles under the time at which they were read.
+    /// Stores users and roles. `saved_at_ms`, the time at which they were read from etcd,
+    /// identifies the file.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the write or does not answer.
     pub async fn put_users(
         &self,
         saved_at_ms: u64,
         content: &[u8],
     ) -> Result<(), StoreError> {
-        // Its checksum reveals a file that is damaged or cut off.
+        // The gzip checksum reveals a file that is damaged or truncated.
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(content)?;
         let mut file = gzip.finish()?;
@@ -67,11 +69,12 @@ impl Store {
         Ok(content)
     }
 
-    /// The times of the users that [`Self::read_users`] can read with this store's keys.
+    /// Returns the `saved_at_ms` of each saved set of users that [`Self::read_users`] can find: the
+    /// encrypted files if this store has a key, and the unencrypted files otherwise.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the listing or does not answer.
     pub async fn saved_users(&self) -> Result<Vec<u64>, StoreError> {
         let files = self.store.list(Some(&self.state_folder())).try_collect();
         let files: Vec<ObjectMeta> = self.answer(SILENT_FOR, files).await?;
@@ -82,11 +85,11 @@ impl Store {
         Ok(files.iter().filter_map(time_of).collect())
     }
 
-    /// Deletes what [`Self::put_users`] has stored.
+    /// Deletes the users and roles that [`Self::put_users`] has stored.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the deletion or does not answer.
     pub async fn delete_users(&self, saved_at_ms: u64) -> Result<(), StoreError> {
         self.remove(self.users_path(saved_at_ms)).await
     }

@@ -1,7 +1,9 @@
-//! The segments of a continuous backup: `SERVICE@segments/CLUSTER/NAME`, with gzip and perhaps age.
+//! Stores the segments of the continuous backup as `SERVICE@segments/CLUSTER/NAME`, compressed with
+//! gzip and optionally encrypted with age.
 //!
-//! They are beside the service's folder, so listing full backups does not list them. A name has all that
-//! a [timeline](crate::timeline) needs, and the size, so that a partial upload does not count.
+//! The segments are outside the service's folder, so that a listing of the full backups does not
+//! include them. A file name contains everything that a [timeline](crate::timeline) needs. It also
+//! contains the file's size, so that a partial upload can be recognized.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,50 +22,55 @@ use super::{ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, StoreError, not_read, pie
 use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting};
 
-/// No service name has this character.
+/// Appended to the service name to form the folder of the segments. No service name contains `@`,
+/// so the folder cannot clash with that of another service.
 const SUFFIX: &str = "@segments";
-/// Enough for 8 MB at 30 kB/s.
+/// The timeout for uploading or downloading one segment. It is enough for 8 MB at 30 kB/s.
 const TRANSFERRED_WITHIN: Duration = Duration::from_secs(300);
 const READ_AHEAD_BYTES: u64 = 8 << 20;
 const READ_AT_ONCE: u64 = 32;
 
-/// What the name of a segment says. Times are milliseconds since 1970.
+/// The metadata of a segment, a file with the changes of consecutive revisions. It is encoded in
+/// the file's name. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Segment {
-    /// Its first revision.
+    /// The first revision in the segment.
     pub first: i64,
-    /// Its last revision.
+    /// The last revision in the segment.
     pub last: i64,
-    /// The first revision was not acknowledged before this time.
+    /// A lower bound for the time of the first revision: etcd did not acknowledge it before this
+    /// time.
     pub from_ms: u64,
-    /// When the last revision was seen.
+    /// When the scheduler saw the last revision.
     pub until_ms: u64,
     /// The size of the complete file.
     pub bytes: u64,
-    /// Whether it is encrypted.
     pub is_encrypted: bool,
-    /// With which key. `None` before release 1.2.0.
+    /// The key that encrypted the file. `None` if the file is unencrypted, or was written before
+    /// release 1.2.0.
     pub key_id: Option<KeyId>,
-    /// Whether the file has another size, or could not be decoded.
+    /// Whether the file's real size differs from `bytes`, or the file could not be decoded.
     pub is_damaged: bool,
 }
 
-/// A segment that is ready for its upload.
+/// A segment that has been compressed and, if the store has a key, encrypted for its upload.
 pub struct PackedSegment {
-    /// Its name and size.
+    /// The metadata from which the file's name is built.
     pub segment: Segment,
     file: PutPayload,
 }
 
 impl Segment {
-    /// An empty buffer for a segment's content or file, of which only the written pages take memory.
+    /// Returns an empty buffer for a segment's content or file. Its capacity is large, but only the
+    /// pages that are written use memory.
     #[must_use]
     pub fn buffer() -> Vec<u8> {
-        // glibc keeps smaller blocks after they are freed, once per thread (mallopt(3): M_MMAP_THRESHOLD).
+        // This size makes glibc use mmap, so the memory is returned when the buffer is freed. glibc
+        // keeps smaller freed blocks, separately for each thread (mallopt(3): M_MMAP_THRESHOLD).
         Vec::with_capacity(33 << 20)
     }
 
-    /// The name of its file.
+    /// Returns the name of the segment's file.
     #[must_use]
     pub fn name(&self) -> String {
         format!(
@@ -116,11 +123,11 @@ impl Store {
         Some(directory.into())
     }
 
-    /// All segments by cluster id, in order.
+    /// Lists all segments, grouped by cluster ID and ordered by revision.
     ///
     /// # Errors
     ///
-    /// If the store does not answer.
+    /// Fails if the store does not answer.
     pub async fn segments(&self) -> Result<BTreeMap<String, Vec<Segment>>, StoreError> {
         let mut files = self.store.list(Some(&self.segment_folder()));
         let mut all = BTreeMap::<String, Vec<Segment>>::new();
@@ -175,11 +182,11 @@ impl Store {
         })
     }
 
-    /// Stores a segment.
+    /// Uploads a packed segment.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the write or does not answer.
     pub async fn put_segment(
         &self,
         cluster_id: &str,
@@ -191,8 +198,8 @@ impl Store {
         self.answer(TRANSFERRED_WITHIN, put).await.map(drop)
     }
 
-    /// The content of segments, in this order. One that is missing or damaged has
-    /// [`StoreError::Damaged`].
+    /// Streams the decrypted and decompressed content of `segments`, in the given order. A segment
+    /// that is missing or damaged yields [`StoreError::Damaged`].
     pub fn read_segments<'a>(
         &'a self,
         cluster_id: &'a str,
@@ -242,7 +249,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the deletion or does not answer.
     pub async fn delete_segment(
         &self,
         cluster_id: &str,

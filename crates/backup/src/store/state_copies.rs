@@ -1,6 +1,8 @@
-//! Copies of the scheduler's state: `SERVICE@state/INSTALLATION-NUMBER`. The scheduler encrypts them.
+//! Stores copies of the scheduler's state as `SERVICE@state/INSTALLATION-NUMBER`. The scheduler
+//! encrypts a copy before it passes it to this module.
 //!
-//! They are beside the service's folder, where releases before 1.4.0 neither list nor delete anything.
+//! The copies are outside the service's folder, so releases before 1.4.0 neither list nor delete
+//! them.
 
 use std::fmt;
 
@@ -11,15 +13,17 @@ use serde::{Deserialize, Serialize};
 
 use super::{SILENT_FOR, Store, StoreError, read_whole};
 
-/// A larger file is not ours.
+/// The maximum size of a state copy. A larger file was not written by the scheduler, and is
+/// ignored.
 const LIMIT_BYTES: u64 = 4 << 20;
 
-/// The name of a copy.
+/// Identifies a copy of the scheduler's state. `Display` prints its file name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StateCopyId {
-    /// A random name of the installation that has written it.
+    /// The random name of the installation that wrote the copy.
     pub installation: String,
-    /// Milliseconds since 1970, or more: it rises within an installation, whatever its clocks say.
+    /// The time of the copy in milliseconds since 1970, raised if necessary so that the numbers of
+    /// one installation increase even if a clock goes backwards.
     pub number: u64,
 }
 
@@ -35,11 +39,11 @@ impl Store {
         Path::parse(&folder).unwrap_or_else(|_| folder.into())
     }
 
-    /// All copies, by installation and then by age.
+    /// Lists all state copies, sorted by installation and then from oldest to newest.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the listing or does not answer.
     pub async fn state_copies(&self) -> Result<Vec<StateCopyId>, StoreError> {
         let mut files = self.store.list(Some(&self.state_folder()));
         let mut ids = Vec::new();
@@ -66,22 +70,22 @@ impl Store {
         self.state_folder().join(id.to_string())
     }
 
-    /// Reads a copy.
+    /// Reads a copy of the scheduler's state.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the read or does not answer.
     pub async fn read_state_copy(&self, id: &StateCopyId) -> Result<Vec<u8>, StoreError> {
         let read =
             async { read_whole(self.store.get(&self.state_path(id)).await?).await };
         self.answer(SILENT_FOR, read).await.map(Vec::from)
     }
 
-    /// Writes a copy.
+    /// Writes a copy of the scheduler's state.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the write or does not answer.
     pub async fn put_state_copy(
         &self,
         id: &StateCopyId,
@@ -96,11 +100,11 @@ impl Store {
         .map(drop)
     }
 
-    /// Deletes a copy.
+    /// Deletes a copy of the scheduler's state.
     ///
     /// # Errors
     ///
-    /// If the store refuses it or does not answer.
+    /// Fails if the store refuses the deletion or does not answer.
     pub async fn delete_state_copy(&self, id: &StateCopyId) -> Result<(), StoreError> {
         self.remove(self.state_path(id)).await
     }

@@ -1,4 +1,4 @@
-//! Tries out a store before backups depend on it.
+//! Tests that a store works, before backups depend on it.
 
 use futures_util::TryStreamExt;
 use object_store::ObjectStoreExt;
@@ -9,14 +9,17 @@ use super::{ARCHIVE, ENCRYPTED, SILENT_FOR, Store, StoreError, read_whole};
 const CONTENT: &str = "test";
 
 impl Store {
-    /// Writes a small object, finds it in a listing, and reads it back. A listing alone proves little, since a server
-    /// may answer it with something that only parses as an empty one.
+    /// Tests the store by writing a small object, finding it in a listing, and reading it back. A
+    /// listing alone proves little, because a wrong server's response may happen to parse as an
+    /// empty listing.
     ///
     /// # Errors
     ///
-    /// If one of the three fails. A store may refuse to delete the object, as it may for backups.
+    /// Fails if the write, the listing or the read fails. A refusal to delete the test object is
+    /// not an error, since a store may also refuse to delete backups.
     pub async fn try_out(&self) -> Result<(), StoreError> {
-        // A store that refuses deletions may also refuse to overwrite the object of an earlier trial.
+        // Use a random name, because a store that refuses deletions may also refuse to overwrite
+        // the object of an earlier test.
         let folder = self
             .service
             .clone()
@@ -27,7 +30,8 @@ impl Store {
             .await?;
         let result = self.read_back(&folder, &object).await;
         if self.remove(object).await.is_ok() && self.folders.remove(&folder).await {
-            // The service's folder goes only if this trial has created it, and so left it empty.
+            // This removes the service's folder only if it is empty, which it is if this test has
+            // created it.
             self.folders.remove(&self.service).await;
         }
         result

@@ -5,7 +5,9 @@ const AUTH: Auth = Auth {
     revision: 4,
 };
 
-/// Revision N was written at 10 N ms, and a backup's id is its revision. A negative `first` is damaged.
+/// Builds a timeline, and calls `look` with it. `bases` are the revisions of the full backups,
+/// which also serve as their IDs. Each segment is `(first, last)`, and a negative `first` marks it
+/// as damaged. Revision N was written at 10 × N ms.
 fn with<T>(
     bases: &[i64],
     segments: &[(i64, i64)],
@@ -64,7 +66,7 @@ fn what_is_covered() {
     check(&[3], &[(4, 5), (8, 9)], None, missing);
     let damaged = "3-5 at 30-50, damaged 6-7 at 50-80, 8-9 at 80-90";
     check(&[3, 8], &[(4, 5), (-6, 7), (8, 9)], None, damaged);
-    // A partial upload that was repeated.
+    // A partially uploaded segment leaves no gap if a later upload has the same revisions.
     check(&[3], &[(-4, 5), (4, 9)], None, "3-9 at 30-90");
 }
 
@@ -144,7 +146,8 @@ fn what_the_window_needs() {
     check(&[3, 7, 14], 69, &["3", "14"], 3);
     check(&[3, 7, 14], 70, &["7", "14"], 5);
     check(&[3, 7, 14], 91, &["14"], 9);
-    // The newest moment stays, until a full backup is newer.
+    // The newest recovery point is kept even outside the window, until there is a newer full
+    // backup.
     check(&[3, 7, 14], 999, &["14"], 14);
     check(&[3, 7, 14, 30], 999, &[], 20);
     check(&[], 100, &[], 9);

@@ -1,19 +1,23 @@
-//! Cuts an archive into pieces for the store, and uses their memory again once the store has dropped them.
+//! Splits an archive into fixed-size chunks for the upload, and reuses the memory of a chunk once
+//! the store has dropped it.
 
 use bytes::{Bytes, BytesMut};
 
-/// mimalloc keeps freed blocks of up to 512 KiB for the thread that has allocated them. Larger ones serve any thread again.
+/// The size of a chunk. It is above 512 KiB because mimalloc keeps freed blocks up to that size for
+/// the thread that allocated them, whereas any thread can reuse larger blocks.
 const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Buffers {
     filling: BytesMut,
-    /// Another handle to each piece that was given out.
+    /// A second handle to each chunk that was handed out. Once the handle is unique, the chunk's
+    /// memory can be reused.
     lent: Vec<Bytes>,
 }
 
 impl Buffers {
-    /// Takes from the start of `data`, and returns a piece if that has filled it.
+    /// Moves bytes from the start of `data` into the current chunk, and returns the chunk if it is
+    /// now full.
     pub(super) fn fill(&mut self, data: &mut &[u8]) -> Option<Bytes> {
         if self.filling.is_empty() && !data.is_empty() {
             self.filling = self.empty_buffer();
@@ -30,7 +34,7 @@ impl Buffers {
         Some(piece)
     }
 
-    /// The last piece, which is not full.
+    /// Takes the current chunk, even if it is not full.
     pub(super) fn take_rest(&mut self) -> Bytes {
         std::mem::take(&mut self.filling).freeze()
     }

@@ -1,4 +1,5 @@
-//! Makes a backup of a stored archive, by writing its manifest.
+//! Commits a backup: completes the upload of its archive, and writes the manifest that makes the
+//! backup visible.
 
 use std::io;
 use std::sync::Arc;
@@ -18,26 +19,30 @@ use crate::store::{
     Folders, MANIFEST, SILENT_FOR, StoreError, archive_name, put_manifest,
 };
 
-/// How often a new backup is looked for. Some stores need a moment to show it.
+/// How many times the store is listed to confirm a new backup. Some stores show new files only
+/// after a delay.
 const LOOKS: u32 = 5;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The folder of one backup.
+/// The store and the folder that one backup is written to.
 pub(crate) struct Destination {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) place: Arc<Place>,
     pub(crate) folder: Path,
     pub(crate) folders: Folders,
-    /// Fails once another scheduler may have taken over the store.
+    /// The check that guards each deletion. It fails once another scheduler may have taken over the
+    /// store.
     pub(crate) fence: Arc<dyn Fn() -> Result<(), StoreError> + Send + Sync>,
 }
 
 impl Destination {
-    /// Completes the archive, writes the manifest and finds the backup again. If one of the last two fails or the caller is
+    /// Completes the upload of the archive, writes the manifest, and confirms by a listing that
+    /// both files exist. If writing the manifest or confirming fails, or if the caller is
     /// cancelled, the backup is deleted.
     ///
-    /// A request that has been sent cannot be taken back, and a deletion could overtake it. So a task sees the request to
-    /// its end, and keeps the backup only if the caller is still there to learn of it.
+    /// A request that has been sent cannot be cancelled, and a deletion could overtake it. So a
+    /// spawned task runs the requests to completion, and keeps the backup only if the caller is
+    /// still there to receive the result.
     pub(super) async fn commit(
         self,
         mut upload: BufWriter,
@@ -76,7 +81,7 @@ impl Destination {
     ) -> Result<(), StoreError> {
         let put = put_manifest(&*self.store, &self.folder, manifest).await;
         put.map_err(|why| self.place.explain(why))?;
-        // It is looked for where a restore would look.
+        // Confirm the backup with a listing, because that is how a restore would find it.
         for _ in 0..LOOKS {
             let found = self.store.list(Some(&self.folder)).try_collect();
             let found: Vec<_> = found.await.map_err(|why| self.place.explain(why))?;
@@ -93,8 +98,11 @@ impl Destination {
         Err(StoreError::NotFoundAgain(self.place.url_of(&self.folder)))
     }
 
-    /// A manifest that cannot be deleted keeps its archive, so that no listing shows a backup without data. Behind the
-    /// fence nothing is deleted, since the next scheduler may count on the backup.
+    /// Deletes the files of a backup that has failed or was cancelled.
+    ///
+    /// If the manifest cannot be deleted, the archive is kept too, so that no listing shows a
+    /// backup without data. Nothing is deleted once this scheduler is fenced off, because the next
+    /// scheduler may rely on the backup.
     async fn withdraw(&self, archive: &str) {
         for name in [MANIFEST, archive] {
             if (self.fence)().is_err() {

@@ -4,19 +4,22 @@ use std::io;
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Turns a stream into another one, by replacing each chunk with its output.
+/// Transforms a byte stream chunk by chunk, replacing each chunk in place with its output.
 pub(super) trait Transform: Send + 'static {
     fn transform(&mut self, chunk: &mut Vec<u8>) -> io::Result<()>;
 }
 
-/// Holds at most one chunk. Each chunk is a job of its own that waits for nothing, so no thread is held while the source
-/// or the store is silent, and none has to be told that the stage was dropped.
+/// Runs a [`Transform`] on the blocking pool, one chunk at a time.
+///
+/// Each chunk is a separate blocking job that never waits. So no thread is occupied while the
+/// source or the store stalls, and no thread has to be stopped when the stage is dropped.
 pub(super) struct Stage<T>(State<T>);
 
 enum State<T> {
     Idle(Box<T>),
     Busy(JoinHandle<io::Result<(Box<T>, Vec<u8>)>>),
-    /// A chunk is lost, because it has failed or its caller was cancelled.
+    /// A chunk has been lost, because its transformation failed or the caller was cancelled. All
+    /// further calls fail.
     Broken,
 }
 
@@ -25,7 +28,7 @@ impl<T: Transform> Stage<T> {
         Stage(State::Idle(Box::new(transform)))
     }
 
-    /// Starts on this chunk, and returns the output for the one before.
+    /// Starts to process `chunk`, and returns the output for the previous chunk.
     pub(super) async fn push(&mut self, mut chunk: Vec<u8>) -> io::Result<Vec<u8>> {
         let (mut transform, output) = self.finish().await?;
         self.0 = if chunk.is_empty() {
@@ -58,7 +61,8 @@ mod tests {
 
     use super::*;
 
-    /// Passes a chunk on when it is told to, and fails when nobody can tell it any more.
+    /// A transform that blocks on each chunk until the test sends a message, and fails once the
+    /// sender is dropped.
     struct Gated(Receiver<()>);
 
     impl Transform for Gated {

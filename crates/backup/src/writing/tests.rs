@@ -39,7 +39,8 @@ fn manifest() -> Manifest {
     }
 }
 
-/// It does not compress. The period is longer than deflate's window, and is no divisor of a chunk.
+/// Returns incompressible data. The data repeats with a period that is longer than deflate's window
+/// and does not divide the chunk size.
 fn random(bytes: usize) -> Vec<u8> {
     let mut period = vec![0; 100_003];
     fastrand::Rng::with_seed(1).fill(&mut period);
@@ -56,7 +57,8 @@ async fn write(store: &Store, data: &[u8], piece: usize) -> Result<Manifest, Sto
     writing.finish(manifest()).await
 }
 
-/// Earlier releases wrote what one `Packer` returns, so they read what equals that.
+/// Earlier releases wrote the output of a single serial `Packer`. If the pipeline produces the same
+/// bytes, those releases can read its archives.
 #[tokio::test]
 async fn the_archive_is_that_of_a_serial_packer_and_tar_reads_it() {
     let text = b"{\"phase\":\"Running\"}".repeat(50_000);
@@ -91,11 +93,11 @@ async fn the_archive_is_that_of_a_serial_packer_and_tar_reads_it() {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// The store carries the request out, and its answer is an error.
+    /// The store executes the request, but responds with an error.
     Fails,
-    /// The request is carried out only after its caller was dropped.
+    /// The store executes the request only after the caller's future has been dropped.
     IsLate,
-    /// It and all later ones hang.
+    /// The request and all later requests never complete.
     Hangs,
 }
 
@@ -103,7 +105,7 @@ enum Fault {
 #[derive(Debug)]
 struct Injector {
     fault: Fault,
-    /// How many requests succeed before it.
+    /// How many more requests succeed before the fault is injected.
     countdown: AtomicIsize,
     has_struck: watch::Sender<bool>,
     is_dropped: Notify,
@@ -133,7 +135,7 @@ impl Injector {
     }
 }
 
-/// A store or an upload with a fault.
+/// Wraps a store or a multipart upload, and passes its requests through the fault injector.
 #[derive(Debug)]
 struct Faulty<T>(T, Arc<Injector>);
 
@@ -230,7 +232,8 @@ async fn wait_until_no_task_is_left() {
     }
 }
 
-/// With one thread in the blocking pool, a job that outlives its backup would block all that follows.
+/// Runs a test on a runtime with a single blocking thread. A blocking job that outlives its backup
+/// then blocks all later jobs, and makes the test time out.
 fn with_one_blocking_thread(test: impl Future<Output = ()>) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder
@@ -246,7 +249,8 @@ fn with_one_blocking_thread(test: impl Future<Output = ()>) {
 
 #[test]
 fn a_backup_that_fails_or_is_dropped_at_any_request_leaves_no_manifest_and_no_task() {
-    // A small archive is one request, and a large one has a begin, two parts and an end. The manifest and a listing follow.
+    // Each case is an archive size and its number of requests. A small archive takes one request,
+    // and a large one four: begin, two parts and complete. The manifest and a listing add two.
     let cases = [(1000, 3), (PART_BYTES + 3 * CHUNK_BYTES, 6)];
     with_one_blocking_thread(async {
         for (bytes, requests) in cases {
@@ -269,7 +273,8 @@ fn a_backup_that_fails_or_is_dropped_at_any_request_leaves_no_manifest_and_no_ta
                     wait_until_no_task_is_left().await;
                     assert_eq!(store.list().await.unwrap(), [], "{case}");
                 }
-                // There is no further request, and the next backup works.
+                // A fault after the last expected request never triggers, so this backup succeeds
+                // despite the earlier failures.
                 let (faulty, _) = inject(&store, fault, requests);
                 let written = write(&faulty, &data, PIECE_BYTES).await.unwrap();
                 wait_until_no_task_is_left().await;
@@ -302,7 +307,8 @@ fn a_backup_that_ends_early_leaves_nothing_whichever_stages_are_busy() {
                     _ => assert!(writing.finish(manifest()).await.is_err()),
                 }
                 wait_until_no_task_is_left().await;
-                // It queues behind what is left for the only thread.
+                // Count the files on the only blocking thread, so that the count runs after any
+                // cleanup jobs that are still queued.
                 let folder = directory.path().join("etcd/c1").join(manifest().id);
                 let files = tokio::task::spawn_blocking(|| {
                     std::fs::read_dir(folder).into_iter().flatten().count()
@@ -317,11 +323,12 @@ fn a_backup_that_ends_early_leaves_nothing_whichever_stages_are_busy() {
 async fn a_store_that_hangs_stops_the_source_and_a_cancelled_put_ends_the_backup() {
     const LIMIT: usize = PARTS_AT_ONCE * PART_BYTES + 10 * CHUNK_BYTES;
     let directory = tempfile::tempdir().unwrap();
-    // The upload begins, and none of its parts is taken.
+    // The request that begins the upload succeeds, and every upload of a part hangs.
     let (store, _) = inject(&open(directory.path(), None), Fault::Hangs, 1);
     let (data, taken) = (random(2 * LIMIT), AtomicUsize::new(0));
     let mut writing = store.begin("c1", NOW, data.len() as u64).unwrap();
-    // The clock advances only when no stage is busy.
+    // The paused clock advances only when no pipeline stage is busy, so the timeout fires only once
+    // the pipeline has stalled.
     tokio::time::pause();
     let source = async {
         for piece in data.chunks(PIECE_BYTES) {
@@ -360,7 +367,7 @@ async fn the_unfinished_file_is_in_the_directory_that_is_flushed() {
 async fn a_scheduler_that_is_fenced_meanwhile_withdraws_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), None);
-    // The manifest is the second request.
+    // Fail the second request, which writes the manifest.
     let (faulty, injector) = inject(&store, Fault::Fails, 1);
     let fenced = faulty.fenced(move || {
         if *injector.has_struck.borrow() {

@@ -1,4 +1,5 @@
-//! Flushes an archive in a directory while it grows, so that the fsync at its end has little left to wait for.
+//! Flushes an archive to a local disk while it is being written, so that the final fsync has little
+//! left to wait for.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +10,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 const FLUSH_EVERY_BYTES: u64 = 32 << 20;
 
 pub(super) struct Writeback {
-    /// The backup's own directory. `object_store` chooses the name of the unfinished file in it.
+    /// The directory of the backup. All files in it are flushed, because `object_store` chooses the
+    /// name of the unfinished file.
     pub(super) directory: PathBuf,
     flushed_bytes: u64,
     flush: Option<JoinHandle<io::Result<()>>>,
@@ -24,7 +26,8 @@ impl Writeback {
         }
     }
 
-    /// Starts a flush if enough was stored since the last one, and that has ended. It never waits for the disk.
+    /// Starts a flush in the background if enough bytes were written since the previous flush, and
+    /// that flush has finished. This never waits for the disk.
     pub(super) async fn advance(&mut self, stored_bytes: u64) -> io::Result<()> {
         let is_due = stored_bytes >= self.flushed_bytes + FLUSH_EVERY_BYTES;
         if is_due && self.flush.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -36,8 +39,8 @@ impl Writeback {
         Ok(())
     }
 
-    /// Waits for the last flush. Its error has to fail the backup: before Linux 4.13, only the first fsync of a file
-    /// reports a failed write.
+    /// Waits for the flush in progress, if any. An error from it must fail the backup, because
+    /// before Linux 4.13 only the first fsync of a file reports a failed write.
     pub(super) async fn finish(&mut self) -> io::Result<()> {
         match self.flush.take() {
             Some(flush) => flush.await?,
@@ -46,7 +49,8 @@ impl Writeback {
     }
 }
 
-/// A file that cannot be opened is left to the final fsync.
+/// Syncs the data of all files in `directory`. A file that cannot be opened is skipped, and left to
+/// the final fsync.
 fn flush_files(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         if let Ok(file) = File::options().write(true).open(entry.path()) {

@@ -1,4 +1,5 @@
-//! The invariants. The expected answers come from brute force, not from the catalog.
+//! The invariants that the model test checks. The expected answers are computed by brute force,
+//! independently of the catalog.
 
 use etcd_api::backup_id::Point;
 
@@ -28,7 +29,8 @@ impl World {
         })
     }
 
-    /// What a restore of these files gives.
+    /// Returns the data that a restore of this recovery point would produce, or `None` if one of
+    /// its files is missing or unusable.
     pub(super) fn build(&self, point: &RecoveryPoint) -> Option<Data> {
         let timeline = &*point.base.cluster_id;
         let mut needed = point.base.revision + 1..=point.revision;
@@ -66,7 +68,9 @@ impl World {
         self.reachable(timeline, Entry::is_base)
     }
 
-    /// Each reported point gives its timeline's data, and a time means this installation's.
+    /// Checks that every recovery point that the catalog reports restores the data that its
+    /// timeline really had, and that a time resolves to this installation's data and not to
+    /// another's.
     pub(super) fn check_coverage(&mut self) {
         let catalog = self.catalog();
         for range in catalog.ranges() {
@@ -120,7 +124,8 @@ impl World {
         }
     }
 
-    /// After a quorum loss, the advice has the newest intact data.
+    /// Checks that after a quorum loss, the catalog would recommend the newest restorable data of
+    /// the current cluster.
     pub(super) fn check_newest(&self) {
         if let Some(newest) = self.reachable(&self.current(), |_| true).last() {
             let lost = self
@@ -135,7 +140,8 @@ impl World {
         }
     }
 
-    /// `latest` and the warning name the lost cluster's last write.
+    /// Checks that in a new installation, both `latest` and the data loss warning point to the last
+    /// write of the `lost` cluster. Returns that recovery point.
     pub(super) fn check_rebuild(&mut self, lost: &TimelineId) -> RecoveryPoint {
         let point = self.catalog().latest().unwrap().point;
         assert_eq!(point.base.cluster_id, **lost);
@@ -159,7 +165,9 @@ impl World {
         )
     }
 
-    /// The advice has the last write before the deletion. The operator follows it, or accepts the loss.
+    /// Deletes most keys, and checks that the data loss warning advises restoring the last revision
+    /// before the deletion. The simulated operator then follows the advice or accepts the loss,
+    /// which must end the warning.
     pub(super) fn delete_most_keys(&mut self) {
         self.write(self.tip().1.keys + 100);
         self.back_up(BackupKind::Regular);
@@ -196,7 +204,8 @@ impl World {
         }
     }
 
-    /// The cost names all revisions that depend on the backup, and no others.
+    /// Deletes a random backup, and checks that `deletion_cost` reported exactly the revisions that
+    /// became unrestorable.
     pub(super) fn delete_backup(&mut self) {
         let backup = self
             .rng

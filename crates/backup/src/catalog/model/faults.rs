@@ -1,4 +1,5 @@
-//! Faults that branch off a history, so that the history's own checks keep their exact answers.
+//! Faults for the catalog's model test. Each fault is injected into a copy of the simulated
+//! history, so that the checks of the main history can still expect exact answers.
 
 use super::*;
 
@@ -19,7 +20,8 @@ impl World {
         self.count(check);
     }
 
-    /// What the preview says beside the point.
+    /// Returns all text that a restore preview shows besides the recovery point itself: skipped
+    /// backups, notes and caveats.
     fn remarks(&self, latest: &Latest) -> String {
         let skipped = latest.skipped.iter().map(|(point, _)| point.to_string());
         Vec::from_iter(
@@ -30,7 +32,8 @@ impl World {
         .join(" ")
     }
 
-    /// After the loss of the members or the installation, `latest` is the last write, or says one of `names`.
+    /// Simulates the loss of the members or of the whole installation. Then checks that `latest`
+    /// either has the last write, or comes with a remark that contains one of `names`.
     #[track_caller]
     fn check_preview(&mut self, names: &[&str]) {
         let (lost, (_, newest)) = (self.current(), self.tip());
@@ -54,7 +57,7 @@ impl World {
         }
     }
 
-    /// Manifests are damaged or deleted, perhaps with their archives.
+    /// Damages all manifests of the current cluster, or deletes them together with their archives.
     fn lose_manifests(&mut self) -> &'static str {
         if self.rng.bool() {
             self.restore(&self.catalog().newest_point(&self.current()).unwrap());
@@ -103,7 +106,7 @@ impl World {
         "lost manifest"
     }
 
-    /// A restored cluster has only full backups, and all of them are damaged.
+    /// Restores a cluster that then has no segments, and damages all of its full backups.
     fn damage_a_timeline(&mut self) -> &'static str {
         self.restore(&self.catalog().newest_point(&self.current()).unwrap());
         self.write(self.tip().1.keys + 1);
@@ -128,7 +131,7 @@ impl World {
         self.listing.heads.clear();
     }
 
-    /// A migration without the continuous backup.
+    /// Simulates a migration, which restores an imported snapshot, with the continuous backup off.
     fn restore_an_import(&mut self) -> &'static str {
         self.switch_recording_off();
         self.back_up(BackupKind::Import);
@@ -177,7 +180,8 @@ impl World {
         "recording off"
     }
 
-    /// They have neither ancestry nor kind.
+    /// Rewrites all manifests as release 1.1.0 wrote them, without the fields `timeline` and
+    /// `kind`.
     fn use_manifests_of_1_1(&mut self) -> &'static str {
         self.write(self.tip().1.keys + 1);
         for entry in Arc::make_mut(&mut self.listing.backups) {
@@ -220,7 +224,8 @@ impl World {
         "incomplete listing"
     }
 
-    /// Retention runs while the key is missing. What it keeps with the key is still there afterwards.
+    /// Runs retention while an encryption key is missing, and checks that the revisions encrypted
+    /// with that key are restorable once the key is back.
     fn miss_a_key(&mut self) -> &'static str {
         let keys = vec![KeyId(8)];
         self.service.keys.clone_from(&keys);

@@ -1,4 +1,4 @@
-//! What differs between kinds of stores, and between versions of `rclone`.
+//! Tests of the behaviour that differs between kinds of stores, and between versions of `rclone`.
 
 use std::fs;
 
@@ -6,8 +6,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// Plays `rclone` on a local disk. Like 1.60, it has no exit code for a missing file. Like 1.68, it reports a failed
-/// upload as a notice.
+/// A shell script that imitates `rclone` on a local disk. Like rclone 1.60, it has no special exit
+/// code for a missing file. Like rclone 1.68, it logs a failed upload only as a notice.
 const RCLONE: &str = r#"#!/bin/sh
 for last; do :; done
 root=$(dirname "$0")
@@ -144,7 +144,8 @@ async fn a_refused_upload_has_its_cause_and_spares_the_earlier_file() {
     );
 }
 
-/// The first 25 bytes that a deletion sends to a server. `settings` gets the server's URL.
+/// Deletes a backup from a store that points at a mock server, and returns the first 25 bytes of
+/// the HTTP request. `settings` builds the store's settings from the mock server's URL.
 async fn request_of_a_deletion<const N: usize>(
     url: &str,
     settings: impl Fn(String) -> [(&'static str, String); N],
