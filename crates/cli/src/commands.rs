@@ -1,6 +1,8 @@
-//! The commands of the CLI. Each group has a module with its arguments, what it does and what it prints.
+//! The commands of the CLI. Each command group has a module with its arguments, its implementation
+//! and its output.
 //!
-//! A command's help is the doc comment of its variant, or else that of the request which the variant holds.
+//! The help text of a command is the doc comment of its enum variant. If the variant has none, it
+//! is the doc comment of the request that the variant holds.
 
 mod accepted;
 mod agents;

@@ -1,6 +1,7 @@
 //! Arguments that several commands share.
 //!
-//! The structs have no doc comments, since clap would take those for the help of the command.
+//! The structs have no doc comments, because clap would use a struct's doc comment as the help text
+//! of the command.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! `--at` and `--revision` become part of a backup's id, so each command takes a moment like any backup.
+//! The options `--at` and `--revision`, which select a recovery point. The CLI appends them to the
+//! backup ID as a suffix, so every command accepts a recovery point like any other backup.
 
 use std::ffi::OsString;
 
@@ -8,7 +9,7 @@ use etcd_api::backup_id::{self, LATEST, Point, is_id};
 use crate::failure::Failure;
 use crate::output::utc;
 
-/// A time as it was typed.
+/// A time from the command line, with a warning if the input may be a typing mistake.
 #[derive(Clone, Debug)]
 pub(crate) struct Time {
     millis: u64,
@@ -23,7 +24,8 @@ impl Time {
         })
     }
 
-    /// Milliseconds since the Unix epoch. Prints a warning if months may have been meant as minutes.
+    /// Returns the time in milliseconds since the Unix epoch. Prints a warning if the input was an
+    /// age in months, such as `10M`, which may have been meant as minutes.
     pub(crate) fn resolve(&self) -> u64 {
         if let Some(warning) = &self.warning {
             eprintln!("warning: {warning}");
@@ -49,17 +51,18 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// Adds the moment, if there is one, to the id of a backup.
+    /// Appends the time or revision, if one was given, to a backup ID.
     pub(crate) fn add_to(&self, id: &mut String) -> Result<(), Failure> {
         add_to_id(id, self.at.time.as_ref(), self.revision)
     }
 }
 
-/// Adds a time, or else a revision, to the id of a backup.
+/// Appends `time` to a backup ID, or `revision` if there is no time. Without either, the ID is
+/// unchanged.
 ///
 /// # Errors
 ///
-/// If there is one, and the id is a file or has a moment already.
+/// Fails if there is a time or revision, but `id` names a file or already has a suffix.
 pub(crate) fn add_to_id(
     id: &mut String,
     time: Option<&Time>,
@@ -83,7 +86,8 @@ pub(crate) fn add_to_id(
     Ok(())
 }
 
-/// The arguments with `latest`, if they have a moment and no backup.
+/// Returns the arguments with `latest` inserted as the backup, if they give a time or revision but
+/// name no backup. Otherwise returns `None`.
 pub(crate) fn with_backup(
     grammar: &Command,
     arguments: &[OsString],
@@ -98,7 +102,8 @@ pub(crate) fn with_backup(
     ["at", "at_revision", "revision"]
         .into_iter()
         .find_map(value)?;
-    // The only word of `restore` is its backup, which may be a file.
+    // `backup` is the only positional argument of `restore`, so any value names the backup, even a
+    // file name.
     if value("id").is_some_and(is_id) || value("backup").is_some() {
         return None;
     }

@@ -1,8 +1,9 @@
-//! What Marathon knows about the scheduler's task.
+//! Asks Marathon about the state of the scheduler's task.
 //!
-//! Admin Router answers alike for a service that does not exist, one that is starting and one whose
-//! scheduler cannot start. And a scheduler cannot know that DC/OS has newer options for it. Marathon
-//! can tell all of these apart. The field names are those of its `GET /v2/apps/ID`.
+//! Admin Router gives the same response for a service that does not exist, a service that is
+//! starting, and a service whose scheduler cannot start. And a running scheduler cannot know that
+//! DC/OS has newer options for it. Marathon can distinguish all of these cases. The field names are
+//! those of Marathon's `GET /v2/apps/ID`.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,28 +15,31 @@ use super::request::Request;
 use super::{Answer, Client};
 use crate::output::one_line;
 
-/// Marathon only adds to what the scheduler says, so no command waits long for it.
+/// The timeout for requests to Marathon and Cosmos. It is short, because their answers only
+/// supplement what the scheduler reports.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// After a single crash, Marathon launches the next task within seconds. A scheduler that is still
-/// down after this time keeps failing.
+/// down after this time is failing repeatedly.
 pub(crate) const RELAUNCHED_WITHIN: Duration = Duration::from_secs(10);
 
-/// How far Marathon is with the app's current options and package version.
+/// How far Marathon has got in deploying the scheduler with the app's current options and package
+/// version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Deployment {
-    /// A task of an earlier configuration is still there.
+    /// A task with an earlier configuration is still active.
     Outdated {
         is_healthy: bool,
         is_uninstall: bool,
     },
     /// There is no task yet.
     Pending,
-    /// The task has not passed its health check yet. An earlier one may have failed.
+    /// The task has not passed its health check yet. `failure` is the last failed task of the
+    /// current configuration, if any.
     Starting { failure: Option<FailedTask> },
     /// The task has passed its health check.
     Healthy,
-    /// There is no task, or its tasks keep failing.
+    /// The scheduler is not running, because the app is suspended or its tasks fail.
     Down { reason: String, is_uninstall: bool },
 }
 
@@ -46,15 +50,16 @@ pub(crate) struct FailedTask {
     is_uninstall: bool,
 }
 
-/// Follows a deployment over several requests. Marathon launches the next task about a second after
-/// a failure, so a single answer seldom shows that a scheduler cannot start.
+/// Tracks a deployment across several polls of Marathon. Marathon launches the next task about a
+/// second after a failure, so a single response seldom shows that a scheduler cannot start.
 #[derive(Default)]
 pub(crate) struct DeploymentWatch {
     first_failure: Option<FailedTask>,
 }
 
 impl DeploymentWatch {
-    /// Returns the deployment, which is down once a second task has failed.
+    /// Records the result of one poll, and returns it. `Starting` becomes `Down` once two different
+    /// tasks have been seen to fail.
     pub(crate) fn observe(&mut self, deployment: Deployment) -> Deployment {
         if let Deployment::Starting {
             failure: Some(failure),
@@ -93,7 +98,7 @@ struct App {
 
 #[derive(Default, Deserialize)]
 struct Environment {
-    /// Cosmos sets this to have the scheduler uninstall the service.
+    /// Cosmos sets this variable to make the scheduler uninstall the service.
     #[serde(rename = "SDK_UNINSTALL")]
     uninstall: Option<IgnoredAny>,
 }
@@ -119,7 +124,7 @@ struct TaskFailure {
     version: Version,
 }
 
-/// Marathon names each version of an app by its time.
+/// A version of a Marathon app, which is the time at which the app was changed.
 #[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
 #[serde(try_from = "String")]
 struct Version(SystemTime);
@@ -132,13 +137,15 @@ impl TryFrom<String> for Version {
     }
 }
 
-/// How Mesos reports the scheduler's exit code for a state store that fails.
+/// The text in a Mesos failure message that shows exit code 74, with which the scheduler exits when
+/// its state store fails.
 const STATE_STORE_FAILED: &str = "status 74";
 
 impl App {
     fn deployment(self) -> Deployment {
         let current = self.version_info.last_config_change_at;
-        // An unreachable task stays in the list beside its successor.
+        // Marathon keeps listing an unreachable task beside its replacement, so filter the tasks by
+        // state.
         let is_active = |task: &&Task| {
             matches!(
                 task.state.as_str(),
@@ -182,12 +189,14 @@ impl App {
 }
 
 impl Deployment {
-    /// Whether a scheduler that answers from now on has the options that DC/OS keeps.
+    /// Whether the deployment is far enough that any scheduler that answers from now on has the
+    /// options that DC/OS stores.
     pub(crate) fn is_received(&self) -> bool {
         matches!(self, Deployment::Starting { .. } | Deployment::Healthy)
     }
 
-    /// Why the scheduler does not answer, or not with the current options, and what to do.
+    /// Returns a message for the operator that says why the scheduler does not answer, or runs with
+    /// outdated options, and what to do about it.
     pub(crate) fn explain(&self, service: &str) -> String {
         let commands = DcosCommands::new(service);
         let read_log = format!("- Read why with `{}`", commands.scheduler_log());
@@ -245,7 +254,8 @@ impl Deployment {
 }
 
 impl Client {
-    /// Asks Marathon once. `None` if the service is not on DC/OS, or Marathon does not show its app.
+    /// Fetches the state of the scheduler's deployment from Marathon, without retries. Returns
+    /// `None` if the service is not on DC/OS, or if Marathon does not return its app.
     pub(crate) async fn deployment(&self) -> Option<Deployment> {
         let mut path = vec!["service", "marathon", "v2", "apps"];
         path.extend(self.dcos_service()?.split('/'));
@@ -253,7 +263,8 @@ impl Client {
         Some(answer.parse::<AppResponse>().ok()?.app.deployment())
     }
 
-    /// Whether Cosmos knows the app. It also answers users who may not read Marathon.
+    /// Whether Cosmos knows the service's app. Cosmos also answers users who are not permitted to
+    /// read Marathon.
     pub(super) async fn is_installed(&self) -> bool {
         let body = serde_json::json!({"appId": self.dcos_service()}).to_string();
         self.ask_cluster(&Request::cosmos("describe", body))

@@ -1,6 +1,7 @@
-//! Keeps changing requests from schedulers before 2.0.0.
+//! Prevents the CLI from sending mutating requests to a scheduler older than 2.0.0.
 //!
-//! Those ignore a parameter that they do not know, so they might carry out a dry run, or restore more than was asked for.
+//! Those schedulers ignore parameters that they do not know. So they might execute a dry run for
+//! real, or restore more than was asked for.
 
 use reqwest::Url;
 use reqwest::header::CACHE_CONTROL;
@@ -20,10 +21,11 @@ struct Release {
 }
 
 impl Client {
-    /// Fails unless the scheduler at `base` reports a release that may get changing requests.
+    /// Fails unless the scheduler at `base` is new enough to be sent mutating requests.
     ///
-    /// Each address is asked once, since an upgrade is one-way. A failure to ask is returned as it is, so that the
-    /// caller waits for a restart or a takeover as it would with its own request.
+    /// A successful check is cached for the address, because a scheduler is never downgraded. If
+    /// the status request fails, its error is returned unchanged, so that the caller waits for a
+    /// restart or a failover as it would for its own request.
     pub(super) async fn check_release(&self, base: &Url) -> Result<(), Failure> {
         if self.checked_base.get() == Some(base) {
             return Ok(());

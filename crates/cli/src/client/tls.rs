@@ -1,4 +1,5 @@
-//! The TLS settings for a scheduler or Admin Router whose certificates are trusted by a file.
+//! The TLS configuration for connecting to a scheduler or Admin Router with a file of trusted
+//! certificates.
 
 use std::path::Path;
 
@@ -12,7 +13,8 @@ use crate::failure::Failure;
 
 type Error = Box<dyn std::error::Error>;
 
-/// `identity` has the client's certificate and its key.
+/// Builds a TLS configuration that trusts only the certificates in the PEM file `trusted`.
+/// `identity` is a PEM file with the client certificate and its private key.
 pub(super) fn config(
     trusted: &Path,
     identity: Option<&Path>,
@@ -26,7 +28,7 @@ pub(super) fn config(
     let mut config = match identity {
         None => builder.with_no_client_auth(),
         Some(file) => in_pem("certificate", file, |pem| -> Result<_, Error> {
-            // Of several keys, reqwest takes the last one too.
+            // If the file has several private keys, use the last one, as reqwest does.
             let key = PrivateKeyDer::pem_slice_iter(pem).last();
             let key = key.ok_or("it has no private key")??;
             Ok(builder.with_client_auth_cert(certificates(pem)?, key)?)
@@ -49,7 +51,8 @@ mod tests {
 
     use super::*;
 
-    /// As `openssl req -x509` makes it.
+    /// Returns a self-signed certificate with the CA flag set, as `openssl req -x509` creates it,
+    /// and its key.
     fn self_signed(last_year: i32) -> (rcgen::Certificate, KeyPair) {
         let mut parameters = CertificateParams::new(["dcos.example".to_owned()]).unwrap();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -9,24 +9,25 @@ use crate::failure::Failure;
 use crate::output::{Output, laid_out, one_line};
 use etcd_api::requests::ApiRequest;
 
-/// The fields of an answer that are shown with the confirmation.
+/// The fields of the scheduler's response that are printed with the confirmation.
 #[derive(Default, Deserialize)]
 struct Notes {
     message: Option<String>,
     remarks: Option<String>,
 }
 
-/// What follows the confirmation on a terminal.
+/// The line that follows the confirmation when the output is a terminal.
 #[derive(Clone, Copy)]
 pub(super) enum Hint<'a> {
     None,
     DryRun,
-    /// The plan that shows the progress.
+    /// Suggests `plan watch` for the named plan, to follow the progress.
     Watch(&'a str),
 }
 
 impl<'a> Hint<'a> {
-    /// With `--wait`, the command itself shows the progress.
+    /// Returns the hint to watch `plan`, or no hint with `--wait`, where the command itself shows
+    /// the progress.
     pub(super) fn watch_unless(is_waiting: bool, plan: &'a str) -> Self {
         if is_waiting {
             Hint::None
@@ -44,7 +45,8 @@ impl<'a> Hint<'a> {
     }
 }
 
-/// For a command about a pod or an agent. A terminal gets the sentence and the scheduler's message, and a pipe the JSON.
+/// Prints the confirmation of a command about a pod or an agent. A terminal gets `sentence`, the
+/// scheduler's message and the hint. A pipe, or `--json`, gets the JSON response.
 pub(super) fn print(
     output: &Output,
     answer: &Answer,
@@ -69,12 +71,12 @@ fn format(
     })
 }
 
-/// For the dry run of a command whose answer has only a message.
+/// Prints the result of a dry run whose response has only a message.
 pub(super) fn print_dry_run(output: &Output, answer: &Answer) -> Result<(), Failure> {
     output.answer(answer, |Message { message }| dry_run_text(&message))
 }
 
-/// Sends the dry run of such a command, and prints its answer.
+/// Sends a dry-run request whose response has only a message, and prints the result.
 pub(super) async fn ask_dry_run(
     request: &impl ApiRequest<Response = Message>,
     context: &Context<'_>,
@@ -88,7 +90,8 @@ pub(super) fn dry_run_text(preview: &str) -> String {
     format!("{}\n{}", one_line(preview), Hint::DryRun.text())
 }
 
-/// For `plan start` and `plan stop`, whose message only repeats the command. A pipe gets the JSON.
+/// Prints the confirmation of `plan start` or `plan stop`. A terminal gets `sentence` without the
+/// scheduler's message, which only repeats the command. A pipe gets the JSON response.
 pub(super) fn print_for_plan(
     output: &Output,
     answer: &Answer,
@@ -103,7 +106,8 @@ pub(super) fn print_for_plan(
     print_remarks(output, answer)
 }
 
-/// For commands whose sentence scripts read too, as they did with the DC/OS SDK's CLI.
+/// Prints `sentence` as the confirmation even to a pipe, because scripts written for the DC/OS
+/// SDK's CLI read that sentence. Only `--json` prints the JSON response.
 pub(super) fn print_sentence(
     output: &Output,
     answer: &Answer,

@@ -1,4 +1,5 @@
-//! `agent`: what is on each agent, hosts that are to be empty, and hosts that are gone for good.
+//! The `agent` commands: list what is on each agent, drain a host, or mark a host as permanently
+//! gone.
 
 use std::time::{Duration, Instant};
 
@@ -86,7 +87,7 @@ pub(super) async fn run(
     }
 }
 
-/// The table of `agent list`.
+/// Formats the table that `agent list` prints.
 pub(crate) fn drawn(agents: &[Agent], paint: Paint) -> String {
     let heads = ["HOST", "STATE", "PODS", "VOLUMES", "MAINTENANCE"];
     table::drawn(heads, agents.iter().map(row), paint)
@@ -121,7 +122,8 @@ fn row(agent: &Agent) -> [Cell; 5] {
     ]
 }
 
-/// `agent gone`: says what it means, and asks.
+/// Runs `agent gone`. Without `--yes`, it first shows the consequences from a dry run, and asks for
+/// confirmation.
 pub(crate) async fn gone(
     client: &Client,
     request: &MarkAgentGone,
@@ -143,10 +145,12 @@ pub(crate) async fn gone(
     client.ask(&Request::of(request)).await
 }
 
-/// Pause between two commands while another host is emptied. Each of them is an event.
+/// How long to wait before repeating a drain request that was deferred because another host is
+/// being drained. Each request adds an entry to the scheduler's event log.
 const DRAIN_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// `agent drain --wait`: until the host may be deleted. Hosts before it come first.
+/// Runs `agent drain --wait`: requests the drain, and waits until the host may be deleted. If other
+/// hosts are being drained, it waits for those first.
 pub(crate) async fn drain(
     client: &Client,
     request: &DrainAgent,
@@ -156,7 +160,8 @@ pub(crate) async fn drain(
     let host = &request.host;
     let question = Request::of(&MayDeleteAgent { host: host.clone() });
     let late = format!("{host} is not empty. Do not delete it yet");
-    // Whether the command was taken, or why not.
+    // The outcome of the drain request: `None` until the scheduler has accepted it or refused it
+    // with a conflict.
     let mut taken: Option<Result<(), Refusal>> = None;
     let mut comes_later: Option<(Instant, Row)> = None;
     let emptied = wait::until(waiting, &late, async || {
@@ -180,7 +185,8 @@ pub(crate) async fn drain(
                     comes_later = Some((Instant::now(), why.clone()));
                     return Ok(Look::Waits(vec![why]));
                 }
-                // Perhaps the host is empty already.
+                // A conflict is not a failure yet, because the host may already be empty. The
+                // request below checks that.
                 Err(Failure::Refused(why)) if why.status == CONFLICT => Err(why),
                 Err(failure) => return Err(failure),
             });
@@ -208,7 +214,8 @@ pub(crate) async fn drain(
     output.answer(&emptied.await?, |yes: AgentCommandResult| yes.message)
 }
 
-/// What the scheduler answers if something is in the way.
+/// The HTTP status with which the scheduler refuses a request that conflicts with the current
+/// state.
 const CONFLICT: u16 = 409;
 
 fn may_pass(refusal: &Refusal) -> bool {

@@ -1,4 +1,4 @@
-//! What each command gets beside its arguments.
+//! The context that every command receives in addition to its own arguments.
 
 use std::path::PathBuf;
 
@@ -12,12 +12,12 @@ use crate::client::{Client, address, dcos_config};
 use crate::failure::Failure;
 use crate::output::{Output, laid_out};
 
-/// An environment variable. An empty one counts as not set.
+/// Returns the value of an environment variable, or `None` if it is unset or empty.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// How the CLI was called, and where it prints.
+/// The global options, the way the CLI was invoked, and the output settings.
 pub(crate) struct Context<'a> {
     pub(crate) common: &'a Common,
     pub(crate) call: &'a Call,
@@ -25,7 +25,7 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// A client for the scheduler that the arguments or the environment name.
+    /// Creates a client for the scheduler that the arguments or the environment select.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let settings = dcos_config::variables(&variable);
         let settings =
@@ -35,7 +35,8 @@ impl Context<'_> {
         Client::new(address, identity.as_deref(), self.common)
     }
 
-    /// How an operator calls this CLI for the same service, for commands in messages.
+    /// Returns the command prefix with which the operator invokes this CLI for the same service.
+    /// Messages use it to suggest commands.
     pub(super) fn invocation(&self) -> String {
         match &self.common.name {
             Some(name) => format!("{} --name={name}", self.call.typed()),
@@ -43,7 +44,7 @@ impl Context<'_> {
         }
     }
 
-    /// The settings for a wait that follows this plan.
+    /// Returns the settings with which `--wait` follows the progress of `plan`.
     pub(super) fn waiting(&self, plan: &str) -> Waiting {
         Waiting {
             plan: plan.to_owned(),
@@ -53,7 +54,8 @@ impl Context<'_> {
         }
     }
 
-    /// Sends a request, and prints the response as `format` gives it, or with `--json` as it came.
+    /// Sends a request, and prints the response formatted by `format`. With `--json`, prints the
+    /// JSON response instead.
     pub(super) async fn show<R: ApiRequest>(
         &self,
         request: &R,
@@ -63,7 +65,8 @@ impl Context<'_> {
         self.output.answer(&answer, format)
     }
 
-    /// Sends a request, and prints the response as it came, as the DC/OS SDK's CLI does.
+    /// Sends a request, and prints the JSON response without converting it to text, as the DC/OS
+    /// SDK's CLI does.
     pub(super) async fn show_as_is(
         &self,
         request: &impl ApiRequest,

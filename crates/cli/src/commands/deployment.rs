@@ -1,8 +1,9 @@
-//! Keeps the CLI in step with Marathon, which restarts the scheduler for each update on DC/OS.
+//! Coordinates the CLI with Marathon, which restarts the scheduler for each update on DC/OS.
 //!
-//! From 1.9.146 on, a deployment of Marathon kills only a task that has passed its health check, and
-//! our app allows no second task. So an update that comes too soon after a scheduler's start is stored
-//! but never applied, and the old scheduler keeps calling its own update complete.
+//! From Marathon 1.9.146 on, a deployment kills a task only after the task has passed its health
+//! check, and the scheduler's app allows no second task. So an update that comes too soon after the
+//! scheduler has started is stored but never applied, while the old scheduler keeps reporting its
+//! own update as complete.
 
 use std::time::{Duration, Instant};
 
@@ -19,20 +20,25 @@ use crate::output::{one_line, pretty};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The plans that new options go through. The SDK's tools know the update as `deploy`.
+/// The names of the plans that roll out new options. The DC/OS SDK's tools know the update plan as
+/// `deploy`.
 const ROLLOUTS: [&str; 2] = ["update", "deploy"];
 
-/// How `--wait` tells the scheduler that an update has started from the one before it.
+/// How `--wait` detects that Marathon has replaced the old scheduler with a scheduler that has the
+/// updated options.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Restart {
-    /// By the version of Marathon's task.
+    /// By the app version of the task that Marathon runs.
     ByMarathon,
-    /// For a user who may not read Marathon: by the time of the old scheduler's connection to Mesos.
+    /// By a change of the time at which the scheduler connected to Mesos. This is for users who are
+    /// not permitted to read Marathon.
     ByConnection { old_since_ms: u64 },
 }
 
 impl Restart {
-    /// To be called just before the update. `None` if any answer will be that of the new scheduler.
+    /// Chooses how to detect the restart. Call this just before the update. Returns `None` if
+    /// neither Marathon nor a connected scheduler answers, in which case any later answer is taken
+    /// to come from the new scheduler.
     pub(super) async fn prepare(
         client: &Client,
         deployment: Option<&Deployment>,
@@ -44,7 +50,7 @@ impl Restart {
         Some(Restart::ByConnection { old_since_ms })
     }
 
-    /// Why the new scheduler is not there yet, or `None` once it is.
+    /// Returns why the new scheduler has not started yet, or `None` once it has.
     pub(super) async fn pending(self, client: &Client) -> Option<String> {
         let unknown = || Some("DC/OS has not started the scheduler again".to_owned());
         match self {
@@ -69,12 +75,13 @@ async fn connected_since(client: &Client) -> Option<u64> {
     status.ok()?.mesos.since_ms
 }
 
-/// Waits until Marathon would act on an update, and returns what it has reported last. A scheduler
-/// that does not become healthy ends the wait too, since the update may be what it needs.
+/// Waits until Marathon would replace the scheduler on an update, and returns the last state that
+/// Marathon reported. The wait also ends if the scheduler does not become healthy, because the
+/// update may be the fix.
 ///
 /// # Errors
 ///
-/// If the operator's `--timeout` is over first.
+/// Fails if the operator's `--timeout` expires first.
 pub(super) async fn wait_until_replaceable(
     client: &Client,
     timeout: Option<Duration>,
@@ -86,7 +93,8 @@ pub(super) async fn wait_until_replaceable(
         let deployment = watch.observe(deployment);
         let limit = match deployment {
             Deployment::Healthy => Duration::ZERO,
-            // Marathon may be just about to launch or kill a task. If it has not by then, it is stuck.
+            // Marathon may be about to launch or kill a task. If it has not done so within this
+            // limit, the deployment is stuck.
             Deployment::Down { .. }
             | Deployment::Outdated {
                 is_healthy: true, ..
@@ -113,14 +121,16 @@ pub(super) async fn wait_until_replaceable(
     Ok(None)
 }
 
-/// Why the scheduler that answers does not have the options that DC/OS keeps, if Marathon says so.
+/// Returns an explanation if Marathon reports that the running scheduler has older options than
+/// those that DC/OS stores.
 pub(super) async fn undelivered_update(client: &Client) -> Option<String> {
     let deployment = client.deployment().await?;
     let is_outdated = matches!(deployment, Deployment::Outdated { .. });
     is_outdated.then(|| deployment.explain(client.dcos_service().unwrap_or_default()))
 }
 
-/// Reads a plan. A rollout is not complete while DC/OS has options that the scheduler has not received.
+/// Fetches a plan. A complete `update` or `deploy` plan is reported as pending while DC/OS has
+/// options that the scheduler has not received.
 pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Failure> {
     let request = &Request::of(&GetPlan {
         plan: name.to_owned(),
@@ -135,7 +145,8 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
     }
     match client.deployment().await {
         None => Ok(answer),
-        // The first answer may have been the last one of the old scheduler.
+        // Fetch the plan again, because the first response may have come from the old scheduler
+        // just before it was replaced.
         Some(deployment) if deployment.is_received() => client.ask(request).await,
         Some(deployment) => {
             plan.status = "PENDING".to_owned();
@@ -148,7 +159,7 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
     }
 }
 
-/// An explanation with its list of steps, for a place that has only one line.
+/// Joins an explanation and its bulleted list of steps into a single line.
 pub(super) fn in_one_line(explanation: &str) -> String {
     one_line(&explanation.replace(".\n- ", ". ").replace("\n- ", ". "))
 }

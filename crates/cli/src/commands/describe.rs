@@ -28,7 +28,8 @@ pub(super) async fn run(
         && let Some(set) = known.user_provided_options
     {
         let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
-        // The package has no defaults for these.
+        // Cosmos omits the options that have no default in the package, so take their values from
+        // the scheduler.
         if all && let Ok(current) = client.call(request).await {
             for (section, key) in etcd_config::option_table()
                 .filter(|row| !row.has_package_default())
@@ -38,7 +39,8 @@ pub(super) async fn run(
                 let file = serde_json::json!({section: {key: value}});
                 shown = etcd_config::merged(etcd_config::for_package(&file), &shown);
             }
-            // DC/OS does not know the role that the scheduler has taken from its group.
+            // Take the role from the scheduler too. DC/OS does not know the role that the scheduler
+            // has inherited from its Marathon group.
             if let Some(role) = current.options["service"]["role"].as_str() {
                 shown = etcd_config::merged(
                     shown,

@@ -1,4 +1,5 @@
-//! `doctor`: the production check.
+//! `doctor`: checks whether the service is ready for production, and prints each risk with a
+//! command that fixes it.
 
 use etcd_api::doctor::{DoctorReport, Severity};
 use etcd_api::requests::service::GetDoctorReport;
@@ -15,7 +16,9 @@ pub(crate) async fn run(
     let mut report = context.client()?.call(request).await?;
     let local = DoctorReport::of(report.conditions.clone(), &context.invocation());
     for (finding, local) in report.findings.iter_mut().zip(local.findings) {
-        // Only the scheduler knows the actions of a later release.
+        // Prefer the locally built command, which invokes the CLI as the operator did. If the codes
+        // differ, keep the scheduler's command, since only the scheduler knows the actions of a
+        // later release.
         if finding.code == local.code {
             finding.command = local.command;
         }

@@ -1,4 +1,5 @@
-//! `endpoints`: where clients connect. `--watch` prints one line for each change, for scripts and templates.
+//! `endpoints`: shows the addresses that clients connect to. `--watch` prints one line for each
+//! change, for scripts and templates.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ pub(super) async fn run(
         return context.show_as_is(&args.request).await;
     };
     match name.as_str() {
-        // As with etcdctl.
+        // Accept `endpoint health` and `endpoint status`, as etcdctl does.
         "health" => health::show(context).await,
         "status" if args.watch => status::watch(&context.client()?, context.output).await,
         "status" => status::show(&context.client()?, context.output).await,
@@ -43,7 +44,9 @@ pub(super) async fn run(
     }
 }
 
-/// Runs until the reader goes. It never prints an empty list, which would empty a load balancer.
+/// Prints the endpoint's addresses whenever they change, until stdout is closed. It never prints an
+/// empty list, which would remove all backends from a load balancer that is configured from the
+/// output.
 async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failure> {
     let (mut client, output) = (context.client()?, context.output);
     // A cluster that is being bootstrapped or restored has no endpoint.
@@ -56,7 +59,8 @@ async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failu
         match client.call(request).await {
             Ok(mut endpoint) => {
                 is_waiting = false;
-                // The order of pods changes during a replacement.
+                // Sort the lists, because the order of the pods changes during a replacement, and
+                // that must not count as a change.
                 for list in [
                     &mut endpoint.address,
                     &mut endpoint.dns,
@@ -74,7 +78,8 @@ async fn watch(request: &GetEndpoint, context: &Context<'_>) -> Result<(), Failu
                 }
             }
             Err(why) if why.may_pass() || is_forming(&why) => {
-                // The CA file may have been replaced, or be half written.
+                // Create a new client, because the CA file may have been replaced. Keep the old
+                // client if that fails, as the file may be half written.
                 client = context.client().unwrap_or(client);
                 if !std::mem::replace(&mut is_waiting, true) {
                     eprintln!("Waiting: {}", one_line(&why.to_string()));

@@ -1,4 +1,5 @@
-//! The whole command line: parses it, and makes the shells' completions from it.
+//! Defines and parses the whole command line, and generates the shell completions from that
+//! definition.
 
 pub(crate) mod guesses;
 pub(crate) mod help;
@@ -17,7 +18,7 @@ Exit codes: 0 done, 1 refused or not healthy, 64 wrong arguments, 69 scheduler n
 74 output or file not written, 75 timed out, 76 answer not understood, 77 not permitted. \
 Through the dcos command line, every error exits with 1.";
 
-/// The whole grammar.
+/// Returns the clap definition of all commands and options.
 pub(crate) fn grammar() -> clap::Command {
     let program =
         clap::Command::new("dcos-etcd").next_help_heading("Options of all commands");
@@ -30,9 +31,10 @@ pub(crate) fn grammar() -> clap::Command {
         .after_help(WHERE_TO_FIND_IT)
 }
 
-/// The script with which a shell completes commands.
+/// Returns the completion script for a shell.
 pub(crate) fn completion(shell: Shell) -> String {
-    // With a hyphen in the name, the script for bash finds nothing after the first word.
+    // If the name contains a hyphen, the generated bash script completes nothing after the first
+    // word.
     let name = match shell {
         Shell::Bash => "dcos_etcd",
         _ => "dcos-etcd",
@@ -44,7 +46,9 @@ pub(crate) fn completion(shell: Shell) -> String {
     script.replacen("_dcos_etcd() {\n", BASH_FUNCTION_START, 1)
 }
 
-/// The Go client's completion calls this function for `dcos etcd`, without the arguments that bash gives.
+/// Replaces the start of the generated bash completion function. The completion of the `dcos`
+/// client calls that function for `dcos etcd` without the arguments that bash passes, so this code
+/// reconstructs them.
 const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
     if (( $# == 0 )); then
         local COMP_WORDS=("${COMP_WORDS[@]:1}") COMP_CWORD=$((COMP_CWORD - 1))
@@ -52,11 +56,11 @@ const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
     fi
 "#;
 
-/// What was typed.
+/// Parses the command line into the global options and the command.
 ///
 /// # Errors
 ///
-/// What is wrong with it. The help comes this way, too.
+/// Returns clap's error for invalid arguments. A request for help is returned as an error too.
 pub(crate) fn understand(call: &Call) -> Result<(Common, Command), clap::Error> {
     let grammar = grammar().no_binary_name(true).bin_name(call.typed());
     let implied = moment::with_backup(&grammar, &call.arguments);

@@ -1,4 +1,4 @@
-//! The commands of `backup`, and the dispatch to them.
+//! The subcommands of `backup`: their arguments, and the dispatch to their implementations.
 
 use clap::Subcommand;
 use etcd_api::requests::backups::{
@@ -103,7 +103,8 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         yes: Yes,
     },
-    // clap names a group after the variant, and another one after the request.
+    // Without `group(skip)`, clap would create two argument groups with the same name: one for the
+    // variant, and one for the request.
     #[group(skip)]
     DiscardKeptData {
         #[command(flatten)]
@@ -276,7 +277,8 @@ pub(crate) async fn run(
     }
 }
 
-/// The scheduler says in the backup's notes what it would do.
+/// Sends a dry-run request, and prints what the scheduler would do. The scheduler returns that text
+/// in the `notes` of the backup.
 async fn preview(
     request: &impl ApiRequest<Response = Backup>,
     context: &Context<'_>,
@@ -288,7 +290,8 @@ async fn preview(
         .await
 }
 
-/// `--name` is easily taken for the name of the backup.
+/// Adds a hint about `--label` if no service was found under `--name`. Operators easily mistake
+/// `--name` for the name of the backup.
 fn hint_at_label(mut failure: Failure, context: &Context<'_>) -> Failure {
     if let (Failure::Refused(refusal), Some(name)) = (&mut failure, &context.common.name)
         && refusal.is_wrong_address

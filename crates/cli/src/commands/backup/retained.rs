@@ -13,7 +13,8 @@ use etcd_api::Message;
 
 const STILL_SAVING: &str = "the scheduler continues to save the volume. See `status`";
 
-/// The scheduler refuses a request that has nothing to do, but its earlier result still holds.
+/// Whether all retained volumes have been saved already. The scheduler would refuse another request
+/// as having nothing to do, so the CLI reports the earlier result instead.
 fn are_saved(volumes: &[RetainedVolume]) -> bool {
     let mut states = volumes.iter().map(|volume| volume.state);
     states.clone().any(|state| state == VolumeState::Saved)
@@ -80,7 +81,8 @@ pub(crate) async fn save(
     output.data(&backups, |_| lines.join("\n"))
 }
 
-/// The newest states. A volume that was deleted after its save keeps that result, while others are still being saved.
+/// Merges the latest poll of the volumes with the earlier results. A volume that was released after
+/// it had been saved, or found empty, keeps that result while other volumes are still being saved.
 fn merge(
     earlier: Vec<RetainedVolume>,
     mut now: Vec<RetainedVolume>,
@@ -105,7 +107,8 @@ fn progress(pod: &str, volume: &RetainedVolume) -> Row {
     )
 }
 
-/// A line for each result. It is an error unless every volume that the pod had is reported as saved or empty.
+/// Returns a line of output for the result of each volume. Returns an error unless every volume
+/// that the pod had is reported as saved or empty.
 fn results(
     pod: &str,
     before: &[RetainedVolume],

@@ -9,10 +9,11 @@ use crate::client::request::Request;
 use crate::failure::Failure;
 use crate::output::terminal::progress;
 
-/// How often a verification is asked for again after a restart of the scheduler has ended it.
+/// How many times the CLI requests a verification again after a restart of the scheduler has
+/// interrupted it.
 const RESTARTS: u32 = 10;
 
-/// Begins a verification, and waits for its end.
+/// Starts the verification of a backup, and waits for its result.
 pub(super) async fn verify(
     client: &Client,
     request: &VerifyBackup,
@@ -21,7 +22,8 @@ pub(super) async fn verify(
     wait_for_verification(client, &begun).await
 }
 
-/// Waits for the scheduler's own verification of a new backup, and asks for one only if there is none.
+/// Waits for the verification that the scheduler starts by itself for a new backup. Requests a
+/// verification only if the scheduler has started none.
 pub(super) async fn verify_once(
     client: &Client,
     created: &Backup,
@@ -33,7 +35,9 @@ pub(super) async fn verify_once(
     wait_for_verification(client, &unverified).await
 }
 
-/// Whether a verification has ended since `begun`. A missing or truncated archive is marked before it begins.
+/// Whether `backup` has a final verification result: either a result that differs from the one in
+/// the earlier state `begun`, or any error. An unchanged error counts because a missing or
+/// truncated archive is marked as failed before the verification begins.
 fn has_result(backup: &Backup, begun: &Backup) -> bool {
     backup
         .verified
@@ -41,7 +45,8 @@ fn has_result(backup: &Backup, begun: &Backup) -> bool {
         .is_some_and(|now| now.error.is_some() || begun.verified.as_ref() != Some(now))
 }
 
-/// Returns the backup once no verification of it runs. If none has run, or a restart has ended it, this asks for one.
+/// Polls the backup until its verification has ended, and returns the backup. If no verification
+/// has run, or a restart of the scheduler has interrupted it, this requests a new one.
 async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure> {
     let command = VerifyBackup {
         id: begun.id.clone(),
@@ -71,7 +76,8 @@ async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure
     }
 }
 
-/// `begun` is the backup as it was before the verification.
+/// Waits for the verification of a backup, and fails unless it succeeded. `begun` is the state of
+/// the backup before the verification.
 async fn wait_for_verification(
     client: &Client,
     begun: &Backup,

@@ -1,10 +1,11 @@
-//! The package and options that DC/OS keeps for a service, and how new options differ from them.
+//! The package and the options that DC/OS stores for a service, and the comparison of new options
+//! with the stored options.
 
 use etcd_config::{find_option, merged};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// What Cosmos tells of a service.
+/// The response of Cosmos, the DC/OS package manager, to a request to describe a service.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Description {
@@ -13,26 +14,27 @@ pub(crate) struct Description {
     pub(super) upgrades_to: Vec<String>,
     #[serde(default)]
     pub(super) downgrades_to: Vec<String>,
-    /// All options. Old versions of Cosmos do not keep them.
+    /// All options, including defaults. `None` with old versions of Cosmos, which do not store
+    /// options.
     pub(crate) resolved_options: Option<Value>,
-    /// Those that were set.
+    /// Only the options that the operator has set.
     pub(crate) user_provided_options: Option<Value>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct Package {
     pub(super) version: String,
-    /// The JSON schema of its options.
+    /// The JSON schema of the package's options.
     #[serde(default)]
     config: Value,
 }
 
-/// An option's value in an options file.
+/// Returns the value of an option, given by its dotted name, in an options file.
 fn value_in<'a>(options: &'a Value, option: &str) -> Option<&'a Value> {
     options.pointer(&format!("/{}", option.replace('.', "/")))
 }
 
-/// The dotted names in an options file.
+/// Returns the dotted names (`section.key`) of all options in an options file.
 fn names_in(options: &Value) -> Vec<String> {
     let mut names = Vec::new();
     for (section, keys) in options.as_object().into_iter().flatten() {
@@ -43,23 +45,26 @@ fn names_in(options: &Value) -> Vec<String> {
 }
 
 impl Description {
-    /// The value that a scheduler gets if these are the options that DC/OS keeps.
+    /// Returns the value that the scheduler would get for `option` if DC/OS stored `options`. The
+    /// value is normalized so that it can be compared.
     fn effective(&self, options: &Value, option: &str) -> Option<Value> {
         let default = format!(
             "/properties/{}/default",
             option.replace('.', "/properties/")
         );
         match value_in(options, option).or(self.package.config.pointer(&default)) {
-            // 3.0 is 3.
+            // Convert numbers to floats, so that 3.0 equals 3.
             Some(Value::Number(number)) => Some(json!(number.as_f64())),
-            // DC/OS keeps a text as it was typed, and a change spells it in the standard way.
+            // Normalize the spelling. DC/OS stores a string as it was typed, whereas an update
+            // writes it in canonical form.
             Some(value) => {
                 let (section, key) = option.split_once('.')?;
                 let mut spelled =
                     etcd_config::for_package(&json!({section: {key: value}}));
                 Some(spelled[section][key].take())
             }
-            // The package has no defaults for these.
+            // The package schema has no defaults for the options that protect data, so an omitted
+            // one counts as cleared.
             None if etcd_config::PROTECTIONS.contains(&option) => {
                 Some(etcd_config::load::cleared(option))
             }
@@ -67,7 +72,8 @@ impl Description {
         }
     }
 
-    /// The options that would have another value if DC/OS kept `new`. `None` if it does not show its own.
+    /// Returns the names of the options whose value would change if DC/OS stored `new`. Returns
+    /// `None` if Cosmos does not report the stored options.
     pub(super) fn differences(&self, new: &Value) -> Option<Vec<String>> {
         let stored = self.user_provided_options.as_ref()?;
         let mut names = [names_in(stored), names_in(new)].concat();
@@ -77,7 +83,9 @@ impl Description {
         Some(names)
     }
 
-    /// Removes an `etcd.version` that has no `etcd.uri`, and returns it. Only the next package knows what it chooses.
+    /// Removes `etcd.version` from `options` and returns it, unless `etcd.uri` is set too. Only the
+    /// package being upgraded to knows which etcd such a version selects, so the running scheduler
+    /// cannot preview it.
     pub(super) fn remove_etcd_version(options: &mut Value) -> Option<String> {
         let text = |option| {
             value_in(options, option)?
@@ -92,12 +100,15 @@ impl Description {
         Some(version)
     }
 
-    /// Whether the next package will take a full `etcd.version` for a leftover that this one has ignored.
+    /// Whether the installed package ignores an `etcd.version` that has no `etcd.uri`. After an
+    /// upgrade from such a package, the next scheduler treats a three-part `etcd.version` as a
+    /// leftover, and ignores it too.
     pub(super) fn ignores_etcd_version(&self) -> bool {
         matches!(self.package.version.as_str(), "1.7.0" | "2.0.0")
     }
 
-    /// Removes the options that this version of the package does not have, and returns their names.
+    /// Removes the options that the installed version of the package does not have, and returns
+    /// their names.
     pub(super) fn remove_unknown(&self, options: &mut Value) -> Vec<String> {
         let Some(sections) = self.package.config.get("properties") else {
             return Vec::new();
@@ -118,8 +129,9 @@ impl Description {
         removed
     }
 
-    /// `new` with the package's defaults for those of the scheduler's own options that it omits. The
-    /// scheduler does not know these defaults, and would preview no change.
+    /// Returns `new` with the package's default filled in for each scheduler startup option that is
+    /// stored now but omitted from `new`. The scheduler does not know the package's defaults, so
+    /// its preview would otherwise show no change for those options.
     pub(super) fn with_restored_defaults(&self, new: &Value) -> Value {
         let mut spelled_out = new.clone();
         for option in self.differences(new).unwrap_or_default() {
