@@ -45,7 +45,7 @@ pub(crate) struct At {
 pub(crate) struct Moment {
     #[command(flatten)]
     at: At,
-    /// The same for a revision.
+    /// Use the continuous backup's data of this revision. The backup can then be left out.
     #[arg(long, conflicts_with = "at")]
     revision: Option<u64>,
 }
