@@ -1,12 +1,13 @@
-//! The backup service of one etcd cluster: full backups, the continuous backup, retention, verification, imports, and
-//! reading and restoring keys.
+//! The backup service of one etcd cluster: full backups, the continuous backup, retention,
+//! verification, imports, and reading and restoring keys.
 //!
-//! Commands go in as methods of [`BackupService`], and all that it has to report comes out as one value, [`BackupFacts`].
-//! It reaches etcd only through [`Cluster`], and the process that runs it only through [`Host`]. It knows neither Mesos nor
-//! the planner. The crate `etcd-backup` has the formats, the stores and the catalog.
+//! Commands are methods of [`BackupService`], and the service reports its whole status as one
+//! value, [`BackupFacts`]. It reaches etcd only through [`Cluster`], and the process that runs it
+//! only through [`Host`]. It depends on neither Mesos nor the planner. The file formats, the stores
+//! and the catalog are in the crate `etcd-backup`.
 //!
-//! Read `service.rs` for the commands, `state.rs` for what the service remembers, and `decision.rs` for what it takes and
-//! deletes. ARCHITECTURE.md lists all modules in their layers.
+//! Read `service.rs` for the commands, `state.rs` for the service's state, and `decision.rs` for
+//! the choice of which backups to take and delete. ARCHITECTURE.md lists all modules by layer.
 
 #![cfg_attr(
     test,

@@ -1,4 +1,4 @@
-//! The answers of `backup list` and `backup show`.
+//! Builds the responses to the commands `backup list` and `backup show`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::snapshots::Snapshots;
 use crate::snapshots::resolution::Resolved;
 use crate::verification::Verifier;
 
-/// `backup list` starts a listing if the last one is older, and waits briefly for it.
+/// `backup list` lists the continuous backup's segments again if their last listing is older than
+/// this, and waits briefly for the result.
 const FRESH_FOR: Duration = Duration::from_secs(2);
 
 const LISTED_WITHIN: Duration = Duration::from_millis(500);
@@ -31,7 +32,8 @@ pub(crate) struct Overview {
 
 impl Overview {
     pub(crate) async fn list(&self) -> Result<BackupOverview, BackupError> {
-        // The listing may miss a backup that ends meanwhile.
+        // Read the running backup before listing the store, because the listing may miss a backup
+        // that finishes meanwhile.
         let attempt_before = self.full.attempt();
         let store = self.repository.store().await?;
         self.repository.list_for_client().await?;
@@ -40,7 +42,8 @@ impl Overview {
         self.full.settle_interrupted(&catalog);
         let attempt = self.full.attempt().or(attempt_before);
         let config = self.repository.config();
-        // A backup that is overdue begins as soon as it can, and never in the past.
+        // An overdue backup starts as soon as possible, so its start time is never shown as in the
+        // past.
         let due_ms = self.schedule.timetable().next_ms(&catalog);
         let next_at_ms = due_ms.map(|due_ms| due_ms.max(self.repository.env.now_ms()));
         let later = config
@@ -97,7 +100,7 @@ impl Overview {
             .env
             .jobs
             .spawn(async move { repository.list_segments(FRESH_FOR).await });
-        // The catalog says so if they have never been listed.
+        // A timeout is harmless: the catalog adds a caveat if the segments have never been listed.
         let _ = timeout(LISTED_WITHIN, listing).await;
     }
 
@@ -105,7 +108,8 @@ impl Overview {
         if let Some(attempt) = self.full.attempt().filter(|attempt| attempt.id == id) {
             return Ok(attempt);
         }
-        // Asked first: a verification stores its result before it ends.
+        // Read which backup is being verified before reading the manifest. A verification stores
+        // its result before it ends, so this order cannot miss both.
         let being_verified = self.verifier.being_verified();
         let Resolved {
             manifest,

@@ -1,10 +1,13 @@
-//! Pins: backups that retention keeps although `backup.keep_*` would not, each for a reason and until an end.
+//! Pins exempt backups from retention, even if `backup.keep_*` would delete them. Each pin has a
+//! reason and usually an expiry time.
 //!
-//! The counts of the retention know nothing of what an operator is doing. A safety backup, or one that the schedule takes
-//! in the middle of a repair, would displace the very backup that the repair needs.
+//! Retention only counts backups, and does not know what an operator is doing. Without pins, a
+//! safety backup, or a scheduled backup in the middle of a repair, would displace the very backup
+//! that the repair needs.
 //!
-//! A pin is a file beside its backup, so it outlasts the scheduler's state. Until the store has taken that file, the pin
-//! is in [`HeldPins`], which is persisted. This module does no I/O; `repository/pinning.rs` writes and removes the files.
+//! A pin is a file beside its backup, so it survives the loss of the scheduler's state. Until that
+//! file has been written, the pin is kept in [`HeldPins`], which is persisted. This module does no
+//! I/O; `repository/pinning.rs` writes and removes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,33 +19,40 @@ use etcd_backup::store::{PinFile, Segment};
 use serde::{Deserialize, Serialize};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// An operator who has restored one prefix may need the next one from the same backup.
+/// How long the backup that a restore has read stays pinned. An operator who has restored one
+/// prefix may need to restore another prefix from the same backup.
 const AFTER_RESTORE_MS: u64 = DAY_MS;
-/// The faults of a new etcd version, or a restore of the wrong backup, may take days to show.
+/// How long safety backups, pre-upgrade backups and backups from before a state loss stay pinned.
+/// Problems with a new etcd version, or a restore of the wrong backup, may take days to show.
 const TWO_WEEKS_MS: u64 = 14 * DAY_MS;
 
-/// How `by` starts in the backup of a retained volume. Manifests have no other sign of that.
+/// The start of the manifest field `by` in the backup of a retained volume. Nothing else in a
+/// manifest identifies these backups.
 pub(crate) const RETAINED_VOLUME_PREFIX: &str = "the retained volume on";
 
-/// The pin of a backup or recovery point that a restore reads. `None` if `id` is neither.
+/// Returns the pin for the backup or recovery point that a restore reads, or `None` if `id` is not
+/// the ID of a backup or recovery point.
 pub(crate) fn restore_source(id: &str, now_ms: u64) -> Option<BackupPin> {
     let (backup, point, _) = backup_id::parse(id)?;
     let ends_at_ms = Some(now_ms + AFTER_RESTORE_MS);
     let mut pin = BackupPin::new(backup, PinReason::RestoreSource, ends_at_ms);
-    // Restores name a time by its revision before they begin.
+    // A restore resolves a point in time to a revision before it begins, so `Point::Time` needs no
+    // handling here.
     if let Some(Point::Revision(revision)) = point {
         pin.revision = Some(revision);
     }
     Some(pin)
 }
 
-/// The pin of the data that a restore, prefix restore, reseed or migration has replaced.
+/// Returns the pin for a safety backup, which holds the data that a restore, prefix restore, reseed
+/// or migration has replaced.
 pub(crate) fn safety_backup(backup: &Manifest) -> BackupPin {
     let ends_at_ms = Some(backup.begun_at_ms + TWO_WEEKS_MS);
     BackupPin::new(&backup.id, PinReason::SafetyBackup, ends_at_ms)
 }
 
-/// The pin of the backup before an update to another etcd version, since an older etcd cannot read the later ones.
+/// Returns the pin for the backup taken before an update to another etcd version. A rollback needs
+/// this backup, because an older etcd cannot read the backups taken after the upgrade.
 pub(crate) fn before_upgrade(backup: &Manifest, target_id: &str) -> BackupPin {
     let ends_at_ms = Some(backup.begun_at_ms + TWO_WEEKS_MS);
     BackupPin {
@@ -55,7 +65,7 @@ fn has_ended(pin: &BackupPin, now_ms: u64) -> bool {
     pin.ends_at_ms.is_some_and(|end| end <= now_ms)
 }
 
-/// The pins that are in effect, of any installation.
+/// The unexpired pins, including those written by other installations that share the store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Pins {
     by_backup: BTreeMap<String, BTreeSet<BackupPin>>,
@@ -78,8 +88,9 @@ impl Pins {
         self.by_backup.contains_key(id)
     }
 
-    /// Removes the segments that pinned recovery points need. Later ones are not pinned, so that a warning which nobody
-    /// answers does not let the store grow.
+    /// Removes from the deletion candidates in `segments` those that a pinned recovery point needs.
+    /// Segments after the pinned revision remain candidates, because otherwise an ignored warning
+    /// about lost keys would let the store grow without limit.
     pub(crate) fn spare_segments(
         &self,
         catalog: &Catalog,
@@ -110,41 +121,47 @@ impl Pins {
         pins
     }
 
-    /// The pins whose backups the catalog has.
+    /// Returns the pins of all backups that are in the catalog.
     pub(crate) fn listed(&self, catalog: &Catalog) -> Vec<BackupPin> {
         let backups = catalog.listing().backups.iter();
         backups.flat_map(|entry| self.of(&entry.manifest)).collect()
     }
 }
 
-/// What the planner knows that pins follow from.
+/// The parts of the planner's state from which pins are derived.
 #[derive(Default)]
 pub(crate) struct PinFacts {
-    /// The backups of volumes that are still retained.
+    /// The IDs of the backups that were made from retained volumes which still exist.
     pub(crate) volume_backups: BTreeSet<String>,
-    /// When a scheduler that had lost its state last took over the service.
+    /// The time of the last adoption, in which a scheduler that had lost its state took over the
+    /// running cluster.
     pub(crate) adopted_at_ms: Option<u64>,
 }
 
-/// What this installation has to remember of its pins beyond their files. It is persisted in `backup-state`.
+/// The state of this installation's pins that the pin files in the store do not record. It is
+/// persisted in the state store's entry `backup-state`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HeldPins {
-    /// The pins whose files the store does not have yet.
+    /// The pins whose files have not been written to the store yet.
     unwritten: BTreeSet<BackupPin>,
-    /// The backups whose retained volume this state has known. Only their pins end with a volume: a state that is lost or
-    /// older does not know every volume, and must not take that for a deletion.
+    /// The IDs of the backups whose retained volumes this state has seen. Only the pins of these
+    /// backups are removed when their volume disappears. A lost or outdated state does not know
+    /// every volume, and must not mistake an unknown volume for a deleted one.
     volume_backups: BTreeSet<String>,
-    /// The time of the last adoption whose pins have all been written.
+    /// The time of the last adoption (a takeover after the loss of the scheduler's state) for which
+    /// all pin files have been written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pinned_adoption_ms: Option<u64>,
-    /// The unwritten pins of a later adoption. They may be too many for the state store, and follow from the catalog.
+    /// The unwritten pins for an adoption after `pinned_adoption_ms`. They are not persisted,
+    /// because there may be too many for the state store, and they can be derived from the catalog
+    /// again.
     #[serde(skip)]
     of_adoption: BTreeSet<BackupPin>,
 }
 
 impl HeldPins {
-    /// Pins a backup from now on.
+    /// Adds a pin, which takes effect at once, before its file is written.
     pub(crate) fn add(&mut self, pin: BackupPin) {
         self.unwritten.insert(pin);
     }
@@ -162,9 +179,11 @@ impl HeldPins {
         self.unwritten.contains(pin) || self.of_adoption.contains(pin)
     }
 
-    /// Adds the pins that follow from the catalog and the facts, and forgets those that have a file or have ended.
+    /// Adds the pins that `catalog` and `facts` require, and drops the held pins that have expired
+    /// or whose files are in the store.
     ///
-    /// A pin stays although the catalog lacks its backup, since that may be a store that cannot be listed now.
+    /// A pin is kept even if its backup is missing from the catalog, because the store may only be
+    /// unavailable for the moment.
     pub(crate) fn update(&mut self, catalog: &Catalog, facts: &PinFacts) {
         self.unwritten.extend(needed_now(catalog, facts));
         self.volume_backups
@@ -190,7 +209,8 @@ impl HeldPins {
         }
     }
 
-    /// This installation's files that can go. A held pin replaces none, since it would not survive the loss of the state.
+    /// Returns this installation's pin files that can be deleted. An unwritten pin never supersedes
+    /// a pin file, because it would not survive the loss of the scheduler's state.
     pub(crate) fn obsolete_files(
         &self,
         catalog: &Catalog,
@@ -204,7 +224,8 @@ impl HeldPins {
             .collect()
     }
 
-    /// Those of this installation's pins that have ended, or that another one of them replaces.
+    /// Returns the elements of `pins` that have expired, that another of these pins supersedes, or
+    /// whose retained volume has been deleted.
     fn obsolete<'a>(
         &self,
         pins: BTreeSet<&'a BackupPin>,
@@ -215,13 +236,15 @@ impl HeldPins {
         let mut seen = BTreeSet::new();
         let mut upgrades = BTreeSet::new();
 
-        // The newest backup comes first, and its pin with the latest end.
+        // In reverse order, the newest backup comes first, and among its pins the one that expires
+        // last.
         for pin in pins.into_iter().rev() {
             let is_extended = !seen.insert((&pin.backup, pin.reason, pin.revision));
             let is_replaced = match pin.reason {
                 PinReason::RestoreSource | PinReason::BeforeKeyLoss => is_extended,
-                // An update that has to wait repeats its backup, and only the last one precedes the change. Each step of
-                // an upgrade has a backup of another etcd version.
+                // An update that has to wait takes its backup again, and only the last of these
+                // backups directly precedes the version change. Each step of a multi-step upgrade
+                // keeps its own pin, because its backup has a different etcd version.
                 PinReason::BeforeUpgrade => {
                     catalog.get(&pin.backup).is_some_and(|backup| {
                         !upgrades.insert((&pin.target_id, &backup.manifest.etcd_version))
@@ -249,7 +272,8 @@ impl HeldPins {
         else {
             return;
         };
-        // Those of an earlier adoption count too, so that a second loss of the state does not extend them.
+        // Pins from an earlier adoption count as written too, so that a second loss of the
+        // scheduler's state does not extend them.
         let files = catalog.listing().pins.iter().map(|file| &file.pin);
         let written: BTreeSet<_> = files
             .filter(|pin| pin.reason == PinReason::StateLoss)
@@ -277,7 +301,8 @@ pub(crate) fn own_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
     files.filter(move |file| Some(&file.installation) == installation)
 }
 
-/// The pins that retained volumes and the warning of lost keys rely on.
+/// Returns the pins that are currently required by retained volumes and by the warning about lost
+/// keys.
 pub(crate) fn needed_now(catalog: &Catalog, facts: &PinFacts) -> Vec<BackupPin> {
     let volumes = facts.volume_backups.iter();
     let of_volumes =
@@ -285,10 +310,12 @@ pub(crate) fn needed_now(catalog: &Catalog, facts: &PinFacts) -> Vec<BackupPin> 
     of_volumes.chain(before_key_loss(catalog)).collect()
 }
 
-/// The pins of what the warning of lost keys advises to restore.
+/// Returns pins for the recovery points that the warning about lost keys recommends for a restore.
 ///
-/// A backup with half of the keys ends that warning, while the other half may still be missing. So these pins last until
-/// the end of the next day, and are renewed daily. Without an end, they would outlive an installation that is removed.
+/// The warning clears as soon as a backup has half of the keys again, although the other half may
+/// still be missing. These pins therefore last until the end of the next day, and are renewed daily
+/// while the warning lasts. They need an expiry time, or they would remain after the installation
+/// is removed.
 fn before_key_loss(catalog: &Catalog) -> Vec<BackupPin> {
     let ends_at_ms = Some((catalog.now_ms() / DAY_MS + 2) * DAY_MS);
     let points = catalog.points_before_loss().into_iter();
@@ -299,10 +326,13 @@ fn before_key_loss(catalog: &Catalog) -> Vec<BackupPin> {
     pins.collect()
 }
 
-/// All that a lost state may have pinned, if its release wrote no pin files. That is so if no backup records its trigger.
+/// Returns pins for every backup that the scheduler's lost state may have pinned. This is needed
+/// only if that state came from a release that wrote no pin files, which is the case if no manifest
+/// records a trigger.
 ///
-/// The backup of a retained volume gets no end. The volume may stay for longer than any fixed time, and an adoption does
-/// not even find it while its agent is away, when the backup is the only copy that can be read.
+/// The pin on the backup of a retained volume never expires. The volume may exist for longer than
+/// any fixed time. An adoption does not even find the volume while its agent is down, and the
+/// backup is then the only readable copy.
 fn after_adoption(catalog: &Catalog, adopted_at_ms: u64) -> BTreeSet<BackupPin> {
     let listing = catalog.listing();
     let is_earlier = |entry: &&Entry| {
@@ -324,7 +354,8 @@ fn after_adoption(catalog: &Catalog, adopted_at_ms: u64) -> BTreeSet<BackupPin> 
             && entry.manifest.by.starts_with(RETAINED_VOLUME_PREFIX);
         let ends_at_ms = (!is_of_volume).then_some(adopted_at_ms + TWO_WEEKS_MS);
         let mut pin = BackupPin::new(&entry.id, PinReason::StateLoss, ends_at_ms);
-        // The pin of a timeline's oldest backup covers its segments.
+        // The pin on a timeline's oldest backup also protects the timeline's segments up to the
+        // adoption.
         if let Some(timeline) = &entry.timeline
             && !is_of_volume
             && timelines.insert(timeline)

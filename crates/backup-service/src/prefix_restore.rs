@@ -1,5 +1,6 @@
-//! The life of a partial restore: stored before it begins, tried again after failures, and resumed by the
-//! next scheduler. No member stops for it, so the planner has no part in it.
+//! Runs a prefix restore (also called a partial restore), which writes keys from a backup into the
+//! running cluster. The restore is persisted before it begins, retried after failures, and resumed
+//! after a scheduler restart. No member has to stop, so the planner is not involved.
 
 mod compaction;
 mod write_back;
@@ -27,15 +28,19 @@ use crate::pins;
 use crate::snapshots::Snapshots;
 use etcd_keys::Database;
 
-/// Each try reads all data of a member.
+/// The backoff between attempts of a prefix restore. Attempts are expensive, because each one reads
+/// all data of a member.
 const BACKOFF: Backoff = Backoff::from_secs(1, 30);
 
-/// Keys that come back much later would surprise their clients.
+/// How long a prefix restore keeps retrying without progress before it fails. Clients would not
+/// expect keys to reappear much later.
 const GIVES_UP_AFTER: Duration = Duration::from_secs(15 * 60);
-/// A client that fills the database raises NOSPACE soon after the restore has found too little space, and the probes show
-/// it within this time.
+/// How long a restore that has found too little space waits for a NOSPACE alarm before it fails. If
+/// a client is filling the database, etcd raises the alarm soon, and the health probes report it
+/// within this time.
 const ALARM_SEEN_WITHIN: Duration = Duration::from_secs(10);
-/// How often the end is offered to a state store that does not take it.
+/// How many times the scheduler tries to write the final result of a prefix restore to the state
+/// store.
 const STORE_TRIES: u32 = 20;
 
 fn runs(restore: &PartialRestore) -> bool {
@@ -49,12 +54,14 @@ pub(crate) struct PrefixRestore {
     snapshots: Arc<Snapshots>,
     full: Arc<FullBackups>,
 
-    /// The backup's keys, from when the restore in progress has read them until it ends.
+    /// The keys of the backup being restored. `None` before the running restore has read them, and
+    /// after it has ended.
     backup_keys: watch::Sender<Option<Arc<Database>>>,
     is_stopped: watch::Sender<bool>,
-    /// The root of the jobs of the newest restore.
+    /// The parent of all jobs of the latest prefix restore. Its current step is shown to the
+    /// operator.
     request: watch::Sender<Job>,
-    /// Held by the request that begins or stops one.
+    /// Serializes the requests that begin or stop a prefix restore.
     asked: tokio::sync::Mutex<()>,
 }
 
@@ -85,7 +92,8 @@ impl PrefixRestore {
         saved.map_err(KeyspaceError::NotStored)
     }
 
-    /// Changes the progress of the newest restore, for which nobody waits.
+    /// Updates the progress of the latest prefix restore in memory, without waking the tasks that
+    /// wait for state changes.
     pub(crate) fn note(&self, change: impl FnOnce(&mut PartialRestore)) {
         if let Some(restore) = &mut self.env.state().restore.prefix {
             change(restore);
@@ -100,11 +108,11 @@ impl PrefixRestore {
         self.env.state().restore.prefix.clone().unwrap_or_default()
     }
 
-    /// The newest partial restore.
+    /// Returns the latest prefix restore, whether it is running or has ended.
     ///
     /// # Errors
     ///
-    /// If there was none.
+    /// Fails if there has been no prefix restore.
     pub(crate) fn partial_restore(&self) -> Result<PartialRestore, KeyspaceError> {
         let restore = self.env.state().restore.prefix.clone();
         let mut restore = restore.ok_or(KeyspaceError::NoRestore)?;
@@ -114,7 +122,8 @@ impl PrefixRestore {
         Ok(restore)
     }
 
-    /// Takes up what the scheduler before has left.
+    /// Loads the prefix restore that the previous scheduler has persisted, and resumes it if it was
+    /// still running.
     pub(crate) fn resume_partial_restore(
         self: &Arc<Self>,
         stored: Result<Option<PartialRestore>, String>,
@@ -127,7 +136,8 @@ impl PrefixRestore {
         self.report_result();
     }
 
-    /// Ends the operation of a partial restore that no longer runs. Repeating this changes nothing.
+    /// Reports the result of a finished prefix restore to the host, which ends the operation that
+    /// tracks it. Does nothing while the restore runs, and is idempotent.
     fn report_result(&self) {
         let Ok(restore) = self.partial_restore() else {
             return;
@@ -148,7 +158,8 @@ impl PrefixRestore {
         self.env.host.end_prefix_restore(begun_at_ms, result);
     }
 
-    /// It may have been under way, so operators have to know.
+    /// Records a failed prefix restore when the persisted one cannot be read. That restore may have
+    /// been in progress, so operators have to be informed.
     fn note_unread(&self, why: &str) {
         let mut unread = PartialRestore {
             state: PartialState::Failed,
@@ -159,11 +170,12 @@ impl PrefixRestore {
         self.set(Some(unread));
     }
 
-    /// Stores a partial restore, and begins it. An order that comes again while it runs changes nothing.
+    /// Persists a prefix restore and starts it. Repeating the request of the running restore just
+    /// returns that restore.
     ///
     /// # Errors
     ///
-    /// If another one is under way, or the order is for another cluster.
+    /// Fails if a different prefix restore is in progress, or if `order` is for another cluster.
     pub(crate) async fn begin_partial_restore(
         self: &Arc<Self>,
         order: PrefixOrder,
@@ -187,11 +199,11 @@ impl PrefixRestore {
         Ok(restore)
     }
 
-    /// Stops the partial restore, or takes note of its failure.
+    /// Stops the running prefix restore, or dismisses the failure of the last one.
     ///
     /// # Errors
     ///
-    /// If there was none.
+    /// Fails if there has been no prefix restore.
     pub(crate) async fn stop_partial_restore(
         &self,
         by: &str,
@@ -255,27 +267,31 @@ impl PrefixRestore {
                 why,
                 ..before
             };
-            // Saved before the end is: until then, the next scheduler resumes the restore and holds its source.
+            // Persist the pin on the source backup before persisting the end of the restore. Until
+            // the end is persisted, the next scheduler would resume the restore, and so protect the
+            // source itself.
             this.repository.pin_restore_source(&ended.order.backup);
             this.env.persist().await;
             drop(hold);
             let has_restored_all = ended.state == PartialState::Complete
                 && ended.order.prefixes().any(String::is_empty);
             this.end_partial(ended).await;
-            // Only a newer backup ends the advice to restore. After one prefix, other keys may still be missing.
+            // Only a newer backup clears the warning about lost keys, so take one if all keys were
+            // restored. After the restore of a single prefix, other keys may still be missing.
             let warnings = this.repository.catalog().warnings(None, None);
             if has_restored_all
                 && warnings
                     .iter()
                     .any(|warning| matches!(warning, Warning::Worse { .. }))
             {
-                // Neither an operator nor an option has asked for it, so it deletes no other one.
+                // Neither an operator nor an option has asked for this backup, so it must not cause
+                // the deletion of any other backup.
                 let request = BackupRequest {
                     retention: RetentionMode::Never,
                     ..BackupRequest::regular("the end of a prefix restore")
                 };
                 if let Ok(running) = this.full.submit_when_idle(request).await {
-                    // A failure is an event and a warning.
+                    // A failed backup is already reported as an event and as a warning.
                     let _ = running.result().await;
                 }
             }
@@ -291,7 +307,8 @@ impl PrefixRestore {
         loop {
             let tried = async {
                 self.validate_cluster(&order)?;
-                // Read first: a damaged backup must not cost another one.
+                // Read the source backup before taking the safety backup, so that no safety backup
+                // is taken in vain if the source is damaged.
                 let backup = match &backup {
                     Some(read) => read,
                     None => &*backup.insert(self.values_for(&order, job).await?),
@@ -328,7 +345,8 @@ impl PrefixRestore {
             job.set_step(format!("waiting to try again: {why}"));
             failures += 1;
             sleep(BACKOFF.delay(failures)).await;
-            // The snapshot of another try would hold up the defragmentation that clears the alarm.
+            // While the NOSPACE alarm is raised, the snapshot of another attempt would delay the
+            // defragmentation that clears the alarm.
             if self.sees_alarm(true, Duration::ZERO).await {
                 job.set_step("waiting until the NOSPACE alarm is cleared");
                 let remaining = GIVES_UP_AFTER.saturating_sub(failing_for);
@@ -340,15 +358,18 @@ impl PrefixRestore {
         }
     }
 
-    /// Only keys that have not changed since the preview are written. So one backup from after the
-    /// preview has all values that are overwritten.
+    /// Takes a safety backup of the current data, unless this restore already has one.
+    ///
+    /// One safety backup is enough for all attempts: the restore writes only keys that have not
+    /// changed since its preview, so any backup from after the preview has every value that gets
+    /// overwritten.
     async fn save_present(self: &Arc<Self>, job: &Job) -> Result<(), KeyspaceError> {
         let mut restore = self.get();
         if restore.saved_as.is_some() {
             return Ok(());
         }
         self.env.cluster.wait_for_probes().await;
-        // Without a quorum, the backup would be that of a member that may be behind.
+        // Without a quorum, the safety backup would come from a member that may be behind.
         if let Some(why) = &self.env.view().members.snapshot_obstacle {
             return Err(KeyspaceError::NoSnapshot(why.clone()));
         }
@@ -357,13 +378,14 @@ impl PrefixRestore {
             .set_step("saving the current data as a backup");
         let restored = format!("{} {}", BackupKind::OF_A_PREFIX, restore.order.backup);
         let request = BackupRequest::safety(&restored, job);
-        // A backup comes to its end also if the restore is stopped.
+        // The safety backup runs to completion even if the restore is stopped.
         let saved = async { self.full.submit_when_idle(request).await?.result().await };
         let saved = saved.await.map_err(KeyspaceError::NotSaved)?.manifest;
         if saved.revision < restore.order.revision {
             return Err(KeyspaceError::Ahead(restore.order.revision, saved.revision));
         }
-        // It alone has the values that are about to be overwritten, so later safety backups must not displace it.
+        // Only this safety backup has the values that are about to be overwritten, so later safety
+        // backups must not displace it.
         self.repository.pin(pins::safety_backup(&saved));
         self.env.persist().await;
         restore.saved_as = Some(saved.id);
@@ -377,7 +399,8 @@ impl PrefixRestore {
             let Err(why) = self.save(&ended).await else {
                 break;
             };
-            // At worst the next scheduler runs it again, and writes no key twice.
+            // If the result is never persisted, the next scheduler runs the restore again. That is
+            // safe, because no key is written twice.
             warn!(%why, "the end of the partial restore is not stored");
             self.request.borrow().set_step(why.to_string());
             sleep(BACKOFF.delay(1)).await;
@@ -405,7 +428,8 @@ mod tests {
         let scheduler =
             || samples::backups_with(&options, samples::healthy_view(), &store);
         let (first, next) = (scheduler(), scheduler());
-        // Neither gets its turn to read the backup.
+        // Hold the key reader's lock in both schedulers, so that neither can read the backup and
+        // the restore stays running.
         let job = Job::default();
         let _turns = (first.keys.turn(&job).await, next.keys.turn(&job).await);
         let begin = |backup: &str| {

@@ -1,8 +1,10 @@
-//! Says whether backups can be restored, and makes the proof without which no data is deleted on the strength of a backup.
+//! Reports whether backups can be restored. Data may be deleted in reliance on a backup only with a
+//! proof from this module.
 //!
-//! The catalog keeps its entries after a failed listing, and a store on the network is listed only every ten minutes. So the
-//! catalog alone proves nothing. A [`ListingProof`] has the time at which its listing began, and whoever deletes data compares
-//! that with the time at which the deletion became possible.
+//! The catalog alone proves nothing, because it keeps its entries after a failed listing, and a
+//! remote store is listed only every ten minutes. A [`ListingProof`] records when its listing
+//! began. The code that deletes data compares that time with the time at which the deletion became
+//! possible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,32 +16,35 @@ use etcd_backup::catalog::Catalog;
 use crate::config::own_url;
 use crate::repository::Repository;
 
-/// Whether a backup can stand in for the data that it was made of.
+/// Whether a backup can be relied on as a copy of the data from which it was made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupStatus {
-    /// The store has it, and today's key and etcd version can restore it.
+    /// The backup is in the store, and can be restored with the current encryption key and etcd
+    /// version.
     Restorable(Durability),
-    /// It may exist, but cannot be seen now, for this reason.
+    /// The backup may exist, but this cannot be checked at the moment. Contains the reason.
     Unconfirmed(String),
-    /// It is missing or unusable, for this reason.
+    /// The backup is missing or unusable. Contains the reason.
     Lost(String),
-    /// It is a safety backup that an operator or retention has deleted.
+    /// The backup was a safety backup, and an operator or retention has deleted it.
     Deleted,
 }
 
-/// Whether a backup outlasts the scheduler that has it.
+/// Whether a backup survives the replacement of the scheduler that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// It is in a real store, or on a disk that stays.
+    /// The backup is in an external store, or on a persistent disk.
     Durable,
-    /// It is only in the scheduler's sandbox, which may be collected before the next scheduler has fetched it.
+    /// The backup is only in the scheduler's sandbox, which Mesos may garbage-collect before the
+    /// next scheduler has fetched it.
     Sandbox {
-        /// Whether it still has the pin of a safety backup.
+        /// Whether the backup is still pinned as a safety backup, and so exempt from retention.
         is_pinned: bool,
     },
 }
 
-/// What a successful listing of the store has shown of some backups. Only this module can make one.
+/// The status of certain backups according to a successful listing of the store. Only this module
+/// can construct the proof.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListingProof {
     began_at_ms: u64,
@@ -48,12 +53,14 @@ pub struct ListingProof {
 }
 
 impl ListingProof {
-    /// `None` if the last listing with the current options has failed, or there was none.
+    /// Returns the proof for the backups `ids`, or `None` if the store has not been listed with the
+    /// current options, or its last listing failed.
     pub(crate) fn of_last_listing<'a>(
         repository: &Repository,
         ids: impl Iterator<Item = &'a String>,
     ) -> Option<Self> {
-        // The listing is read first, so that the catalog is at least as new.
+        // Read the time of the listing before the catalog, so that the catalog is at least as new
+        // as that listing.
         let listing = repository.successful_listing()?;
         Some(ListingProof {
             began_at_ms: listing.began_at_ms,
@@ -81,12 +88,14 @@ impl ListingProof {
     }
 }
 
-/// What the catalog says of each of these backups. One that may yet turn up in a listing or a fetch is left out.
+/// Returns the status of each backup in `ids` according to the catalog. A backup is omitted if it
+/// may still appear in the first listing, or be fetched from an earlier scheduler's sandbox.
 pub(crate) fn statuses<'a>(
     repository: &Repository,
     ids: impl Iterator<Item = &'a String>,
 ) -> BTreeMap<String, BackupStatus> {
-    // This is read first, since a fetch ends after its backups have entered the catalog.
+    // Read this flag before the catalog. A fetch ends only after its backups have entered the
+    // catalog, so this order cannot miss a backup.
     let is_fetching = repository.is_fetching();
     let catalog = repository.catalog();
     let check =
@@ -117,7 +126,8 @@ fn status(
         if is_fetching {
             return None;
         }
-        // An earlier store may never return, and the current one can take another backup.
+        // The backup counts as lost even if an earlier store is only unreadable. That store may
+        // never return, and a new backup can be written to the current store.
         return Some(BackupStatus::Lost(
             match listing.unreadable_stores.first() {
                 Some((_, why)) => {
@@ -130,8 +140,9 @@ fn status(
     if let Some(defect) = catalog.defect(&entry.manifest) {
         return Some(BackupStatus::Lost(defect.to_string()));
     }
-    // A listing does not ask the agent again, which may have collected that sandbox since. Once a fetch has failed, the
-    // backup counts as lost, so that a volume which still has its data is saved again.
+    // A listing does not query the Mesos agent again, so the sandbox with this backup may have been
+    // garbage-collected since. After a failed fetch, the backup therefore counts as lost, so that a
+    // volume which still has the data is backed up again.
     if entry.manifest.is_in_sandbox() {
         let why = "it has not been fetched from an earlier scheduler's sandbox";
         return (!is_fetching).then(|| BackupStatus::Lost(why.to_owned()));
@@ -155,7 +166,7 @@ fn durability(
     }
     let pins = repository.pins().of(backup);
     let has_pin = pins.iter().any(|pin| pin.reason == PinReason::SafetyBackup);
-    // The file of a pin may arrive after its backup.
+    // During a fetch, the backup counts as pinned, because its pin file may arrive after it.
     Durability::Sandbox {
         is_pinned: has_pin || is_fetching,
     }

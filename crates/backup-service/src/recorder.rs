@@ -1,11 +1,12 @@
-//! The continuous backup's recorder.
+//! The recorder of the continuous backup, which watches all keys and stores their changes in
+//! segment files.
 //!
 //! | question | file |
 //! |---|---|
-//! | how do changes get from a member to the store? | `session.rs`, `upload.rs` |
-//! | may the watch catch up, and what if not? | `backlog.rs`, `backfill.rs` |
-//! | how do leases keep their TTLs? | `leases.rs` |
-//! | what goes into a segment, and with which times? | `buffer.rs` |
+//! | How do changes get from a member to the store? | `session.rs`, `upload.rs` |
+//! | May a lagging watch catch up, and how is the gap filled if not? | `backlog.rs`, `backfill.rs` |
+//! | How are the TTLs of leases recorded? | `leases.rs` |
+//! | Which changes and timestamps go into a segment? | `buffer.rs` |
 
 mod backfill;
 mod backlog;
@@ -32,25 +33,28 @@ use crate::repository::{LEAVE_WITHIN, Repository};
 use crate::state::recording::RecorderState;
 use parking_lot::MappedMutexGuard;
 
-/// A client waits for the answer.
+/// How long a client's request waits for the buffered changes to be written to the store.
 pub(crate) const FLUSHED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct Recorder {
     env: Arc<Environment>,
     repository: Arc<Repository>,
 
-    /// The time up to which the watch has stored everything. While it has receivers, segments are stored early.
+    /// The time up to which all changes are in the store. While this channel has receivers, the
+    /// recorder stores segments without waiting until they are due.
     stored_ms: watch::Sender<u64>,
 }
 
 /// What the recorder of the continuous backup is doing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecorderStatus {
-    /// No watch runs, perhaps for this reason. All changes that it has received are stored.
+    /// No watch is running, and all changes received so far are stored. Contains the last failure,
+    /// if any.
     Stopped(Option<String>),
-    /// Changes may be in memory only.
+    /// A watch is running, and the latest changes may be only in memory.
     Recording,
-    /// Changes are in memory, and the store refuses them.
+    /// A watch is running, but its changes are only in memory because the store refuses them.
+    /// Contains the error.
     Blocked(String),
 }
 
@@ -76,11 +80,13 @@ impl Recorder {
         }
     }
 
-    /// How long the continuous backup has been on in this scheduler, for the current store and cluster.
+    /// Returns how long the continuous backup has been enabled in this scheduler process for the
+    /// current store and cluster, or `None` if it is disabled or the cluster is stopped.
     pub(crate) fn enabled_for(&self) -> Option<Duration> {
         let config = self.env.config();
         let current = [config.url.clone(), self.env.cluster_id()];
-        // A stopped cluster has no writes that the backup could lack.
+        // A stopped cluster counts as disabled, because it has no writes that the backup could
+        // miss.
         let is_on = config.options.continuous && !self.env.view().is_stopped;
         let since = &mut self.state().enabled_since;
         since.take_if(|(_, recorded)| !is_on || *recorded != current);
@@ -91,12 +97,14 @@ impl Recorder {
         Some(enabled_at.elapsed())
     }
 
-    /// The cluster's users and roles, while a watch runs.
+    /// Returns the cluster's authentication status and auth revision, or `None` if no watch is
+    /// running.
     pub(crate) fn auth(&self) -> Option<Auth> {
         self.state().auth
     }
 
-    /// Waits until every write that has been acknowledged is in the store, or that time is up.
+    /// Waits until every write that etcd has acknowledged so far is in the store, but at most for
+    /// `within`.
     pub(crate) async fn flush_changes(&self, within: Duration) {
         if self.repository.config().options.continuous {
             let (now, mut stored) = (self.env.now_ms(), self.stored_ms.subscribe());
@@ -104,7 +112,8 @@ impl Recorder {
         }
     }
 
-    /// Stores what is pending before the scheduler stops or gets another store. A dead store delays that only briefly.
+    /// Stores the buffered changes before the scheduler stops or switches to another store. An
+    /// unresponsive store causes only a short delay.
     pub(crate) async fn flush_before_leaving(&self) {
         if matches!(self.status(), RecorderStatus::Stopped(_)) {
             return;
@@ -121,7 +130,8 @@ impl Recorder {
         }
     }
 
-    /// The most that one revision or watch response may have, since it is held in memory whole. Any put fits.
+    /// Returns the size limit in bytes for one revision or watch response, which has to be held in
+    /// memory as a whole. The limit is large enough for any put that etcd accepts.
     fn max_change_bytes(&self) -> usize {
         let request = self.env.view().etcd.max_request_bytes;
         buffer::SEGMENT_BYTES.max(request as usize + (1 << 20))
@@ -133,7 +143,8 @@ impl Recorder {
     }
 }
 
-/// Why the recording needs a full backup: a code and a clause.
+/// Returns why the continuous backup needs a new full backup, as a machine-readable code and as
+/// text for a message.
 pub(crate) fn describe_due(due: Due) -> (&'static str, &'static str) {
     match due {
         Due::Uncovered => ("uncovered", "no full backup leads to the current changes"),

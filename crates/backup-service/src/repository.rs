@@ -1,4 +1,4 @@
-//! Access to the stores, and what is known about them.
+//! Gives access to the backup stores, and tracks their contents.
 
 mod archives;
 mod deletion;
@@ -38,22 +38,25 @@ use crate::state::State;
 use crate::state::inventory::{Edit, Input, Sequence};
 use crate::state::stores::{StoreContent, Stores};
 
-/// In the state directory: all manifests, so that a scheduler after this one need not read them again.
+/// The file in the state directory that caches all manifests, so that the next scheduler need not
+/// read them from the store again.
 const MANIFEST_CACHE_FILE: &str = "backup-manifests.json";
 
-/// In the state directory: snapshots that were built from backups.
+/// The subdirectory of the state directory that caches the snapshots built from backups.
 const CACHE_DIRECTORY: &str = "derived";
 
-/// Older timelines are known from their manifests.
+/// How many timelines the history keeps. Older timelines are known only from the manifests of their
+/// backups.
 const HISTORY_LENGTH: usize = 100;
 
-/// What a task can wait for its turn at.
+/// The kinds of store access that are serialized. Each value has its own lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Turn {
     ListBackups,
     ListSegments,
     ChangePinFiles,
-    /// Writing or deleting the files of the backup with this ID, so that an earlier write cannot overtake a later one.
+    /// Writing or deleting the files of the backup with this ID. The lock keeps an earlier write
+    /// from overwriting a later one.
     ChangeBackup(String),
 }
 
@@ -97,7 +100,8 @@ impl Repository {
         self.env.config.subscribe()
     }
 
-    /// Puts other options into effect, and forgets what was true only of the former store.
+    /// Applies new backup options. If the store changes, discards the state that was valid only for
+    /// the former store.
     pub(crate) fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
         let (mut state, now_ms) = (self.state(), self.env.now_ms());
         let old = self.config();
@@ -128,11 +132,13 @@ impl Repository {
         self.env.config.send_replace(Arc::new(new));
     }
 
-    /// The catalog of what is known without asking the stores.
+    /// Builds the catalog from the last listing and the changes since, without accessing the
+    /// stores.
     pub(crate) fn catalog(&self) -> Catalog {
         let view = self.env.view();
         let (listing, service, policy) = self.catalog_inputs(&self.state(), &view);
-        // This goes through all backups and segments, so the state is no longer locked.
+        // Building the catalog iterates over all backups and segments, so it is done after the
+        // state lock has been released.
         Catalog::new(listing, service, policy, self.env.now_ms())
     }
 
@@ -157,7 +163,8 @@ impl Repository {
         (listing, service, self.config().policy())
     }
 
-    /// Asks the catalog on another thread. With many files, some answers take long enough to stall the probes.
+    /// Runs a catalog query on a blocking thread. With many files, some queries take long enough to
+    /// stall the health probes.
     pub(crate) async fn query<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&Catalog) -> T + Send + 'static,
@@ -168,7 +175,9 @@ impl Repository {
             .map_err(|_| BackupError::Crashed)
     }
 
-    /// Appends a new cluster to the history. The planner knows its origin only while it is being restored.
+    /// Appends the current cluster to the timeline history, unless it is already there. This has to
+    /// happen early, because the planner knows where a cluster's data came from only while the
+    /// cluster is being restored.
     pub(crate) fn record_timeline(&self) {
         let id = self.env.cluster_id();
         let is_recorded =
@@ -193,7 +202,8 @@ impl Repository {
         format!("file://{}", self.cache_directory().display())
     }
 
-    /// Opened for each use, so that changed credentials need no restart.
+    /// Opens the current backup store. The store is opened again for each use, so that changed
+    /// credentials take effect without a restart.
     pub(crate) async fn store(&self) -> Result<Store, BackupError> {
         self.store_with(self.settings().await?).await
     }
@@ -227,7 +237,8 @@ impl Repository {
             store = store.beside(&url, open(&url));
         }
         store = self.with_sandboxes(store, &settings);
-        // Its directory exists only while a snapshot is in it.
+        // The directory of the snapshot cache exists only while it holds a snapshot, so a failure
+        // to open it is ignored.
         Ok(Store::open(&self.cache_url(), settings, &self.env.service)
             .into_iter()
             .fold(store, Store::with_cache))
@@ -248,7 +259,8 @@ impl Repository {
         }))
     }
 
-    /// The settings in `backup.credentials`, or the last ones with which the store could be opened.
+    /// Returns the store settings from `backup.credentials`. If these are unusable, returns the
+    /// last settings with which the store could be opened.
     async fn settings(&self) -> Result<Vec<(String, String)>, BackupError> {
         let (config, from) = (self.config(), self.source_of_settings());
         let read =
@@ -260,7 +272,8 @@ impl Repository {
         });
 
         let mut state = self.state();
-        // If the options have changed during the read, its result says nothing of the current credentials.
+        // If the options changed during the read, the result is about the former credentials, and
+        // must not be recorded for the current ones.
         let mut outdated = Default::default();
         let known = if config.has_same_access(&self.config()) {
             &mut state.credentials
@@ -289,7 +302,8 @@ impl Repository {
         }
     }
 
-    /// Reads the credentials if they are a file. Other places may count requests.
+    /// Reads the credentials again if they are in a local file. Other sources are not polled,
+    /// because they may meter requests.
     pub(crate) async fn reload_credentials(&self) {
         let config = self.config();
         if config
@@ -297,12 +311,13 @@ impl Repository {
             .as_ref()
             .is_some_and(|place| place.starts_with('/'))
         {
-            // The state has the result.
+            // The result is recorded in the state.
             let _ = self.settings().await;
         }
     }
 
-    /// A URL may have a password, so it is not repeated.
+    /// Names the source of the credentials for error messages. A URL is omitted, because it may
+    /// contain a password.
     fn source_of_settings(&self) -> String {
         match self.config().credentials.as_deref() {
             Some(url) if url.contains("://") => "backup.credentials".to_owned(),
@@ -311,7 +326,8 @@ impl Repository {
         }
     }
 
-    /// A full backup as the store has it now. `latest` may have a defect that is repairable.
+    /// Returns the current manifest of the full backup `id` from the store. For `latest`, the
+    /// result may be a backup with a repairable defect, such as a missing encryption key.
     pub(crate) async fn find_full(
         self: &Arc<Self>,
         store: &Store,

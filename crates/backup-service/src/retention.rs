@@ -1,4 +1,5 @@
-//! Deletes what has expired and what an operator names, as far as the decision permits it.
+//! Deletes expired backups and those that an operator asks to delete, provided that `decision.rs`
+//! issues a permit.
 
 mod space;
 
@@ -25,7 +26,7 @@ const DELETED_AT_ONCE: usize = 8;
 
 pub(crate) struct Retention {
     repository: Arc<Repository>,
-    /// A run holds the lock for its store's URL.
+    /// One lock for each store URL, so that only one retention run works on a store at a time.
     runs: KeyedLock<String>,
 }
 
@@ -54,13 +55,15 @@ impl Retention {
         self.decide(DeleteRequest::Expired { keep, trigger })
     }
 
-    /// Runs after a new backup. The newest verified one stays until that is verified too, so another run follows then.
+    /// Runs retention after the new `backup`. The newest verified backup is kept until `backup` is
+    /// verified too, so a second run follows that verification.
     pub(crate) async fn delete_displaced_by(&self, backup: &Manifest, parent: &Job) {
         self.delete_old(Trigger::of(backup), parent).await;
         self.state().awaited_backup = Some(backup.id.clone());
     }
 
-    /// Starts the run that [`Self::delete_displaced_by`] has left for later, if it is due and would delete anything.
+    /// Starts the second retention run after [`Self::delete_displaced_by`], once the new backup has
+    /// been verified and if the run would delete anything.
     pub(crate) fn follow_verification(self: &Arc<Self>) {
         let Some(id) = self.state().awaited_backup.clone() else {
             return;
@@ -81,7 +84,8 @@ impl Retention {
         }
     }
 
-    /// Deletes what has expired, as far as a backup with this trigger may displace it.
+    /// Deletes the expired backups and segments that a new backup with this trigger is allowed to
+    /// displace.
     pub(crate) async fn delete_old(&self, trigger: Trigger, parent: &Job) {
         let deletion = |job| catch_panic(self.try_delete_old(trigger, job));
         match self
@@ -105,7 +109,8 @@ impl Retention {
         self.repository.env.notify();
     }
 
-    /// Returns the errors of single deletions.
+    /// Performs one retention run. Returns the errors of individual deletions in `Ok`, and `Err` if
+    /// the store cannot be opened or listed.
     async fn try_delete_old(
         &self,
         trigger: Trigger,
@@ -129,7 +134,8 @@ impl Retention {
             stream::iter(decision.backups_to_delete).map(|permit| async move {
                 let in_use = self.repository.in_use();
                 let permit = permit.revalidate(&self.repository.pins(), &in_use);
-                // A backup that is needed by now expires in a later run.
+                // Skip a backup that has been pinned or come into use since the decision. A later
+                // run deletes it.
                 if let Some(permit) = permit
                     && !has_left_store()
                 {
@@ -221,7 +227,8 @@ impl Retention {
         Ok(())
     }
 
-    /// Deletes an upload whose data has been stored again, unless it is pinned, in use, or in an earlier store.
+    /// Deletes the uploaded backup `id` after its data has been uploaded again, unless it is
+    /// pinned, in use, or in an earlier store.
     pub(crate) async fn discard_duplicate(&self, id: &str) -> Result<(), BackupError> {
         let store = self.repository.store().await?;
         let catalog = self.repository.catalog();

@@ -1,5 +1,5 @@
-//! The service as its users see it. This file builds the workers and has the life cycle; the files in `service/` have the
-//! commands, each of which goes to one worker.
+//! The public interface of the backup service. This file constructs the workers and handles the
+//! life cycle. The commands are in `service/`, and each delegates to one worker.
 
 mod backups;
 mod keys;
@@ -51,33 +51,36 @@ pub struct BackupService {
     pub(crate) overview: Overview,
     pub(crate) restore: RestoreChecker,
     pub(crate) prefix_restore: Arc<PrefixRestore>,
-    /// This is held while the options change.
+    /// Serializes changes of the backup options.
     reconfiguring: tokio::sync::Mutex<()>,
 }
 
-/// Work that has no end. The host runs each of these tasks, and starts one again if it panics.
+/// A background task of the backup service that never finishes. The host runs each of these tasks,
+/// and restarts a task if it panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackgroundTask {
-    /// Records each new cluster in the history, and saves the state.
+    /// Records each new cluster in the timeline history, and periodically persists the service's
+    /// state.
     State,
     /// Keeps the listing of the store current.
     Listing,
-    /// Writes and removes the files of pins.
+    /// Writes and removes the pin files, which exempt backups from retention.
     Pins,
-    /// Fetches the default stores of earlier sandboxes.
+    /// Copies the backups from the sandboxes of earlier schedulers into the current store.
     Fetch,
     /// Starts the backups and verifications that are due.
     Schedule,
     /// Records the continuous backup.
     Recorder,
-    /// Closes the gaps of the continuous backup.
+    /// Fills the gaps of the continuous backup from full backups.
     Backfill,
-    /// Names the users of a cluster that has started from an unread snapshot.
+    /// Announces the etcd users of a cluster that was restored from a snapshot which the scheduler
+    /// has not read.
     RestoredUsers,
 }
 
 impl BackgroundTask {
-    /// Every task with the name by which operators know it.
+    /// All tasks, each with the name under which it is shown to operators.
     pub const ALL: [(&'static str, Self); 8] = [
         ("backup-state", Self::State),
         ("backup-listing", Self::Listing),
@@ -91,7 +94,8 @@ impl BackgroundTask {
 }
 
 impl BackupService {
-    /// Continues from the `saved` state. It connects to nothing until its tasks run, or it gets a command.
+    /// Creates the service from the `saved` state of the previous scheduler. The service opens no
+    /// connection until its tasks run or it receives a command.
     pub fn new(
         settings: HostSettings,
         options: &BackupOptions,
@@ -163,7 +167,7 @@ impl BackupService {
         })
     }
 
-    /// Runs one of the tasks. It does not return.
+    /// Runs one background task. Never returns.
     pub async fn run(self: Arc<Self>, task: BackgroundTask) {
         let (repository, recorder, schedule) = (
             self.repository.clone(),
@@ -201,7 +205,7 @@ impl BackupService {
         }
     }
 
-    /// Returns all that the service has to report.
+    /// Returns the service's whole current status.
     pub fn facts(&self) -> BackupFacts {
         let (catalog, config) = (self.repository.catalog(), self.env.config());
         self.full.settle_interrupted(&catalog);
@@ -249,12 +253,13 @@ impl BackupService {
         }
     }
 
-    /// Returns a receiver that is told when a job has changed the facts. Facts also change with time, and it is not told of that.
+    /// Returns a receiver that is notified when a job changes the result of [`Self::facts`].
+    /// Changes that result only from the passing of time send no notification.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.env.subscribe()
     }
 
-    /// Refuses another store while a backup is being written to the current one.
+    /// Refuses a change of `backup.store` while a backup is being written to the current store.
     pub async fn validate_options(
         &self,
         options: &BackupOptions,
@@ -271,7 +276,8 @@ impl BackupService {
         }
     }
 
-    /// Says in a sentence what these options and this etcd version would make unrestorable, if anything.
+    /// Returns a sentence that names the backups and recovery points which these options and this
+    /// etcd version would make unrestorable, or `None` if there are none.
     pub async fn change_cost(
         &self,
         options: &BackupOptions,
@@ -281,7 +287,9 @@ impl BackupService {
         self.repository.change_cost(options, given, version).await
     }
 
-    /// Puts other options into effect. A store that is left gets the pending changes, and a note of where the backups go.
+    /// Applies new backup options. If the store changes, the former store first receives the
+    /// buffered changes of the continuous backup, and a forwarding note that points to the new
+    /// store.
     pub async fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
         let _turn = self.reconfiguring.lock().await;
         let old = self.env.config();
@@ -298,22 +306,26 @@ impl BackupService {
         self.env.jobs.cancel_overdue();
     }
 
-    /// Reads `backup.credentials` again if it is a file, so that the facts show an unusable one before a backup is due.
+    /// Reads `backup.credentials` again if it is a file, so that unusable credentials are reported
+    /// before the next backup is due.
     pub async fn reload_credentials(&self) {
         self.repository.reload_credentials().await;
     }
 
-    /// Waits until the continuous backup has stored every acknowledged write, or this time is up.
+    /// Waits until the continuous backup has stored every acknowledged write, but at most for
+    /// `within`.
     pub async fn flush_changes(&self, within: Duration) {
         self.recorder.flush_changes(within).await;
     }
 
-    /// Waits until the state is saved for the next scheduler, or that has timed out.
+    /// Persists the service's state for the next scheduler, and waits until the write has finished
+    /// or timed out.
     pub async fn persist(&self) {
         self.env.persist().await;
     }
 
-    /// Stores the pending changes and the state, before the process ends.
+    /// Stores the buffered changes of the continuous backup and persists the state. Call this
+    /// before the process exits.
     pub async fn shut_down(&self) {
         self.recorder.flush_before_leaving().await;
         self.env.persist().await;

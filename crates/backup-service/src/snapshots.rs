@@ -1,5 +1,6 @@
-//! Snapshots that are built from a backup. Their id says how, so any scheduler can build the same one again.
-//! The newest few are cached on the scheduler's disk, encrypted like backups.
+//! Builds snapshots that are derived from a full backup, such as recovery points. The ID of such a
+//! snapshot describes how it is built, so any scheduler can build the same snapshot again. The most
+//! recently used ones are cached on the scheduler's disk, encrypted like backups.
 
 mod history;
 pub(crate) mod resolution;
@@ -34,16 +35,17 @@ use crate::recorder::Recorder;
 use crate::repository::Repository;
 use parking_lot::{Mutex, MutexGuard};
 
-/// A diff reads two.
+/// How many built snapshots are cached. A diff of two recovery points needs two.
 const CACHED: usize = 2;
 const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
 
-/// Each attempt marks what it found damaged, and the next one takes another way or names the gap.
+/// How many times building a recovery point is attempted. Each attempt marks the damaged file that
+/// it finds, so the next attempt uses other files or reports the gap.
 const ATTEMPTS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Cache {
-    /// Each with its last use, the oldest first.
+    /// The cached snapshots with the time of their last use, least recently used first.
     built: Mutex<Vec<(Manifest, Instant)>>,
     building: tokio::sync::Mutex<()>,
 }
@@ -85,7 +87,8 @@ impl Snapshots {
         }
     }
 
-    /// The manifest of any id, with its archive. A build continues if the caller goes.
+    /// Resolves `id` to a manifest whose archive exists, and builds the archive first if necessary.
+    /// The build continues even if the caller's future is dropped.
     pub(crate) async fn find(
         self: &Arc<Self>,
         id: &str,
@@ -96,7 +99,7 @@ impl Snapshots {
         self.find_listed(id, job).await
     }
 
-    /// [`Self::find`] for a caller that has just listed the store.
+    /// Like [`Self::find`], but without listing the store, for a caller that has just listed it.
     pub(crate) async fn find_listed(
         self: &Arc<Self>,
         id: &str,
@@ -114,7 +117,8 @@ impl Snapshots {
         }
     }
 
-    /// The cache is encrypted with the key of its time.
+    /// Returns the cached snapshot `id`. Snapshots that were encrypted with a key which is no
+    /// longer available are evicted first.
     fn cached(&self, id: &str) -> Option<Manifest> {
         let catalog = self.repository.catalog();
         self.derived
@@ -142,7 +146,9 @@ impl Snapshots {
         built.await.unwrap_or(Err(BackupError::Crashed))
     }
 
-    /// Empties the cache when it is unused, also of what an earlier scheduler has left.
+    /// Deletes the snapshot cache when none of its entries has been used recently, including files
+    /// that an earlier scheduler has left. Also deletes the saved users that no restore needs any
+    /// more.
     pub(crate) async fn expire_derived(&self) {
         self.expire_saved_users().await;
         let Ok(_alone) = self.derived.building.try_lock() else {
@@ -160,7 +166,8 @@ impl Snapshots {
         }
     }
 
-    /// Blocks.
+    /// Builds the snapshot that `inputs` describes, and adds it to the cache. Blocks the calling
+    /// thread.
     fn build(
         &self,
         inputs: &Resolved,
@@ -203,7 +210,8 @@ impl Snapshots {
         Ok(manifest)
     }
 
-    /// Each step reads one copy and writes the next.
+    /// Checks that the cache's disk has space for two copies of the database, because each step of
+    /// a build reads one copy while it writes the next.
     pub(crate) fn check_cache_space(
         &self,
         database_bytes: u64,
@@ -236,11 +244,12 @@ impl Snapshots {
         Ok(log)
     }
 
-    /// The archive of a backup, from this byte on.
+    /// Returns the manifest of the backup `id`, and a stream of its archive that starts at the byte
+    /// offset `from`.
     ///
     /// # Errors
     ///
-    /// If there is none, or the store does not answer.
+    /// Fails if the backup does not exist, or the store does not respond.
     pub(crate) async fn read(
         self: &Arc<Self>,
         id: &str,
@@ -253,11 +262,11 @@ impl Snapshots {
         Ok((manifest, pieces))
     }
 
-    /// The keys of a backup.
+    /// Reads the wanted keys of the backup or recovery point `id`.
     ///
     /// # Errors
     ///
-    /// If there is none, or it cannot be read.
+    /// Fails if the backup does not exist or cannot be read.
     pub(crate) async fn keys_of(
         self: &Arc<Self>,
         id: &str,
@@ -280,7 +289,8 @@ impl Snapshots {
     }
 }
 
-/// Stores a database as a snapshot, which ends with its checksum.
+/// Writes a database file to `store` in etcd's snapshot format, which is the database followed by
+/// its SHA-256 checksum.
 async fn pack(
     store: &Store,
     mut manifest: Manifest,

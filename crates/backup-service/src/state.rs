@@ -1,7 +1,8 @@
-//! All that the service remembers, as one value. `Environment` owns it, behind one lock.
+//! The whole mutable state of the backup service, as one value that `Environment` keeps behind one
+//! lock.
 //!
-//! The workers keep only their turns and their caches. So the persisted state is always a consistent picture, and no order
-//! of locks has to be kept.
+//! The workers themselves hold only caches and the locks that serialize their work. The persisted
+//! state is therefore always consistent, and there is no lock order to observe.
 
 pub(crate) mod inventory;
 pub(crate) mod missing;
@@ -38,31 +39,38 @@ pub(crate) struct State {
     pub(crate) stores: Stores,
     pub(crate) sandboxes: Sandboxes,
     pub(crate) credentials: Credentials,
-    /// The timelines that this installation has run, the oldest first.
+    /// The timelines that this installation has run, the oldest first. Each restore or reseed
+    /// starts a new timeline.
     pub(crate) history: Vec<TimelineInfo>,
     /// The encryption keys with which the store was last opened.
     pub(crate) keys: Vec<KeyId>,
     pub(crate) last_listing: Option<LastListing>,
     pub(crate) segments_listed_at: Option<Instant>,
-    /// The archives that had no manifest at the last listing.
+    /// The unfinished uploads that the last listing found: temporary archives without a manifest.
     pub(crate) halves: Vec<Half>,
     pub(crate) expected: ExpectedBackups,
-    /// The former stores in which this scheduler has left a note.
+    /// The URLs of the former stores in which this scheduler has left a forwarding note that points
+    /// to the next store.
     pub(crate) forwarded: BTreeSet<String>,
     pub(crate) moved: Option<MovedStore>,
-    /// The safety backups that this scheduler has begun to delete, so that their absence is no loss.
+    /// The IDs of the safety backups that this scheduler has begun to delete, so that they are not
+    /// reported as lost.
     pub(crate) deleted_safety_backups: BTreeSet<String>,
     pub(crate) held_pins: HeldPins,
-    /// Why the last attempt to write or remove a pin's file has failed.
+    /// The error of the last attempt to write or remove pin files, if it failed.
     pub(crate) pin_failure: Option<String>,
-    /// The backups that prefix restores are reading.
+    /// The IDs of the backups that prefix restores are using, which must not be deleted. An entry
+    /// expires when its `Hold` is dropped.
     pub(crate) holds: Vec<Weak<str>>,
-    /// The backup whose verification failed last, and how.
+    /// The ID of the backup whose verification failed most recently, and a description of the
+    /// failure.
     pub(crate) not_verified: Option<(String, String)>,
-    /// The checksum of the last archive that this scheduler has written, from a snapshot that it had checked.
+    /// The checksum of the last archive that this scheduler has written. The snapshot inside that
+    /// archive was checked during the write, and need not be checked again.
     pub(crate) last_written: Option<String>,
     pub(crate) attempt: Attempt,
-    /// The IDs of the uploads that are stored, but could not be read back.
+    /// The uploads from volumes that were stored but could not be read back, each with its backup
+    /// ID.
     pub(crate) unread_uploads: Vec<(UploadOrigin, String)>,
     pub(crate) recorder: RecorderState,
     pub(crate) verification: VerificationState,
@@ -73,16 +81,18 @@ pub(crate) struct State {
     pub(crate) comparison_error: Option<String>,
 }
 
-/// The last usable content of `backup.credentials`, which stays in force while the newest one is unusable.
+/// The last usable content of `backup.credentials`, which stays in effect while the current content
+/// is unusable.
 #[derive(Default)]
 pub(crate) struct Credentials {
     pub(crate) last_good: Option<Vec<(String, String)>>,
-    /// Why the newest content is unusable.
+    /// Why the current content of `backup.credentials` is unusable, if it is.
     pub(crate) error: Option<String>,
 }
 
 impl Credentials {
-    /// Returns the settings that are in force. It fails only if none have ever been usable.
+    /// Records the result of reading the credentials, and returns the settings to use: the new
+    /// ones, or else the last usable ones. Fails only if the credentials have never been usable.
     pub(crate) fn update(
         &mut self,
         read: Result<Vec<(String, String)>, String>,
@@ -104,16 +114,18 @@ impl Credentials {
     }
 }
 
-/// The last listing of full backups with the current options.
+/// The timing and the outcome of the last listing of full backups with the current options.
 pub(crate) struct LastListing {
     pub(crate) began_at: Instant,
-    /// The same time on the monotonic clock of the host, which includes a suspension of the machine.
+    /// `began_at` on the host's monotonic clock, which keeps counting while the machine is
+    /// suspended.
     pub(crate) began_at_ms: u64,
     pub(crate) ended_at: Instant,
     pub(crate) error: Option<String>,
 }
 
-/// The backups of an earlier installation continue in another store.
+/// A forwarding note in the current store, which shows that the newer backups of an earlier
+/// installation are in another store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MovedStore {
     pub(crate) cluster_id: String,
@@ -137,16 +149,20 @@ pub(crate) struct Attempt {
     pub(crate) backup: Option<Backup>,
     /// When the last backup began, in milliseconds since 1970.
     pub(crate) begun_at_ms: u64,
-    /// The backup that the previous scheduler was taking, until the store shows whether it is complete.
+    /// The backup that the previous scheduler was taking when it stopped. It is kept until a
+    /// listing of the store shows whether it was completed.
     pub(crate) interrupted: Option<Backup>,
-    /// The manifest of the backup in progress, once the store may have it.
+    /// The manifest of the backup in progress, set as soon as it may have been written to the
+    /// store.
     pub(crate) committed: Option<Manifest>,
-    /// The ID of the last backup that was cancelled, for a client that still follows it.
+    /// The ID of the last cancelled backup, so that a client that is still polling it learns of the
+    /// cancellation.
     pub(crate) cancelled: Option<String>,
     pub(crate) preemption: Preemption,
 }
 
-/// Whether the backup in progress gives way to one that somebody asks for. Those of the default schedule do.
+/// Whether the backup in progress may be cancelled in favor of a requested backup. Only backups of
+/// the default schedule may be.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Preemption {
     #[default]
@@ -161,43 +177,49 @@ pub(crate) struct UploadOrigin {
     pub(crate) volume: String,
     pub(crate) cluster_id: String,
     pub(crate) revision: i64,
-    /// The manifest's `by`, which tells whether the WAL is missing.
+    /// The manifest's field `by`, which also shows whether the upload was made without the WAL.
     pub(crate) by: String,
 }
 
 #[derive(Default)]
 pub(crate) struct VerificationState {
-    /// The backup that is being verified.
+    /// The ID of the backup that is being verified.
     pub(crate) running: Option<String>,
-    /// The last comparison of the continuous backup with the cluster, and the backup whose verification it was part of.
+    /// The result of the last comparison of the continuous backup with the live cluster, with the
+    /// ID of the backup whose verification included that comparison.
     pub(crate) comparison: Option<(String, VerifiedMoment)>,
-    /// The newest backup, until its verification begins.
+    /// The ID of the newest backup while it is waiting for its verification to begin.
     pub(crate) new_backup: Option<String>,
-    /// The backup whose verification was the last to end without a result.
+    /// The ID of the last backup whose verification ended without a result, with the failed
+    /// attempts for the retry backoff.
     pub(crate) retry: Option<(String, AttemptCounter)>,
 }
 
 #[derive(Default)]
 pub(crate) struct ScheduleState {
-    /// This is true until the retention after the backup has ended, so that runs do not pile up behind a slow store.
+    /// Whether a scheduled backup is running, including the retention run after it. This keeps
+    /// scheduled backups from piling up behind a slow store.
     pub(crate) is_scheduled_running: bool,
     pub(crate) scheduled_failures: AttemptCounter,
     pub(crate) continuous_attempts: AttemptCounter,
-    /// The cluster that `continuous_attempts` counts for.
+    /// The ID of the cluster to which `continuous_attempts` applies.
     pub(crate) cluster_id: String,
-    /// When this scheduler last skipped a backup of the default schedule, since the cluster had no write.
+    /// When this scheduler last skipped a backup of the default schedule because nothing had been
+    /// written to the cluster.
     pub(crate) skipped_at_ms: Option<u64>,
 }
 
 #[derive(Default)]
 pub(crate) struct RetentionState {
-    /// Since when each archive has been without a manifest.
+    /// For each unfinished upload in the store, the time at which it was first seen without a
+    /// manifest.
     pub(crate) halves_seen: BTreeMap<String, u64>,
-    /// The URL of the last store in which no empty folders of earlier releases were left.
+    /// The URL of the last store that was found free of the empty folders which earlier releases
+    /// left behind. That store is not scanned for them again.
     pub(crate) tidied_store: Option<String>,
-    /// The newest backup that a run has followed, until it is verified.
+    /// The ID of the new backup whose verification will trigger a second retention run.
     pub(crate) awaited_backup: Option<String>,
-    /// What the store refused in the last run.
+    /// The warning about the deletions that failed in the last retention run.
     pub(crate) warning: Option<Warning>,
 }
 
@@ -205,13 +227,15 @@ pub(crate) struct RetentionState {
 pub(crate) struct RestoreState {
     /// The newest prefix restore.
     pub(crate) prefix: Option<PartialRestore>,
-    /// The operator who has last stopped a prefix restore.
+    /// The operator who most recently stopped a prefix restore.
     pub(crate) prefix_stopped_by: Option<String>,
-    /// The times of the saved users that this scheduler has written or read.
+    /// The timestamps that identify the files of saved etcd users which this scheduler has written
+    /// or read for a restore.
     pub(crate) saved_users: BTreeSet<u64>,
-    /// Whether a cluster starts from a snapshot that the scheduler has not read.
+    /// Whether a cluster is being restored from a snapshot that the scheduler has not read, so that
+    /// its users are not known yet.
     pub(crate) is_source_unread: bool,
-    /// When `migrate` last said that it runs, in milliseconds since 1970.
+    /// The time of the last heartbeat of the `migrate` command, in milliseconds since 1970.
     pub(crate) migration_heard_at_ms: Option<u64>,
     /// Whether a migration has begun, and has neither succeeded nor been dismissed.
     pub(crate) is_migration_incomplete: bool,

@@ -1,4 +1,5 @@
-//! The workers together on paused time, with a real etcd and store. The test stands in for the verifying agent.
+//! Tests of the whole backup service on paused tokio time, with a real etcd and a real store. The
+//! tests themselves play the Mesos task that verifies backups.
 
 mod conveniences;
 mod default_schedule;
@@ -62,7 +63,7 @@ fn milliseconds(duration: Duration) -> u64 {
 }
 
 impl Service {
-    /// The service starts `age` after the samples' time.
+    /// Creates a service whose clock starts `age` after `samples::NOW_MS`.
     async fn new(etcd: &Etcd, store: &TempDir, age: Duration) -> Self {
         let calendar_ms = samples::NOW_MS + milliseconds(age);
         let view = watch::Sender::new(Arc::new(
@@ -90,7 +91,8 @@ impl Service {
         }
     }
 
-    /// Replaces the service by one with the current options, and with a host that `prepare` has changed.
+    /// Simulates a restart: replaces the service with a new one that uses the current `options`.
+    /// `prepare` can modify the new host first.
     fn start_again(&mut self, prepare: impl FnOnce(&mut StandInHost)) {
         let mut host = StandInHost::new(self.backups.host.clock, &Arc::default());
         prepare(&mut host);
@@ -118,7 +120,8 @@ impl Service {
     }
 }
 
-/// Waits in real time.
+/// Polls in real time until `holds` returns `true`, while tokio's clock is paused. Panics after a
+/// minute.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let started = std::time::Instant::now();
     while !holds() {
@@ -135,7 +138,8 @@ async fn backups_are_taken_verified_and_deleted_hour_by_hour() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = Service::new(&etcd, &store, Duration::ZERO).await;
     let backups = &service.backups;
-    // While a blocking task runs, paused time does not jump over the waits for etcd.
+    // Keep a blocking task running, so that tokio does not auto-advance the paused clock while the
+    // test waits for etcd.
     let (_running, ended) = std::sync::mpsc::channel::<()>();
     spawn_blocking(move || ended.recv());
     tokio::time::pause();
@@ -148,7 +152,7 @@ async fn backups_are_taken_verified_and_deleted_hour_by_hour() {
         why: "bad page".into(),
     };
     let mut taken = Vec::new();
-    // Damaged backups displace no intact one.
+    // A damaged backup must not cause retention to delete an intact backup.
     for (result, kept) in [
         (&intact, &[0][..]),
         (&intact, &[0, 1]),
@@ -258,7 +262,7 @@ async fn work_is_cancelled_before_its_next_step_and_while_it_waits() {
 #[tokio::test]
 async fn a_failed_round_is_reported() {
     let state = tempfile::tempdir().unwrap();
-    // No member can be the source of a snapshot.
+    // The comparison fails, because no member is healthy enough to send a snapshot.
     let backups = samples::backups(state.path(), samples::unhealthy_view());
     assert_eq!(backups.facts().comparison_error, None);
     let round = backups

@@ -1,5 +1,5 @@
-//! Compares members whose databases are too large for `HashKV`, which would stall them. Their snapshots are streamed one at
-//! a time, and the service hashes the keys.
+//! Compares the data of members whose databases are so large that etcd's `HashKV` would stall them.
+//! The backup service streams a snapshot from one member at a time, and hashes the keys itself.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::jobs::{Job, JobKind};
 pub struct MemberHashes {
     /// The revision at which the keys were hashed.
     pub revision: i64,
-    /// The member that has answered for each pod, and the hash of its keys.
+    /// For each pod, the ID of the member that sent the snapshot, and the hash of its keys.
     pub hashes: BTreeMap<SlotName, (MemberId, u32)>,
 }
 
@@ -44,7 +44,8 @@ impl KeyReader {
             if round.hashes.is_empty() {
                 round.revision = database.revision;
             }
-            // Each snapshot follows a linearizable read, so one with a lower revision has diverged.
+            // Each snapshot is taken after a linearizable read, so a member whose snapshot has a
+            // lower revision than the first snapshot has diverged.
             let revision = round.revision.min(database.revision);
             let digest = spawn_thread(move || Ok(database.digest(revision)?)).await;
             let digest = digest.map_err(|why| why.to_string())?;

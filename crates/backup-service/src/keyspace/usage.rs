@@ -1,4 +1,4 @@
-//! Which prefixes fill the database: on request, and for the web UI.
+//! Measures how much database space each key prefix uses, on request and for the web UI.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,19 +15,21 @@ use crate::error::KeyspaceError;
 use crate::jobs::Job;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Each measurement reads all data of a member, so it is used for at least this long.
+/// How long a successful measurement is reused. Measuring is expensive, because it reads all data
+/// of a member.
 const FRESH_FOR: Duration = Duration::from_secs(60);
-/// The same if it has failed.
+/// How long a failed measurement is reused before the next attempt.
 const FAILED_FOR: Duration = Duration::from_secs(10);
-/// The page waits so long, and then shows the progress.
+/// How long a request from the web UI waits for a new measurement before it gets the progress
+/// instead.
 const PAGE_WAITS: Duration = Duration::from_secs(3);
 
-/// A measurement that has ended.
+/// The result of a finished measurement of database usage.
 #[derive(Clone, Debug)]
 pub struct UsageMeasurement {
-    /// When, in milliseconds since 1970.
+    /// When the measurement finished, in milliseconds since 1970.
     pub at_ms: u64,
-    /// What fills the database, or why that is not known.
+    /// The space that each key prefix uses, or the reason why the measurement failed.
     pub usage: Result<Usage, String>,
     at: Instant,
 }
@@ -38,12 +40,11 @@ impl UsageMeasurement {
     }
 }
 
-/// What was measured.
 #[derive(Default)]
 pub(crate) struct UsageCache {
-    /// For the page, by prefix.
+    /// The recent measurements for the web UI, by key prefix.
     recent: BTreeMap<String, UsageMeasurement>,
-    /// The one measurement that pages wait for.
+    /// The measurement in progress for the web UI. Only one runs at a time.
     running: Option<Job>,
 }
 
@@ -66,11 +67,12 @@ impl UsageMeter {
         self.cache.lock()
     }
 
-    /// What fills the database now, below a prefix.
+    /// Measures how much database space the keys under `prefix` use, from a new snapshot of a
+    /// member.
     ///
     /// # Errors
     ///
-    /// If no snapshot can be read.
+    /// Fails if no snapshot can be read.
     pub(crate) async fn usage(
         &self,
         prefix: &str,
@@ -92,11 +94,13 @@ impl UsageMeter {
         }
     }
 
-    /// A measurement of the last minute. Begins one if there is none.
+    /// Returns the cached measurement for `prefix`, which is at most a minute old. If there is
+    /// none, starts a measurement unless another one is running.
     ///
     /// # Errors
     ///
-    /// What it waits for. Ask again.
+    /// If the result is not ready yet, returns the current step of the running measurement. The
+    /// caller should ask again later.
     pub(crate) async fn recent_usage(
         self: &Arc<Self>,
         prefix: &str,
@@ -116,7 +120,7 @@ impl UsageMeter {
                 usages.recent.insert(prefix, measured);
                 usages.running = None;
             });
-            // It goes on if it takes longer.
+            // After a timeout, the measurement continues in the background.
             let _ = timeout(PAGE_WAITS, measuring).await;
         }
         let usages = &self.cache();

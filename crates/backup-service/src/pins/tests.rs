@@ -10,7 +10,7 @@ use crate::decision::tests::{
     HOUR_MS, backup, catalog, deleted, retention, three_backups,
 };
 
-/// A scheduler, and a store that takes every file.
+/// A model of one scheduler's pins, with a store in which every write succeeds.
 #[derive(Default)]
 struct Installation {
     backups: Vec<Manifest>,
@@ -35,7 +35,8 @@ impl Installation {
         })
     }
 
-    /// Brings the files up to date, and returns what retention would delete with one backup to keep.
+    /// Writes and removes the pin files, and returns the backups and segments that retention would
+    /// delete if it keeps only one backup.
     fn expired(&mut self, now_ms: u64) -> String {
         self.held.update(&self.catalog(now_ms), &self.facts);
         for pin in self.held.unwritten() {
@@ -82,7 +83,7 @@ fn a_safety_backup_stays_for_two_weeks_however_many_follow_it() {
             is_default_store,
             ..Installation::with(&backups)
         };
-        // The last one is of a prefix restore.
+        // Pin all safety backups except the newest.
         for backup in &backups[..4] {
             installation.held.add(safety_backup(backup));
         }
@@ -96,7 +97,8 @@ fn the_backup_before_each_upgrade_stays_for_two_weeks() {
     let backups = three_backups();
     for (target, now_ms, expected) in [
         ("t2", DAY_MS, ""),
-        // The same update has repeated its backup.
+        // Update `t1` has taken its backup a second time, which supersedes the pin on the first
+        // backup.
         ("t1", DAY_MS, "a "),
         ("t2", TWO_WEEKS_MS + HOUR_MS, "a "),
         ("t2", TWO_WEEKS_MS + 2 * HOUR_MS, "a b "),
@@ -170,7 +172,7 @@ fn an_adoption_pins_the_backups_of_a_release_without_pin_files_once() {
         ]
     );
 
-    // An operator unpins one.
+    // An operator unpins backup `b`.
     installation.files.retain(|file| file.pin.backup != "b");
     assert_eq!(
         installation.expired(adopted_at_ms + TWO_WEEKS_MS - 1),

@@ -1,5 +1,6 @@
-//! How a prefix restore outlasts a full database: it records its keys' deletions before the scheduler compacts, and waits
-//! until etcd accepts writes again.
+//! Lets a prefix restore survive a full database. Before the scheduler compacts the history, the
+//! restore records which of its keys clients have deleted. It then waits until etcd accepts writes
+//! again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::error::KeyspaceError;
 use crate::keyspace::{spawn_parser, spawn_thread};
 
 impl PrefixRestore {
-    /// Reads what was recorded for the restore that began at this time.
+    /// Reads the key deletions that were recorded for the prefix restore that began at
+    /// `begun_at_ms`.
     pub(super) async fn recorded_deletions(
         &self,
         begun_at_ms: u64,
@@ -27,8 +29,11 @@ impl PrefixRestore {
         deletions.map_err(KeyspaceError::NotStored)
     }
 
-    /// Begins to record the deletions of a restore in progress. The caller sends the pieces of a snapshot that has the
-    /// revision of its compaction, compares the checksum, drops the sender, and only then awaits the future.
+    /// Starts recording which keys of the running prefix restore clients have deleted, before a
+    /// compaction erases that history. Returns `None` if no prefix restore is running.
+    ///
+    /// The caller must send the chunks of a snapshot that includes the compaction revision, verify
+    /// the snapshot's checksum, drop the sender, and only then await the future.
     pub(crate) fn record_deletions(
         self: &Arc<Self>,
     ) -> Option<(mpsc::Sender<Bytes>, BoxFuture<'static, ()>)> {
@@ -63,7 +68,8 @@ impl PrefixRestore {
                 runs(restore) && restore.begun_at_ms == begun_at_ms
             })
         });
-        // The end comes first, since later keys are those of another restore.
+        // Check first whether this restore has ended, because keys that are published afterwards
+        // belong to another restore.
         let backup = tokio::select! {
             biased;
             () = has_ended => None,
@@ -89,7 +95,8 @@ impl PrefixRestore {
         saved.map_err(KeyspaceError::NotStored)
     }
 
-    /// Whether the members report NOSPACE as raised, or as cleared, within this time.
+    /// Waits until the members' NOSPACE alarm is raised or cleared, as `is_raised` selects. Returns
+    /// `false` if that does not happen within the given time.
     pub(super) async fn sees_alarm(&self, is_raised: bool, within: Duration) -> bool {
         let seen = self
             .env

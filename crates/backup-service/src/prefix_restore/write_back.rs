@@ -1,5 +1,5 @@
-//! The preview of a partial restore, and one pass of it. `keys/src/restoring.rs` decides what becomes of
-//! each key, and says why a pass can be repeated.
+//! Previews a prefix restore, and runs one attempt to write its keys. `keys/src/restoring.rs`
+//! decides what happens to each key, and explains why an attempt can safely be repeated.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::keyspace::spawn_thread;
 
 use crate::cluster::{Initiator, RequestLimits};
 
-/// At the quota, etcd would refuse the writes of all clients. So a restore ends at this share of it.
+/// The percentage of the database quota that a prefix restore may fill. At the quota itself, etcd
+/// would refuse the writes of all clients.
 const FILLS_UP_TO_PERCENT: u64 = 95;
 
 fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
@@ -31,7 +32,8 @@ fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
     }
 }
 
-/// What would become of the keys, if the cluster can take them.
+/// Checks that the cluster has reached the restore's revision and has enough free space, and
+/// returns the counts of keys that would be added, overwritten and so on.
 fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, KeyspaceError> {
     let (wanted, present) = (restore.order.revision, restore.cluster.revision);
     if wanted > present {
@@ -41,7 +43,8 @@ fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, Keyspace
     // etcd accepts deletions on a full database.
     if keys.added + keys.overwritten > 0 {
         validate_quota(restore.cluster.live_bytes() + bytes, quota)?;
-        // etcd adds each request to the size of the file, whatever is free in it.
+        // etcd's quota check adds the size of a request to the size of the database file,
+        // regardless of the free pages in the file.
         let file = restore.cluster.file_bytes + bytes.min(BYTES_AT_ONCE);
         if file >= quota {
             return Err(KeyspaceError::OverQuota(megabytes(file), megabytes(quota)));
@@ -51,7 +54,8 @@ fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, Keyspace
 }
 
 impl PrefixRestore {
-    /// Whether the cluster is still the one that the preview has seen.
+    /// Checks that the cluster is still the one on which the restore was previewed, and that
+    /// neither an uninstall nor a full restore is about to remove it.
     pub(crate) fn validate_cluster(
         &self,
         order: &PrefixOrder,
@@ -70,11 +74,12 @@ impl PrefixRestore {
         smallest.unwrap_or(view.etcd.quota_bytes)
     }
 
-    /// What an order would do. Its revision 0 becomes the present one.
+    /// Returns what the prefix restore `order` would do, without writing any key. If
+    /// `order.revision` is 0, it is set to the cluster's current revision.
     ///
     /// # Errors
     ///
-    /// If the keys cannot be read, or the restore would be refused.
+    /// Fails if the keys cannot be read, or if the restore would be refused.
     pub(crate) async fn preview(
         self: &Arc<Self>,
         mut order: PrefixOrder,
@@ -105,7 +110,7 @@ impl PrefixRestore {
         .await
     }
 
-    /// The keys and values that an order may write.
+    /// Reads from the backup the keys and values that the prefix restore `order` may write.
     pub(crate) async fn values_for(
         self: &Arc<Self>,
         order: &PrefixOrder,
@@ -116,7 +121,8 @@ impl PrefixRestore {
         Ok(Arc::new(read.await?))
     }
 
-    /// Writes what a new snapshot shows to be left. Nothing more is sent once this is dropped.
+    /// Runs one attempt of a prefix restore: reads a new snapshot of the cluster, and writes the
+    /// keys that still have to be restored. No further write is sent once the future is dropped.
     pub(crate) async fn write_back(
         self: &Arc<Self>,
         order: &PrefixOrder,
@@ -133,7 +139,8 @@ impl PrefixRestore {
             .await?;
         let (sender, mut batches) = mpsc::channel(1);
         let (this, own_order, quota) = (Arc::clone(self), order.clone(), self.quota());
-        // The record is read after the snapshot, so that it is not older than the snapshot's compaction.
+        // Read the recorded deletions after the snapshot, so that they are not older than the last
+        // compaction in the snapshot.
         let deletions = if cluster.compacted > order.revision {
             self.recorded_deletions(self.get().begun_at_ms).await?
         } else {
@@ -147,7 +154,7 @@ impl PrefixRestore {
                 deletions: deletions.as_ref(),
             };
             let all = validate_restore(&restore, quota)?.writes();
-            // A pass that was dropped must not speak for the next one.
+            // A cancelled attempt must not overwrite the progress of the next attempt.
             let note = |keys: &Tally| {
                 this.note(|it| {
                     if !sender.is_closed() {
@@ -172,7 +179,7 @@ impl PrefixRestore {
             job.progress();
             job.set_step(format!("writing to {}", source.pod));
             self.validate_cluster(order)?;
-            // Clients write, too.
+            // Check the quota again before each batch, because clients fill the database too.
             if writes.iter().any(|write| write.value.is_some()) {
                 self.env
                     .view()
@@ -181,7 +188,7 @@ impl PrefixRestore {
                     .iter()
                     .try_for_each(|it| validate_quota(it.in_use, it.quota))?;
             }
-            // The pass waits for it.
+            // The thread that produces the batches is waiting for this reply.
             let _ = reply.send(member.write_unchanged(&writes).await?);
         }
         pass.await

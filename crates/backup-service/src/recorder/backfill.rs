@@ -1,4 +1,5 @@
-//! Closes a gap without asking a member: the next full backup has all revisions that are not compacted.
+//! Fills a gap in the continuous backup without putting load on a member. The skipped revisions are
+//! read from the next full backup, which contains every revision that has not been compacted.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ const BACKOFF: Backoff = Backoff::from_secs(60, 120);
 pub(super) const ATTEMPTS: u8 = 3;
 
 impl Recorder {
-    /// It runs as long as the scheduler.
+    /// Fills each gap of the continuous backup once a full backup covers it. Runs for the lifetime
+    /// of the scheduler.
     pub(crate) async fn backfill_gaps(self: Arc<Self>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -33,7 +35,8 @@ impl Recorder {
             let Some((skip, backup)) = self.take_backfill() else {
                 continue;
             };
-            // An attempt that exhausts the scheduler's memory counts too.
+            // Persist the attempt count first, so that an attempt counts even if the scheduler runs
+            // out of memory during it.
             self.env.persist().await;
             let this = Arc::clone(&self);
             let runtime = Handle::current();
@@ -77,7 +80,9 @@ impl Recorder {
         }
     }
 
-    /// What is still missing of the pending skip, once a full backup has it.
+    /// Uses up one backfill attempt, and returns the skipped revisions that are still missing, with
+    /// a full backup that contains them. Returns `None` if no attempt is left or there is no such
+    /// backup yet.
     fn take_backfill(&self) -> Option<(Skip, Manifest)> {
         self.state()
             .progress
@@ -106,7 +111,8 @@ impl Recorder {
         Some((skip.clone(), Manifest::clone(backup)))
     }
 
-    /// Stores the skipped revisions, up to the first that is too large. Blocks.
+    /// Reads the skipped revisions from `backup` and stores them as segments, stopping at the first
+    /// revision that is too large. Blocks the calling thread.
     fn backfill(
         &self,
         runtime: &Handle,

@@ -1,5 +1,6 @@
-//! What it costs a member to serve a watch that is behind. For each batch, etcd copies all later revisions
-//! into memory and holds back writes meanwhile (etcd: `syncWatchers`).
+//! Estimates what it costs a member to serve a watch that has fallen behind. For each batch of such
+//! a watch, etcd copies all later revisions into memory, and blocks writes meanwhile (etcd:
+//! `syncWatchers`).
 
 use etcd_admin::counters::WriteCounters;
 use futures_util::stream::FuturesUnordered;
@@ -8,13 +9,15 @@ use futures_util::{Stream, StreamExt, future};
 use super::Recorder;
 use std::sync::Arc;
 
-/// Raft entries may take half of a member's memory, and etcd holds up to three copies of a backlog: the
-/// events, their encoding, and the garbage of the previous batch.
+/// The backlog of a watch may be at most a member's memory divided by this number. Raft entries may
+/// take half of the memory, and etcd holds up to three copies of a backlog: the events, their
+/// encoding, and the garbage of the previous batch.
 const MEMORY_SHARE: u64 = 16;
-/// The time to catch up is quadratic in the number of revisions.
+/// The most revisions that a watch may catch up on. The time that etcd needs for this is quadratic
+/// in the number of revisions.
 const MAX_REVISIONS: i64 = 200_000;
 
-/// Why a watch must not catch up.
+/// The limit that a lagging watch exceeds, so that catching up would harm the member.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum OverBudget {
     #[error("the watch was more than {MAX_REVISIONS} revisions behind")]
@@ -40,7 +43,9 @@ impl Recorder {
         FuturesUnordered::from_iter(readings).filter_map(future::ready)
     }
 
-    /// `heads` are the last revision that is stored, and the last that is received.
+    /// Reads the members' write counters, and keeps them as baselines for estimating a later
+    /// backlog. `heads` holds the last stored revision and the last received revision, for which
+    /// older baselines are kept.
     pub(super) async fn update_baselines(&self, heads: [i64; 2]) {
         let readings: Vec<_> = self.read_counters().collect().await;
         if !readings.is_empty() {
@@ -48,7 +53,9 @@ impl Recorder {
         }
     }
 
-    /// An upper bound in bytes for the changes after `head`, in a database with `used_bytes` at `revision`.
+    /// Returns an upper bound in bytes for the changes from `head` to `revision`, or an error if a
+    /// watch must not catch up on that many changes. `used_bytes` is the used size of the database
+    /// at `revision`.
     pub(super) async fn check_backlog(
         &self,
         head: i64,
@@ -63,7 +70,8 @@ impl Recorder {
         let budget = self.backlog_budget();
         let mut bytes = used_bytes;
         let mut readings = self.read_counters();
-        // All members apply the same writes, so any of them can tell.
+        // All members apply the same writes, so the write counters of any member give a valid
+        // bound.
         while bytes > budget {
             let (url, reading) = readings
                 .next()
@@ -92,7 +100,7 @@ mod tests {
     use crate::state::recording::Baselines;
     use crate::tests::samples;
 
-    /// Each revision has 1,000 bytes.
+    /// Returns the write counters of a member that has written 1,000 bytes in each revision.
     fn reading(started_ms: u64, revision: i64) -> WriteCounters {
         serde_json::from_value(json!({
             "started_ms": started_ms, "revision": revision, "put_bytes": revision * 1000,

@@ -1,4 +1,5 @@
-//! Collects the changes of one watch into segments. It does no I/O, and times are arguments.
+//! Collects the changes from one watch into segments, the files of the continuous backup. This
+//! module does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,24 +14,27 @@ use crate::state::recording::Ttls;
 
 pub(super) const SEGMENT_BYTES: usize = 8 << 20;
 const SEGMENT_MS: u64 = 10_000;
-/// A change that may be older than this when it is seen has only a time range.
+/// If a change may have happened more than this long before the watch received it, it is recorded
+/// with a time range instead of an exact time.
 const LATE_AFTER_MS: u64 = 2_000;
 
-/// The result of a linearizable read: no later revision was acknowledged before its time.
+/// The result of a linearizable read, which proves that etcd had acknowledged no revision after
+/// `revision` before the time `at_ms`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checkpoint {
-    /// When the read was sent.
+    /// When the linearizable read was sent.
     pub(super) at_ms: u64,
     pub(super) revision: i64,
-    /// A Raft entry that the member had applied before.
+    /// The position of a Raft entry that the member had applied before the read.
     pub(super) applied: LogPosition,
 }
 
-/// The watch has skipped a revision.
+/// The error for a revision that does not directly follow the previous one, which means that the
+/// watch has missed changes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Skipped;
 
-/// A segment in memory.
+/// A segment that is still in memory, and has not been written to the store.
 pub(super) struct PendingSegment {
     pub(super) segment: Segment,
     opened_ms: u64,
@@ -39,7 +43,8 @@ pub(super) struct PendingSegment {
 }
 
 impl PendingSegment {
-    /// What follows the encoded changes.
+    /// Encodes the segment's trailer, which follows the changes and holds the known TTLs of their
+    /// leases.
     pub(super) fn trailer(&self) -> Vec<u8> {
         let ttls = self.leases.iter();
         let ttls = ttls.filter_map(|(id, ttl)| Some((*id, ttl.filter(|it| *it > 0)?)));
@@ -55,19 +60,22 @@ impl PendingSegment {
 }
 
 pub(super) struct SegmentBuffer {
-    /// How far the watch has got, stored or not.
+    /// The position that the watch has reached, including changes that are not stored yet.
     pub(super) head: Head,
-    /// The changes up to here happened before the watch started.
+    /// The last revision that was written before the watch started. The changes up to this revision
+    /// have no exact time.
     late_until: i64,
-    /// The newest checkpoint that the watch has reached, and those that it has not.
+    /// The newest checkpoint whose revision the watch has reached. `ahead` holds the checkpoints
+    /// that it has not reached yet.
     reached: Option<Checkpoint>,
     ahead: VecDeque<Checkpoint>,
     pub(super) open: Option<PendingSegment>,
-    /// Whether a full segment is being compressed, which takes the memory of two.
+    /// Whether a full segment is being compressed. Compression takes the memory of two segments, so
+    /// the watch has to wait meanwhile.
     pub(super) is_packing: bool,
-    /// No more changes will come.
+    /// Whether the watch has ended, so that no more changes will arrive.
     pub(super) has_ended: bool,
-    /// What all changes so far would take of a member's memory.
+    /// An estimate of how much memory a member would need to hold all changes received so far.
     pub(super) received_bytes: u64,
 }
 
@@ -78,7 +86,7 @@ impl SegmentBuffer {
         buffer
     }
 
-    /// For changes up to a revision that have happened already.
+    /// Creates a buffer for past changes, from `head` up to the revision `late_until`.
     pub(super) fn for_history(head: Head, late_until: i64) -> Self {
         SegmentBuffer {
             head,
@@ -92,7 +100,7 @@ impl SegmentBuffer {
         }
     }
 
-    /// Whether it has yet to reach the last checkpoint.
+    /// Whether the watch has not yet reached the revision of the latest checkpoint.
     pub(super) fn is_behind(&self) -> bool {
         !self.ahead.is_empty()
     }
@@ -109,7 +117,7 @@ impl SegmentBuffer {
         }
     }
 
-    /// Adds a whole revision. One that it has already is ignored.
+    /// Adds all changes of one revision. A revision that was added before is ignored.
     pub(super) fn add(
         &mut self,
         (revision, records): Revision,
@@ -157,7 +165,7 @@ impl SegmentBuffer {
         Ok(())
     }
 
-    /// Whether the watch has to wait before it adds more.
+    /// Whether the watch has to wait before it adds more changes.
     pub(super) fn is_full(&self) -> bool {
         self.is_packing
             || (self.open.as_ref()).is_some_and(|it| it.encoded.len() >= SEGMENT_BYTES)
@@ -169,12 +177,13 @@ impl SegmentBuffer {
         self.has_ended || self.is_full() || self.open.as_ref().is_some_and(is_old)
     }
 
-    /// Ends the open segment.
+    /// Closes the open segment and returns it for upload, or returns `None` if no segment is open.
     pub(super) fn seal(&mut self) -> Option<PendingSegment> {
         self.is_packing = self.is_full();
         let mut sealed = self.open.take()?;
         if let Some(reached) = self.reached {
-            // Each revision since then took a Raft entry of its own.
+            // Each revision after the checkpoint took a Raft entry of its own, which gives a lower
+            // bound for the Raft index.
             let since = self.head.revision.abs_diff(reached.revision);
             let batch = Batch {
                 raft_term: reached.applied.term,
@@ -200,7 +209,8 @@ mod tests {
         }
     }
 
-    /// It resumes after revision 4, while the cluster is at 6.
+    /// Returns the buffer of a watch that resumes after revision 4 while the cluster is at revision
+    /// 6.
     fn resumed() -> SegmentBuffer {
         let head = Head {
             revision: 4,

@@ -1,4 +1,5 @@
-//! A watch event names its lease but not the TTL, so the TTL is requested separately.
+//! Requests the TTLs of leases for the continuous backup, because a watch event contains only the
+//! lease ID.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,8 @@ use crate::cluster::{Member, RequestLimits};
 use crate::state::recording::Ttls;
 
 const CONCURRENCY: usize = 16;
-/// Longer than an election.
+/// How long the recorder keeps requesting lease TTLs without getting an answer. This is longer than
+/// a leader election takes.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -20,7 +22,8 @@ pub(super) fn unknown(ttls: &Ttls) -> Ttls {
     unknown.map(|(id, _)| (*id, None)).collect()
 }
 
-/// Fills in the unknown TTLs. Those that have arrived stay if it fails or is cancelled.
+/// Requests the unknown TTLs in `ttls` from a member. The TTLs received so far stay in `ttls` if a
+/// request fails or the future is cancelled.
 pub(super) async fn request(
     client: &dyn Member,
     ttls: &mut Ttls,
@@ -35,7 +38,8 @@ pub(super) async fn request(
 }
 
 impl Recorder {
-    /// Asks the healthy members in turn, until all TTLs are known or none has arrived for a while.
+    /// Requests the unknown lease TTLs from one healthy member after another, until all are known
+    /// or none has been received for `GIVE_UP_AFTER`.
     pub(super) async fn complete_ttls(&self, ttls: &mut Ttls) {
         let mut progress_at = Instant::now();
         for attempt in 0.. {
@@ -61,8 +65,9 @@ impl Recorder {
         }
     }
 
-    /// How many of the cluster's leases have another TTL in a rebuilt database. One that has expired since
-    /// does not count, because that may have been before its TTL was requested.
+    /// Counts the cluster's leases whose TTL is different in the database that was rebuilt from the
+    /// continuous backup. A lease that has expired by now is not counted, because it may have
+    /// expired before the recorder could request its TTL.
     pub(crate) async fn count_wrong_ttls(
         &self,
         live: &[(i64, i64)],

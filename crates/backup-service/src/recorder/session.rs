@@ -1,5 +1,6 @@
-//! One watch of all keys. Memory holds at most two segments: if the store is slower, the watch is closed.
-//! It resumes from etcd's history if a member can afford that, and otherwise at the current revision.
+//! Runs the continuous backup's watch of all keys. At most two segments are held in memory, so the
+//! watch is closed if the store cannot keep up. The next watch resumes from etcd's history if that
+//! does not overload the member, and otherwise starts at the current revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,10 +28,11 @@ pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
 const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
-/// A member keeps in memory what a watch does not take.
+/// How long the watch may wait for buffer space before it is closed. Meanwhile, the member keeps
+/// all undelivered events in its memory.
 const BLOCKED_FOR: Duration = Duration::from_secs(5);
 const BASELINE_EVERY: Duration = Duration::from_secs(10);
-/// A timer that is this late means that the process did not run.
+/// If a timer fires this much too late, the scheduler process is assumed to have been paused.
 const PAUSED_AFTER: Duration = Duration::from_secs(2);
 
 /// Why a watch has ended.
@@ -82,7 +84,7 @@ pub(super) struct Session<'a> {
 }
 
 impl Recorder {
-    /// Records all changes while `backup.continuous` is on. It does not return.
+    /// Records all changes while `backup.continuous` is enabled. Never returns.
     pub(crate) async fn record_changes(&self) {
         let (mut config, mut last_pod) = (self.repository.watch_config(), None);
         loop {
@@ -110,10 +112,12 @@ impl Recorder {
         }
     }
 
-    /// Watches the best member but the last one, until that fails and all that it sent is stored.
+    /// Watches the most suitable healthy member, avoiding `last_pod` if there is another. Returns
+    /// once the watch has failed and all changes that it delivered are stored.
     async fn record(&self, last_pod: &mut Option<SlotName>) -> Result<!, BackupError> {
         let config = self.repository.config();
-        // The watch continues where the segments end.
+        // The watch continues after the last stored segment, so all segments have to be fetched and
+        // listed first.
         self.repository.wait_for_fetch().await;
         self.repository.ensure_listed().await?;
         let sources = self.env.view().members.reachable.clone();
@@ -158,7 +162,8 @@ impl Session<'_> {
         Err(ended)
     }
 
-    /// The last revision that is stored or was skipped.
+    /// Returns the last revision that has been stored or deliberately skipped, after which the
+    /// watch resumes.
     fn stored_head(&self) -> Option<Head> {
         let catalog = self.recorder.repository.catalog();
         let timeline = catalog.timeline(&self.cluster_id, View::Stored);
@@ -190,7 +195,9 @@ impl Session<'_> {
             .await?)
     }
 
-    /// Leaves all changes so far to the next full backup.
+    /// Skips all unrecorded changes up to the current revision, and returns the checkpoint at which
+    /// the watch restarts. Unless etcd has compacted them, the skipped changes are backfilled from
+    /// the next full backup.
     async fn skip_to_present(&self, cause: &WatchEnd) -> Result<Checkpoint, WatchEnd> {
         let stored = self.stored_head();
         self.recorder.update_baselines([i64::MAX; 2]).await;
@@ -250,7 +257,8 @@ impl Session<'_> {
         tokio::join!(watching, self.store_all(&buffer)).0
     }
 
-    /// `caught_up` is awaited once the changes up to `current` have arrived.
+    /// Adds the events of `watch` to `buffer` until the watch fails or the buffer stays full for
+    /// too long. `caught_up` is awaited once the changes up to the revision `current` have arrived.
     async fn receive(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
@@ -263,7 +271,8 @@ impl Session<'_> {
         loop {
             let revisions = watch.next().await?;
             if head < current {
-                // Before 3.5.16, a compaction drops the deletions of its own revision silently.
+                // Before etcd 3.5.16, a compaction silently drops the delete events of the
+                // compaction revision, so check for a compaction explicitly.
                 self.client.check_retained(head).await?;
             }
             let now_ms = self.recorder.env.now_ms();
@@ -290,7 +299,9 @@ impl Session<'_> {
         }
     }
 
-    /// Reads the members' counters, unless the whole database is well within the budget.
+    /// Periodically reads the members' write counters, from which the size of a watch backlog is
+    /// estimated. This is skipped while the whole database is well within the memory budget for a
+    /// backlog.
     async fn keep_baselines(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
@@ -325,7 +336,9 @@ impl Session<'_> {
         })
     }
 
-    /// A silent watch looks the same on an idle member and on one that is cut off.
+    /// Takes a checkpoint with a linearizable read at regular intervals, until the options change.
+    /// Without that read, a silent watch on an idle member could not be distinguished from one on a
+    /// partitioned member.
     async fn keep_checking(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
@@ -369,7 +382,9 @@ fn start_at(checkpoint: Checkpoint) -> Head {
     }
 }
 
-/// After a pause, reading on would make the member load all that was written meanwhile.
+/// Returns an error once the scheduler process has been paused, so that the watch is closed.
+/// Continuing to read after a pause would make the member load all changes written meanwhile into
+/// memory.
 async fn detect_pause() -> Result<!, WatchEnd> {
     loop {
         let started = Instant::now();

@@ -15,7 +15,8 @@ use crate::tests::samples;
 use crate::tests::stand_ins::Instance;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// Format 1: revision 5 puts `k=v` with lease 7 of 30 s, late; revision 6 deletes it.
+/// A segment in format 1, as hex. Revision 5 puts `k=v` with lease 7 (TTL 30 s) and has no exact
+/// time. Revision 6 deletes the key.
 const FROZEN: &str = "1f8b08000000000002031392e060158892485160d4e2e362cc16609560053219cb0cd885f838\
     d804f2244e306ab1022524d81498348c3818a55838d805e400dd784ef536000000";
 const FROZEN_NAME: &str = "0000000000000000005-6-90-200-71.gz";

@@ -33,7 +33,8 @@ impl Session<'_> {
             if let Some(sealed) = sealed
                 && self.store(sealed, buffer).await.is_none()
             {
-                // Later segments must not move the head beyond this one.
+                // This segment was not stored, so stop here. Storing later segments would advance
+                // the recorded position past its changes.
                 return;
             }
             self.note_head(head);
@@ -44,7 +45,8 @@ impl Session<'_> {
         }
     }
 
-    /// Short leases expire before their segment is due.
+    /// Requests the unknown lease TTLs of the open segment right away, because a short lease would
+    /// expire before the segment is due for upload.
     async fn request_new_ttls(&self, buffer: &watch::Sender<SegmentBuffer>) {
         let ttls = buffer
             .borrow()
@@ -62,7 +64,8 @@ impl Session<'_> {
         });
     }
 
-    /// `None` if the options have changed before the store took the segment.
+    /// Compresses and uploads a segment, retrying on errors. Returns `None` if the backup options
+    /// change before the upload succeeds.
     async fn store(
         &self,
         mut sealed: PendingSegment,
@@ -73,7 +76,8 @@ impl Session<'_> {
             sealed.leases.entry(*id).or_default();
         }
         recorder.complete_ttls(&mut sealed.leases).await;
-        // Without quorum nobody answers, and the changes must not wait for that.
+        // Leave the TTLs that are still unknown to the next segment. Without a quorum no member
+        // answers TTL requests, and storing the changes must not wait for them.
         recorder.state().unknown_ttls = leases::unknown(&sealed.leases);
         let packed = self.retry(|| recorder.pack_segment(&sealed)).await?;
         drop(sealed);
@@ -82,7 +86,7 @@ impl Session<'_> {
             .await
     }
 
-    /// Tries until it succeeds, or the options have changed.
+    /// Repeats `attempt` until it succeeds. Returns `None` if the backup options change first.
     async fn retry<T, F>(&self, attempt: impl Fn() -> F) -> Option<T>
     where
         F: Future<Output = Result<T, BackupError>>,

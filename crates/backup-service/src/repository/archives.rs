@@ -1,4 +1,4 @@
-//! Reads archives, and records what that shows in their manifests.
+//! Reads and checks backup archives, and records the results in their manifests.
 
 use std::fs::File;
 use std::io::Write;
@@ -29,10 +29,12 @@ use crate::state::inventory::Edit;
 use etcd_launch::LogPosition;
 use std::pin::pin;
 
-/// What is in a database, or why its pages cannot be followed. Only etcd's own verdict marks a backup for that.
+/// A summary of a database's contents, or the reason why its bbolt pages cannot be parsed. A parse
+/// error alone does not mark a backup as damaged; only etcd's own failure to restore it does.
 pub(crate) type PageScan = Result<Contents, KeysError>;
 
-/// A file that does not even begin like a database may have a format that only etcd knows, and is left to it.
+/// Describes the page damage that a scan has found, if any. A file that does not even begin like a
+/// database is not reported: it may have a format that only etcd knows, so etcd has to decide.
 pub(crate) fn page_damage(scan: &PageScan) -> Option<String> {
     match scan {
         Err(damage @ KeysError::Damaged { .. }) => Some(damage.to_string()),
@@ -58,15 +60,16 @@ impl Repository {
             .collect()
     }
 
-    /// Whether the snapshot in the archive with the manifest's checksum has passed its own checksum: in a verification, or
-    /// while this scheduler wrote it.
+    /// Whether the checksum of the snapshot inside this archive has already been checked, either by
+    /// a verification or while this scheduler wrote the archive. If so, checking the archive's
+    /// checksum is enough.
     pub(crate) fn is_proven(&self, manifest: &Manifest) -> bool {
         manifest.is_verified()
             || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
     }
 
-    /// Checks an archive that has just been written. Its snapshot was hashed on the way in, so the archive's checksum
-    /// proves it.
+    /// Reads and checks an archive that has just been written. The snapshot's own checksum was
+    /// checked during the write, so only the archive's checksum is compared.
     pub(crate) async fn read_back(
         &self,
         manifest: &Manifest,
@@ -76,7 +79,8 @@ impl Repository {
         self.check(manifest, job).await.map(drop)
     }
 
-    /// Compares all checksums of an archive, and marks it if it is damaged.
+    /// Reads a backup's archive and verifies all checksums. Marks the backup as damaged if one does
+    /// not match.
     pub(crate) async fn check(
         &self,
         manifest: &Manifest,
@@ -85,7 +89,7 @@ impl Repository {
         self.check_into(manifest, None, job).await
     }
 
-    /// [`Self::check`], which also reads the keys in the same pass.
+    /// Checks an archive like [`Self::check`], and parses its keys during the same read.
     pub(crate) async fn check_with_keys(
         &self,
         manifest: &Manifest,
@@ -117,7 +121,8 @@ impl Repository {
         checked
     }
 
-    /// The archive from this byte on. Whoever finds it damaged marks the backup.
+    /// Streams a backup's archive, starting at the byte offset `from`. If the read finds the
+    /// archive damaged, the backup is marked as damaged.
     pub(crate) async fn read(
         self: &Arc<Self>,
         manifest: &Manifest,
@@ -139,7 +144,8 @@ impl Repository {
                 }
             })
             .boxed();
-        // Until the first piece, a client can still get a proper error.
+        // Read the first chunk before returning, because an HTTP client can get a proper error
+        // response only until the stream has started.
         match pieces.try_next().await {
             Ok(first) => Ok(stream::iter(first.map(Ok)).chain(pieces).boxed()),
             Err(StoreError::Damaged(why)) => Err(BackupError::Damaged {
@@ -162,7 +168,7 @@ impl Repository {
             self.env.disk.scratch.clone(),
         );
         while let Some(piece) = pieces.try_next().await.map_err(BackupError::from)? {
-            // A parser that has ended says why.
+            // If the parser has stopped early, awaiting it below returns the reason.
             let _ = parser.send(piece).await;
         }
         drop(parser);
@@ -177,7 +183,8 @@ impl Repository {
         )
     }
 
-    /// Reports whether a backup can be restored, and writes that into its manifest.
+    /// Logs and announces the result of a verification, and writes it to the backup's manifest.
+    /// `error` is `None` if the backup can be restored.
     pub(crate) async fn note_verified(&self, manifest: Manifest, error: Option<String>) {
         let id = manifest.id.clone();
         let what = if let Some(error) = &error {
@@ -210,7 +217,8 @@ impl Repository {
             Some((id.to_owned(), format!("was not verified: {why}")));
     }
 
-    /// Clears the doubt about a backup, and about all that lack the same data.
+    /// Accepts a backup that is suspected of having lost data, which clears its `doubt`. All other
+    /// backups that lack the same data are accepted too.
     pub(crate) async fn accept(
         self: &Arc<Self>,
         id: &str,
@@ -235,7 +243,8 @@ impl Repository {
         Ok(self.describe(self.find_full(&store, &accepted.id).await?, &store))
     }
 
-    /// Reads every file of a recovery point, and returns a lower bound of its last Raft entry.
+    /// Reads every file of a recovery point, and returns a lower bound for the position of its last
+    /// Raft entry. Returns `None` if the database cannot be parsed.
     pub(crate) async fn raft_position(
         &self,
         point: RecoveryPoint,
@@ -258,7 +267,8 @@ impl Repository {
         }))
     }
 
-    /// The database of a full backup, in an unnamed temporary file. Blocks.
+    /// Unpacks the database of a full backup into an anonymous temporary file. The file writes
+    /// block the calling thread.
     pub(crate) async fn unpack_to_scratch(
         &self,
         backup: &Manifest,
@@ -297,10 +307,11 @@ async fn unpack(
     Ok(file.write_all(&unpacker.finish()?)?)
 }
 
-/// Reads the whole archive, and compares all checksums. Tells what is in it, if that is understood.
+/// Reads a whole archive and verifies all checksums. Returns a summary of the database's contents,
+/// if its pages can be parsed.
 ///
-/// The snapshot's own checksum costs most of the time, and is left out if it [is proven](Repository::is_proven).
-/// `parser` gets the unpacked snapshot.
+/// The snapshot's own checksum takes most of the time, and is skipped if it [has been checked
+/// before](Repository::is_proven). `parser` receives the unpacked snapshot.
 async fn check(
     store: &Store,
     manifest: &Manifest,
@@ -318,7 +329,8 @@ async fn check(
     };
     let mut pieces = store.read(manifest, 0).await.map_err(not_read)?;
     let mut unpacker = Unpacker::for_agents();
-    // This takes about as long as decompression, so it gets a thread of its own.
+    // Hashing the snapshot and scanning its pages takes about as long as decompressing it, so this
+    // work runs on its own thread.
     let (sender, mut receiver) = mpsc::channel::<Bytes>(1);
     let inspected = spawn_blocking(move || {
         let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
@@ -339,10 +351,10 @@ async fn check(
         };
         let data = Bytes::from(data.map_err(|why| damaged(why.to_string()))?);
         if let Some(parser) = &parser {
-            // A parser that has ended says why.
+            // If the parser has stopped early, its result has the reason.
             let _ = parser.send(data.clone()).await;
         }
-        // Fails only if the thread has panicked, which its result reports.
+        // Sending fails only if the scanning thread has panicked, which awaiting it below reports.
         let _ = sender.send(data).await;
         if piece.is_none() {
             break;

@@ -1,4 +1,5 @@
-//! Asks [`decide`] with the current pins and readers, and deletes what it permits.
+//! Calls [`decide`] with the current pins and the backups in use, and deletes the files for which
+//! it issues permits.
 
 use std::sync::Arc;
 
@@ -23,17 +24,19 @@ use etcd_launch::EtcdVersion;
 
 const SEGMENTS_DELETED_AT_ONCE: usize = 8;
 
-/// Protects a backup and its timeline's segments from deletion, also by an operator, until it is dropped.
+/// A guard that protects a backup and the segments of its timeline from deletion, even by an
+/// operator, until it is dropped.
 pub(crate) type Hold = Arc<str>;
 
-/// The inputs of a later retention run, which changes nothing. Today's readers will have ended by then.
+/// Predicts what a future retention run would delete, without deleting anything. Backups that are
+/// in use now get no protection, because their readers will have finished by then.
 pub(crate) struct DryRun {
     keep: Keep,
     pins: HeldPins,
 }
 
 impl DryRun {
-    /// What would be deleted after a backup with this trigger.
+    /// Returns what retention would delete after a new backup with this trigger.
     pub(crate) fn decide(&self, catalog: &Catalog, trigger: Trigger) -> Decision {
         let requests = Requests {
             delete: Some(DeleteRequest::Expired {
@@ -49,7 +52,8 @@ impl DryRun {
 
 impl Repository {
     pub(crate) fn decide(&self, mut requests: Requests) -> Decision {
-        // What has expired can be told only from all backups.
+        // Which backups have expired can be decided only when all backups are known, so retention
+        // waits while backups are being fetched from earlier sandboxes.
         if self.is_fetching() {
             requests.delete.take_if(|request| {
                 matches!(
@@ -105,7 +109,8 @@ impl Repository {
         }
     }
 
-    /// What other options would make unrestorable, as a sentence.
+    /// Returns a sentence that names the backups and recovery points which the new options and etcd
+    /// version would make unrestorable, or `None` if there are none.
     pub(crate) async fn change_cost(
         &self,
         options: &BackupOptions,
@@ -158,7 +163,8 @@ impl Repository {
         self.state().deleted_safety_backups.contains(id)
     }
 
-    /// Returns false if the backup stays, because it was pinned while this waited for its turn.
+    /// Deletes a backup with its pin files. Returns `false` and keeps the backup if it was pinned
+    /// while this call waited for the backup's lock.
     #[expect(clippy::disallowed_methods, reason = "it has the permit")]
     pub(crate) async fn delete_backup(
         &self,
@@ -195,7 +201,8 @@ impl Repository {
         Ok(true)
     }
 
-    /// Deletes segments, unless `backup.store` is no longer the `url` for which they were permitted.
+    /// Deletes the segments in `permit`. Does nothing if `backup.store` has changed from `url`, the
+    /// store for which the permit was issued.
     #[expect(clippy::disallowed_methods, reason = "it has the permit")]
     pub(crate) async fn delete_segments(
         &self,
@@ -211,7 +218,8 @@ impl Repository {
         let Some(permit) = permit.revalidate(&catalog, &self.pins(), &in_use) else {
             return Ok(());
         };
-        // They leave the catalog first, so that no restore begins with them.
+        // Remove the segments from the catalog before deleting their files, so that no new restore
+        // chooses them.
         let (timeline, segments) = (permit.timeline(), permit.segments().to_vec());
         let _write = self.begin_write(Edit::Segments {
             store: url.to_owned(),

@@ -1,4 +1,5 @@
-//! Writes edits to the store, and tells the inventory when each write begins and ends.
+//! Writes changes of backups to the store, and notifies the in-memory inventory when each write
+//! begins and ends.
 
 use etcd_backup::Manifest;
 
@@ -6,7 +7,8 @@ use super::{Repository, Turn};
 use crate::error::BackupError;
 use crate::state::inventory::{Edit, Input, Sequence};
 
-/// An edit that overrides all listings until this is dropped, which also happens if its job is cancelled.
+/// Marks a write to the store as in progress, so that its edit overrides the results of all
+/// listings. The write ends when the guard is dropped, which also happens if its job is cancelled.
 pub(crate) struct WriteGuard<'a> {
     repository: &'a Repository,
     began: Sequence,
@@ -26,16 +28,19 @@ impl Repository {
         }
     }
 
-    /// Hides a new backup from all listings that begin before the guard is dropped. Drop it before [`Self::add`], or a
-    /// listing that begins between the two would hide the complete backup.
+    /// Hides an unfinished backup from all listings that begin before the guard is dropped. Drop
+    /// the guard before calling [`Self::add`]. Otherwise a listing that begins between the two
+    /// steps would hide the complete backup.
     pub(crate) fn begin_backup(&self, id: &str) -> WriteGuard<'_> {
         self.begin_write(Edit::Unfinished(id.to_owned()))
     }
 
-    /// Applies a verification or an acceptance at once, and then writes it to the backup's manifest.
+    /// Applies a verification result or an operator's acceptance to the inventory at once, and then
+    /// writes it to the backup's manifest.
     ///
-    /// If that fails, the next listing brings back what the store has. Only the mark of a damaged backup stays, or
-    /// retention would count on that backup again.
+    /// If the write fails, the next listing reverts the inventory to the stored manifest. The
+    /// exception is the mark of a damaged backup, which stays, because retention would otherwise
+    /// rely on that backup again.
     pub(super) async fn edit_manifest(
         &self,
         manifest: Manifest,
@@ -55,7 +60,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Writes the newest known state of a manifest, which may have changed since the caller read it.
+    /// Writes the latest known version of a manifest to the store. That version may be newer than
+    /// the `manifest` that the caller has read.
     async fn write_manifest(&self, manifest: Manifest) -> Result<(), BackupError> {
         let store = self.store().await?;
         let _turn = self
@@ -65,7 +71,7 @@ impl Repository {
         let known = self.catalog().get(&manifest.id).cloned();
         let newest = match known {
             Some(entry) => entry.manifest,
-            // A write would bring back the manifest of a backup that was deleted meanwhile.
+            // The backup was deleted meanwhile, and the write would recreate its manifest.
             None if store.read_again(&manifest).await?.is_none() => return Ok(()),
             None => self.state().inventory.with_unwritten_edits(manifest),
         };

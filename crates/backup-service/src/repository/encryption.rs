@@ -1,4 +1,5 @@
-//! Keeps data from being stored unencrypted because the credentials have lost their key.
+//! Prevents backups from being stored unencrypted by accident when the encryption key disappears
+//! from the credentials.
 
 use etcd_backup::Store;
 use etcd_backup::catalog::Location;
@@ -7,7 +8,8 @@ use etcd_backup::settings::{ALLOW_UNENCRYPTED, allows_unencrypted};
 use super::Repository;
 use crate::error::BackupError;
 
-/// Whether the settings neither have a key nor say that none is wanted.
+/// Whether the credentials have no encryption key, and do not explicitly allow unencrypted backups
+/// either.
 pub(super) fn lacks_key(store: &Store, settings: &[(String, String)]) -> bool {
     store.key_ids().is_empty() && !allows_unencrypted(settings)
 }
@@ -20,9 +22,11 @@ pub(super) fn missing_key() -> String {
 }
 
 impl Repository {
-    /// The store, for writing etcd's data into it.
+    /// Opens the store for writing etcd's data. Fails if existing backups are encrypted but the
+    /// credentials lack a key.
     ///
-    /// The backups themselves tell whether a key is needed, so this also holds after the loss of the scheduler's state.
+    /// The stored backups show whether a key is needed, so this check also works after the loss of
+    /// the scheduler's state.
     pub(crate) async fn store_for_data(&self) -> Result<Store, BackupError> {
         let settings = self.settings().await?;
         let store = self.store_with(settings.clone()).await?;
@@ -32,7 +36,9 @@ impl Repository {
         if !self.state().inventory.listing().has_backups_listed {
             self.list().await?;
         }
-        // New credentials for a new store easily lack the key. To have none at all, the operator has cleared the option.
+        // Encrypted backups in earlier stores count too, because the key is easily forgotten in the
+        // credentials for a new store. They do not count if `backup.credentials` is unset, because
+        // the operator has then cleared it on purpose.
         let counts_earlier_stores = self.config().credentials.is_some();
         let backups = self.state().inventory.listing().backups.clone();
         let has_encrypted = backups.iter().any(|entry| {

@@ -1,6 +1,8 @@
-//! Fetches the backups and segments of earlier sandboxes into the current store.
+//! Copies the backups and segments from the Mesos sandboxes of earlier schedulers into the current
+//! store.
 //!
-//! Until a backup has arrived, its sandbox is listed and read as an earlier store.
+//! Until a backup has been copied, it is listed and read directly from its sandbox, which is
+//! treated like an earlier store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,8 @@ use parking_lot::MappedMutexGuard;
 
 const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
 
-/// How long a listing waits for the agents' first answers, and a client for the segments. Clients time out after 30 s.
+/// How long a listing waits for the first responses of the Mesos agents, and how long a client's
+/// request waits for the segments to be fetched. Clients time out after 30 s.
 const CLIENT_PATIENCE: Duration = Duration::from_secs(10);
 
 pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
@@ -44,7 +47,8 @@ impl Repository {
         self.env.update(|state| change(&mut state.sandboxes));
     }
 
-    /// Runs as long as the scheduler.
+    /// Fetches the backups of earlier sandboxes, retrying with a backoff until no sandbox is left.
+    /// Never returns.
     pub(crate) async fn fetch_sandboxes(self: Arc<Self>) {
         let mut rounds = 0;
         while !self.sandboxes().sources.is_empty() {
@@ -53,11 +57,11 @@ impl Repository {
             self.fetch_once().await;
             rounds += 1;
         }
-        // The supervisor would start a task again that has ended.
+        // Wait forever, because the supervisor restarts any background task that returns.
         std::future::pending().await
     }
 
-    /// Tries each sandbox once.
+    /// Makes one attempt to fetch the backups of each earlier sandbox.
     pub(crate) async fn fetch_once(&self) {
         let sandboxes = self.sandboxes().stores();
         let opened =
@@ -74,13 +78,17 @@ impl Repository {
             self.end_fetch(sandbox, result);
         }
         self.give_up_sandboxes();
-        // Its error is a warning.
+        // A failed listing is already reported as a warning.
         let _ = self.list().await;
         self.env.persist().await;
     }
 
-    /// Forgets a sandbox only if all that it had has arrived. An agent lists whatever is left during a garbage collection, and
-    /// nothing if it cannot read the directory (Mesos: `src/files/files.cpp`), so a complete listing proves nothing.
+    /// Records the result of a fetch attempt, and forgets the sandbox only if all its known backups
+    /// have been copied.
+    ///
+    /// Copying everything that the agent lists is not enough. During a garbage collection, an agent
+    /// lists only the remaining files, and it lists nothing if it cannot read the directory (Mesos:
+    /// `src/files/files.cpp`).
     fn end_fetch(
         &self,
         sandbox: &SandboxStore,
@@ -143,7 +151,8 @@ impl Repository {
         listed
     }
 
-    /// Copies what it can. Fails only if it cannot begin.
+    /// Copies as many files as possible from a sandbox, and returns those that failed. Returns an
+    /// error only if a store cannot be opened or listed.
     async fn fetch(
         &self,
         sandbox: &SandboxStore,
@@ -172,7 +181,8 @@ impl Repository {
                 open(&files)?.look().await?
             }
         };
-        // From one sandbox to the next, plaintext stays as private as it was. Any other store follows the rule for new backups.
+        // Copying unencrypted files from one sandbox to the next exposes them no further. Any other
+        // store accepts them only if it would accept a new unencrypted backup.
         let plaintext_refusal = if self.config().is_own_disk {
             None
         } else {
@@ -196,7 +206,8 @@ impl Repository {
         };
         copy.users().await;
         copy.backups(listed).await;
-        // These come last, since retention would delete segments whose full backup has not arrived.
+        // Segments are copied last, because retention would delete segments whose full backup has
+        // not been copied yet.
         copy.segments().await?;
         Ok(copy.failed)
     }
@@ -227,7 +238,8 @@ impl Repository {
         }
     }
 
-    /// Adds the sandboxes to a store, as earlier ones.
+    /// Attaches the sandboxes of earlier schedulers to `store` as earlier stores, so that their
+    /// backups can be listed and read.
     pub(super) fn with_sandboxes(
         &self,
         mut store: Store,
@@ -254,13 +266,15 @@ impl Repository {
         store
     }
 
-    /// Keeps the first listing from showing an empty store.
+    /// Waits briefly until each earlier sandbox has been tried once, so that the first listing does
+    /// not show an empty store.
     pub(super) async fn wait_for_sandbox_listings(&self) {
         let tried = self.env.wait_until(|state| state.sandboxes.are_all_tried());
         let _ = timeout(CLIENT_PATIENCE, tried).await;
     }
 
-    /// Whether files are about to arrive. Until then, the store seems to lack backups that it will have.
+    /// Whether backups are being fetched from earlier sandboxes, or are about to be. Until the
+    /// fetch ends, the listing of the current store is incomplete.
     pub(crate) fn is_fetching(&self) -> bool {
         self.sandboxes().is_fetching()
     }
@@ -271,7 +285,9 @@ impl Repository {
             .await;
     }
 
-    /// Waits for a client that asks for a recovery point, since only the current store's segments count.
+    /// Waits a limited time for the fetch from earlier sandboxes to end, before a client's request
+    /// for a recovery point is resolved. Recovery points use only the segments in the current
+    /// store.
     pub(crate) async fn wait_for_segments(&self) -> Result<(), BackupError> {
         if !self.config().options.continuous {
             return Ok(());
@@ -281,8 +297,9 @@ impl Repository {
             .map_err(|_| BackupError::StillFetching)
     }
 
-    /// Has a backup fetched before the others, and waits for it. A recovery point, and `latest`, wait for all files. After
-    /// a failure, the backup is read from the agent if that still shows it.
+    /// Moves the backup `id` to the front of the fetch from earlier sandboxes, and waits until it
+    /// has been copied. For a recovery point or `latest`, waits for all files. If the copy fails,
+    /// the backup is read directly from the Mesos agent, provided that the agent still lists it.
     pub(crate) async fn fetch_first(&self, id: &str) {
         if !self.is_fetching() {
             return;
@@ -296,7 +313,9 @@ impl Repository {
         }
     }
 
-    /// A backup as it is now, if it has been fetched since the caller got its manifest. Its file may have another name.
+    /// Returns the manifest of the copy in the current store if the backup has been fetched from
+    /// its sandbox since the caller read `manifest`, and otherwise `manifest` itself. The copied
+    /// archive may have a different file name.
     pub(super) fn fetched_copy(&self, manifest: &Manifest) -> Manifest {
         if manifest.is_in_sandbox()
             && let Some(entry) = self.catalog().get(&manifest.id)
@@ -306,7 +325,8 @@ impl Repository {
         manifest.clone()
     }
 
-    /// Whether a backup is due at once, since those of an earlier sandbox may be lost.
+    /// Whether a new backup is due at once, because the backups in an earlier sandbox cannot be
+    /// reached and may be lost.
     pub(crate) fn needs_backup_after_sandbox(&self, catalog: &Catalog) -> bool {
         let needed_after_ms = self.sandboxes().backup_needed_after_ms;
         let newest_ms = catalog.newest_backup().map(|backup| backup.begun_at_ms);
@@ -321,7 +341,8 @@ impl Repository {
         self.sandboxes().warning(|id| is_stored(catalog, id))
     }
 
-    /// Adds the cause to "no such backup", if it may be in a sandbox that cannot be listed.
+    /// Adds the warning about unfetched sandboxes to a "no such backup" error, since the backup may
+    /// be in one of them. Other errors are returned unchanged.
     pub(crate) fn explain_unknown(&self, error: BackupError) -> BackupError {
         match (&error, self.sandbox_warning(&self.catalog())) {
             (BackupError::Unknown(id), Some(warning)) => BackupError::NotCovered(

@@ -1,4 +1,5 @@
-//! Leaves a note in a former store, so that a rebuild from an outdated options file learns where the backups went.
+//! Leaves a forwarding note in a former backup store, so that a service that is rebuilt from an
+//! outdated options file learns where the newer backups are.
 
 use std::time::Duration;
 
@@ -13,11 +14,12 @@ use crate::config::{own_url, store_url};
 use crate::error::BackupError;
 use crate::state::MovedStore;
 
-/// How long a store that the scheduler leaves gets for its last writes.
+/// The timeout for the last writes to a store before the scheduler stops using it.
 pub(crate) const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 
 impl MovedStore {
-    /// Reads the note that follows the newest of these backups.
+    /// Reads the forwarding note that belongs to the newest regular backup in `backups`, if there
+    /// is such a note.
     pub async fn read(store: &Store, backups: &[Manifest]) -> Option<Self> {
         let last = newest(backups.iter())?;
         Some(MovedStore {
@@ -34,13 +36,16 @@ fn newest<'a>(backups: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifes
 }
 
 impl Repository {
-    /// To be called before these options take effect, since they may bring other credentials.
+    /// Writes a forwarding note to the current store that points to the store in `next`. Call this
+    /// before `next` takes effect, because the new credentials may not work for the current store.
     pub(crate) async fn forward_to(&self, next: &BackupOptions) {
         let to = store_url(next, self.env.disk.state_dir());
         self.forward(&self.config().url, &to).await;
     }
 
-    /// For a change that came with a restart, or while the former store was down.
+    /// Writes a forwarding note to each earlier store that has not received one from this
+    /// scheduler. This covers a change of store that came with a restart, or that happened while
+    /// the former store was down.
     pub(crate) async fn forward_earlier_stores(&self) {
         let current = self.config().url.clone();
         let earlier = self.stores().earlier(&current);
@@ -51,7 +56,9 @@ impl Repository {
         }
     }
 
-    /// A store without a backup of this installation gets no note: a drill only reads production's.
+    /// Writes a note to the store `from` that newer backups are in the store `to`. A store without
+    /// any backup of this installation gets no note, because a recovery drill must only read the
+    /// production store.
     async fn forward(&self, from: &str, to: &str) {
         let last = {
             let (state, current) = (self.state(), self.config());
@@ -92,7 +99,9 @@ impl Repository {
         }
     }
 
-    /// Only backups from before this installation count. It knows where its own have gone.
+    /// Looks for a forwarding note in `store`, and records it in the state. Only backups from
+    /// before this installation are considered, because the installation knows where its own
+    /// backups are.
     pub(super) async fn read_forwarding(&self, store: &Store, listed: &[Manifest]) {
         let history = self.state().history.clone();
         let began_ms = history.first().map_or(u64::MAX, |first| first.started_ms);
@@ -108,7 +117,8 @@ impl Repository {
         self.state().moved = moved;
     }
 
-    /// As of the last listing.
+    /// Returns the store to which an earlier installation has moved its backups, if the last
+    /// listing found a forwarding note.
     pub(crate) fn moved(&self) -> Option<MovedStore> {
         self.state().moved.clone()
     }

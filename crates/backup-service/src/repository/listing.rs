@@ -1,6 +1,7 @@
-//! Lists the stores, and gives the results to the inventory.
+//! Lists the contents of the backup stores, and passes the results to the inventory.
 //!
-//! One listing of each scope runs at a time, so that callers share it. Only listings wait for that turn.
+//! At most one listing of full backups and one of segments run at a time, and concurrent callers
+//! share the result. Only other listings wait for a running listing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +19,17 @@ use crate::state::LastListing;
 use crate::state::inventory::{Input, ListingResult, Scope, Sequence};
 use crate::state::stores::StoreContent;
 
-/// How long a client waits for a listing before it gets earlier knowledge. Clients time out after 30 s.
+/// How long a client's request waits for a listing before it is answered from cached data. Clients
+/// time out after 30 s.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(8);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Only this scheduler writes its segments, so a listing finds little that it does not know.
+/// How long a listing of the segments stays valid. Only this scheduler writes the segments of its
+/// cluster, so a new listing rarely finds anything unknown.
 const SEGMENT_LISTING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// When the store was listed without an error.
+/// The start and the duration of a successful listing of the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SuccessfulListing {
     /// The start of the listing, on the planner's monotonic clock.
@@ -44,7 +47,8 @@ impl Repository {
         Some(state.last_listing.as_ref()?.ended_at.elapsed())
     }
 
-    /// The last listing of the full backups with the current options. `None` if that has failed.
+    /// Returns the timing of the last listing of full backups with the current options, or `None`
+    /// if that listing failed or there was none.
     pub(crate) fn successful_listing(&self) -> Option<SuccessfulListing> {
         let state = self.state();
         let last = state.last_listing.as_ref()?;
@@ -57,7 +61,7 @@ impl Repository {
         })
     }
 
-    /// Lists what has never been listed.
+    /// Lists the full backups and the segments, each only if it has not been listed yet.
     pub(crate) async fn ensure_listed(&self) -> Result<(), BackupError> {
         let listing = self.state().inventory.listing().clone();
         if !listing.has_backups_listed {
@@ -69,8 +73,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Runs a listing, and starts it over when the options change. Otherwise a store that hangs would hold up the one
-    /// that an operator has set in its place.
+    /// Runs `list`, and restarts it whenever the backup options change. Otherwise a store that
+    /// hangs would block the listing of the store with which an operator has replaced it.
     async fn with_current_options<T, F: Future<Output = T>>(
         &self,
         list: impl Fn() -> F,
@@ -85,8 +89,8 @@ impl Repository {
         }
     }
 
-    /// Lists the full backups, for as long as the stores keep answering. Callers that arrive during a listing
-    /// share the next one.
+    /// Lists the full backups. There is no time limit as long as the stores keep responding.
+    /// Callers that arrive during a listing share the result of the next listing.
     pub(crate) async fn list(&self) -> Result<(), BackupError> {
         self.wait_for_sandbox_listings().await;
         let asked_at = Instant::now();
@@ -167,7 +171,8 @@ impl Repository {
     fn compare_with_expected(&self) {
         let catalog = self.catalog();
         let mut state = self.state();
-        // A backup that was added in between is not in this catalog. The next listing compares.
+        // If a backup was added after `catalog` was built, it would look missing. Leave the
+        // comparison to the next listing in that case.
         let is_current = Arc::ptr_eq(
             &catalog.listing().backups,
             &state.inventory.listing().backups,
@@ -177,7 +182,8 @@ impl Repository {
         }
     }
 
-    /// Notes which stores have backups.
+    /// Records which of the current and earlier stores contain backups, according to the last
+    /// listing.
     fn follow_inventory(&self) {
         let now_ms = self.env.now_ms();
         let listing = self.state().inventory.listing().clone();
@@ -206,7 +212,8 @@ impl Repository {
         }
     }
 
-    /// Counts the store's answers as progress of a listing, which may have to read thousands of manifests.
+    /// Awaits `listing`, and counts each response of the store as progress of `job`. A listing may
+    /// have to read thousands of manifests, and must not be abandoned as stuck meanwhile.
     async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
         let mut listing = Box::pin(listing);
         loop {
@@ -220,7 +227,9 @@ impl Repository {
         }
     }
 
-    /// Lists for a waiting client. If that takes long, earlier knowledge has to do. A silent store is an error.
+    /// Lists the full backups while a client is waiting. If the store responds but the listing is
+    /// slow, returns early and leaves the cached manifests in the catalog. If the store does not
+    /// respond at all, waits for the listing's error.
     pub(crate) async fn list_for_client(self: &Arc<Self>) -> Result<(), BackupError> {
         let this = Arc::clone(self);
         let heard = self.manifests.heard();
@@ -239,8 +248,9 @@ impl Repository {
         ended.unwrap_or(Err(BackupError::Crashed))
     }
 
-    /// Lists the segments, unless that was done recently. Without the continuous backup, a store need not
-    /// allow that.
+    /// Lists the segments, unless the last listing is more recent than `fresh_for`. Errors are
+    /// ignored while the continuous backup is disabled, because the store then need not permit
+    /// listing segments.
     pub(crate) async fn list_segments(
         &self,
         fresh_for: Duration,

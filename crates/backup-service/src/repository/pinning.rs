@@ -1,4 +1,5 @@
-//! Writes and removes the files of pins, as `pins.rs` wants them.
+//! Writes and removes the pin files, which exempt backups from retention. `pins.rs` decides which
+//! pins are needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,12 +19,15 @@ use crate::pins::{self, HeldPins, PinFacts, Pins};
 use crate::state::inventory::{Edit, Input};
 use parking_lot::MappedMutexGuard;
 
-/// Some pins follow from the catalog and the planner's state, which tell nobody of a change.
+/// How often the pin files are brought up to date. Polling is needed because some pins are derived
+/// from the catalog and the planner's state, which send no change notifications.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// After the store has refused a file. A read-only store always does.
+/// The delay before the next attempt after the store has refused to write or remove a pin file. A
+/// read-only store refuses every attempt.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// An adoption may pin thousands of backups, and operators' commands wait for their turn.
+/// The time limit for one round of writing, or of removing, pin files. An adoption may pin
+/// thousands of backups, and operators' pin commands have to wait until the round ends.
 const TIME_PER_ROUND: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy)]
@@ -54,11 +58,13 @@ impl Repository {
         }
     }
 
-    /// The catalog, once the held pins have followed it.
+    /// Updates the unwritten pins from the current catalog, and returns that catalog.
     pub(crate) fn update_pins(&self) -> Catalog {
         let mut catalog = self.catalog();
         let mut state = self.state();
-        // A held pin is dropped if the catalog has its file, so that must not be one that was removed meanwhile.
+        // Rebuild the catalog if the pin files have changed since it was built. A held pin is
+        // dropped once the catalog lists its file, so a stale catalog could drop a pin whose file
+        // has just been removed.
         if !Arc::ptr_eq(&catalog.listing().pins, &state.inventory.listing().pins) {
             let (listing, service, policy) =
                 self.catalog_inputs(&state, &self.env.view());
@@ -68,7 +74,7 @@ impl Repository {
         catalog
     }
 
-    /// Pins a backup at once. Its file is written in the background.
+    /// Pins a backup with immediate effect. The pin file is written in the background.
     pub(crate) fn pin(&self, pin: BackupPin) {
         self.held_pins().add(pin);
         self.pin_added.notify_one();
@@ -80,7 +86,7 @@ impl Repository {
         }
     }
 
-    /// Runs as long as the scheduler.
+    /// Keeps the pin files in the store up to date. Never returns.
     pub(crate) async fn keep_pin_files(self: Arc<Self>) {
         loop {
             self.env.wait_for_lock().await;
@@ -106,7 +112,8 @@ impl Repository {
         }
     }
 
-    /// Writes held pins, and then removes obsolete files. What takes too long is left to the next call.
+    /// Writes the files of unwritten pins, and then removes obsolete pin files. Files that are not
+    /// handled within the time limit are left to the next call.
     pub(crate) async fn sync_pin_files(&self, job: Job) -> Result<(), BackupError> {
         let _turn = self.turns.lock(Turn::ChangePinFiles).await;
         let catalog = self.update_pins();
@@ -130,7 +137,9 @@ impl Repository {
         written.and(removed)
     }
 
-    /// Skips a store after its first error, so that a read-only earlier store does not hold up the current one.
+    /// Writes or removes pin files until all are done or `within` has elapsed. After a store's
+    /// first error, its other files are skipped, so that a read-only earlier store does not delay
+    /// the current store.
     async fn change_pin_files(
         &self,
         files: Vec<PinFile>,
@@ -157,7 +166,8 @@ impl Repository {
             let Some(backup) = backups.get(file.pin.backup.as_str()) else {
                 continue;
             };
-            // Its turn comes once the backup has been fetched.
+            // A pin file cannot be written to an earlier sandbox, so it has to wait until the
+            // backup has been fetched.
             let is_waiting = backup.is_in_sandbox() && matches!(change, Change::Write);
             if is_waiting || failed_stores.contains(&backup.earlier_store) {
                 continue;
@@ -185,7 +195,8 @@ impl Repository {
         let _turn = self.turns.lock(Turn::ChangeBackup(backup.id.clone())).await;
         let edit = match change {
             Change::Write => {
-                // The backup may have been deleted while this waited.
+                // The backup may have been deleted, together with its pins, while this call waited
+                // for the lock.
                 if !self.held_pins().is_unwritten(&file.pin) {
                     return Ok(());
                 }
@@ -201,7 +212,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Ends those of this installation's pins that `is_meant` selects.
+    /// Removes this installation's pins for which `is_meant` returns `true`, including their files.
     pub(crate) async fn remove_pins(
         &self,
         is_meant: impl Fn(&BackupPin) -> bool,
@@ -219,7 +230,8 @@ impl Repository {
         .await
     }
 
-    /// `backup pin`. It replaces an earlier pin of that command.
+    /// Implements `backup pin`. The new pin replaces any pin that an operator has set on this
+    /// backup before.
     pub(crate) async fn pin_for_operator(
         self: &Arc<Self>,
         id: &str,
@@ -259,7 +271,8 @@ impl Repository {
         })
     }
 
-    /// `backup unpin`. The pins that follow from a retained volume or a warning would come back at once, and so stay.
+    /// Implements `backup unpin`. Pins that a retained volume or the warning about lost keys
+    /// requires are kept, because they would be recreated at once.
     pub(crate) async fn unpin(self: &Arc<Self>, id: &str) -> Result<Backup, BackupError> {
         let (store, manifest) = self.find_listed(id).await?;
         let needed = pins::needed_now(&self.catalog(), &self.pin_facts());
@@ -269,7 +282,8 @@ impl Repository {
         Ok(self.describe(manifest, &store))
     }
 
-    /// A full backup after a listing, which shows its pins.
+    /// Lists the store, so that the pins are current, and returns the store with the manifest of
+    /// the full backup `id`.
     pub(crate) async fn find_listed(
         self: &Arc<Self>,
         id: &str,
@@ -280,7 +294,8 @@ impl Repository {
         Ok((store, manifest))
     }
 
-    /// For `backup list`: that pins would be lost with the scheduler's state, if so.
+    /// Returns the note for `backup list` that some pin files cannot be written, so that these pins
+    /// would be lost with the scheduler's state. Returns `None` if no write has failed.
     pub(crate) fn unwritten_pins_note(&self) -> Option<String> {
         let count = self.held_pins().unwritten().count();
         let failure = self.state().pin_failure.clone().filter(|_| count > 0)?;

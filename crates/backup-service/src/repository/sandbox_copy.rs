@@ -1,7 +1,7 @@
-//! One attempt to copy the files of an earlier sandbox.
+//! One attempt to copy the backup files from an earlier scheduler's sandbox into the current store.
 //!
-//! Mesos may delete the sandbox at any moment. So the most valuable files come first, and one file's failure stops no other's
-//! transfer.
+//! Mesos may delete the sandbox at any moment. The most valuable files are therefore copied first,
+//! and the failure of one file does not stop the others.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -19,15 +19,18 @@ use crate::jobs::Job;
 use crate::state::inventory::{Edit, Input, SegmentChange};
 use crate::state::sandboxes::{SandboxStore, Source};
 
-/// A wrong checksum may be the network's fault.
+/// How many times a file is downloaded before it counts as damaged. A single checksum mismatch may
+/// be caused by the network.
 const ATTEMPTS_PER_FILE: usize = 2;
-/// Backups and restores wait for the copy. Once failed transfers have taken this long, they stop waiting, and the copy goes on.
+/// The total time that failed transfers may take before new backups and restores stop waiting for
+/// the copy from a sandbox. The copy itself continues.
 pub(super) const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// The files that have not arrived in one attempt.
+/// The files that could not be copied from a sandbox in one attempt.
 #[derive(Default)]
 pub(super) struct FailedFiles {
-    /// The name and the error of the first one, which is the most valuable.
+    /// The name and the error of the first failed file. It is the most valuable one, because files
+    /// are copied in order of value.
     first: Option<String>,
     count: usize,
 }
@@ -38,7 +41,8 @@ impl FailedFiles {
         self.count += 1;
     }
 
-    /// `None` if no file has failed.
+    /// Describes the first failure with the total number of failures, or returns `None` if no file
+    /// has failed.
     pub(super) fn describe(&self) -> Option<String> {
         let first = self.first.as_ref()?;
         if self.count == 1 {
@@ -58,10 +62,11 @@ pub(super) struct SandboxCopy<'a> {
     pub(super) from: Store,
     pub(super) to: Store,
     pub(super) job: Job,
-    /// Why `to` must not get a file that is not encrypted.
+    /// The reason why the destination store `to` must not receive unencrypted files, or `None` if
+    /// it may.
     pub(super) plaintext_refusal: Option<String>,
     pub(super) failed: FailedFiles,
-    /// How long the failed transfers have taken.
+    /// The total time spent on failed transfers.
     pub(super) time_lost: Duration,
 }
 
@@ -74,7 +79,7 @@ impl SandboxCopy<'_> {
         });
     }
 
-    /// Records how the transfer of a file, which began at `started`, has ended.
+    /// Records the result of a file transfer that began at `started`.
     fn record(
         &mut self,
         file: impl Display,
@@ -101,12 +106,14 @@ impl SandboxCopy<'_> {
         }
     }
 
-    /// Copies the users that a running restore keeps.
+    /// Copies the files with the etcd users and roles that a restore in progress has saved for the
+    /// restored cluster.
     pub(super) async fn users(&mut self) {
         let started = Instant::now();
         let result = async {
             for saved_at_ms in self.from.saved_users().await? {
-                // Without a key, only plaintext is listed, and it would be written as such.
+                // Without an encryption key, only unencrypted files are listed, and they would be
+                // written unencrypted again.
                 self.validate_encryption(false)?;
                 let users = self.from.read_users(saved_at_ms).await?;
                 self.to.put_users(saved_at_ms, &users).await?;
@@ -117,7 +124,8 @@ impl SandboxCopy<'_> {
         self.record("the users of a restore", started, result);
     }
 
-    /// Copies the backups that restores wait for, then the pinned ones, and then the others, each time the newest first.
+    /// Copies the full backups: first those that a restore is waiting for, then the pinned ones
+    /// from newest to oldest, and then the rest from newest to oldest.
     pub(super) async fn backups(&mut self, listed: Listed) {
         let (unreadable, mut backups): (Vec<_>, Vec<_>) = listed
             .manifests
@@ -141,7 +149,7 @@ impl SandboxCopy<'_> {
             let started = Instant::now();
             let result = self.backup(&backup, &listed.pins).await;
             self.record(self.from.location(&backup), started, result);
-            // A restore may wait for this backup.
+            // The empty change wakes any restore that is waiting for this backup.
             self.change_source(|_| {});
         }
         let catalog = self.repository.catalog();
@@ -179,7 +187,7 @@ impl SandboxCopy<'_> {
         if !has_arrived {
             self.validate_encryption(backup.is_encrypted)?;
         }
-        // The pins come first, so that retention never sees the backup without them.
+        // Copy the pins before the backup, so that retention never sees the backup without them.
         self.pins(backup, pins).await?;
         if has_arrived {
             return Ok(());
@@ -234,7 +242,8 @@ impl SandboxCopy<'_> {
         Ok(())
     }
 
-    /// Fails only if one of the stores cannot be listed.
+    /// Copies the segments that the current store lacks. Returns an error only if one of the two
+    /// stores cannot be listed; failures of single files are added to `failed`.
     pub(super) async fn segments(&mut self) -> Result<(), BackupError> {
         let timelines = self.from.segments().await?;
         if timelines.is_empty() {
@@ -246,7 +255,8 @@ impl SandboxCopy<'_> {
         );
         let mut damaged = BTreeSet::new();
         self.change_source(|source| damaged.clone_from(&source.damaged_segments));
-        // The rest of a name changes with the key.
+        // Compare segments by revision range only, because the rest of the file name changes with
+        // the encryption key.
         let revisions = |segment: &Segment| (segment.first, segment.last);
         for (cluster_id, mut segments) in timelines {
             let intact = stored
@@ -287,7 +297,7 @@ impl SandboxCopy<'_> {
         }
     }
 
-    /// `url` is that of the store for which the copy began.
+    /// Copies one segment. `url` is the URL that the destination store had when the copying began.
     async fn segment(
         &self,
         url: &str,

@@ -1,4 +1,4 @@
-//! Reads and writes segments.
+//! Reads and writes segments, the files of changes in the continuous backup.
 
 use std::pin::pin;
 
@@ -58,7 +58,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Reads segments in order. Damaged ones are marked, so that the next attempt avoids or names them.
+    /// Reads and decodes `segments` in order. A damaged segment is marked, so that the next attempt
+    /// can avoid it or report it.
     pub(crate) fn batches<'a>(
         &'a self,
         store: &'a Store,
@@ -99,7 +100,8 @@ impl Repository {
             })
     }
 
-    /// Finds the segments that an operator has repaired.
+    /// Reads all segments that are marked as damaged again, and clears the mark of those that an
+    /// operator has repaired.
     pub(crate) async fn reread_damaged_segments(&self) {
         let Ok(store) = self.store().await else {
             return;

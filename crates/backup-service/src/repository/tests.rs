@@ -38,7 +38,8 @@ impl Repository {
     }
 }
 
-/// Runs an edit to its end while a listing is in progress, which then returns the manifests from before the edit.
+/// Runs `edit` to completion while a listing is in progress, and then ends the listing with the
+/// `stale` manifests from before the edit.
 async fn during_listing<T>(
     repository: &Repository,
     stale: Vec<Manifest>,
@@ -58,7 +59,7 @@ async fn during_listing<T>(
     output
 }
 
-/// The look has passed its folder before its manifest was there.
+/// The listing has already passed the backup's folder when the manifest is written.
 #[tokio::test]
 async fn a_backup_that_ends_during_a_look_is_listed() {
     let state = tempfile::tempdir().unwrap();
@@ -151,7 +152,8 @@ async fn a_late_verification_does_not_bring_back_a_deleted_backup() {
     assert_eq!(repository.manifests().await, []);
 }
 
-/// A scheduler after this one reads them from its own disk.
+/// The next scheduler reads the manifests from the cache file in its state directory instead of the
+/// store.
 #[tokio::test]
 async fn manifests_are_read_once() {
     let state = tempfile::tempdir().unwrap();
@@ -166,13 +168,14 @@ async fn manifests_are_read_once() {
         assert_eq!(backups.repository.manifests().await.len(), 3);
         backups.repository.manifests.heard() - before
     };
-    // Each backup has two files, and the content of one is read.
+    // Each of the three backups has two files to list, and only the first listing reads the three
+    // manifests.
     assert_eq!(looks_at(&first).await, 3 * 2 + 3);
     assert_eq!(looks_at(&first).await, 3 * 2);
     assert_eq!(looks_at(&backups(state.path(), view)).await, 3 * 2);
 }
 
-/// A listing takes most of the time if the store has thousands of backups.
+/// With thousands of backups in the store, listing it takes most of the time of a restore check.
 #[tokio::test]
 async fn the_check_of_a_restore_lists_the_store_once() {
     let state = tempfile::tempdir().unwrap();
@@ -199,6 +202,6 @@ async fn the_check_of_a_restore_lists_the_store_once() {
         .check_stored("latest", Default::default())
         .await
         .unwrap();
-    // The backup has two files.
+    // One listing counts the two files of the backup.
     assert_eq!(backups.repository.manifests.heard() - before, 2);
 }

@@ -1,9 +1,10 @@
-//! Keeps a restore from bringing back a lock that its owner has released.
+//! Prevents a restore from bringing back a lock that its owner has released.
 //!
-//! A client usually keeps one lease for its whole life, and releases a lock by deleting the lock's key. A restore brings
-//! back both the key and the lease. The client goes on renewing that lease and knows nothing of the key, so the lock is
-//! never free again. Such a restore is refused until the operator chooses. A lease that has ended needs no choice: nobody
-//! renews it, so its restored keys expire.
+//! An etcd client usually keeps one lease for its whole life, and releases a lock by deleting the
+//! lock's key. A restore brings back both the key and the lease. The client keeps renewing that
+//! lease without knowing of the key, so the lock is never released again. Such a restore is refused
+//! until the operator chooses whether to restore leased keys. An expired lease needs no choice:
+//! nobody renews it, so its restored keys expire.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,24 +20,27 @@ use crate::error::{BackupError, KeyspaceError};
 use crate::jobs::Job;
 use crate::keyspace::spawn_thread;
 
-/// The comparison ends once it has found more released keys than a refusal names.
+/// The most released keys that the refusal of a restore lists. The search stops once it has found
+/// more.
 const NAMED_KEYS: usize = 10;
 
-/// One comparison request stays within the lowest `etcd.max_txn_ops` and `etcd.max_request_bytes`.
+/// The most keys in one comparison request. Together with `BATCH_BYTES`, this keeps the request
+/// within the lowest allowed `etcd.max_txn_ops` and `etcd.max_request_bytes`.
 const BATCH_KEYS: usize = 100;
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A key and the ID of its lease.
 type LeasedKey = (Vec<u8>, i64);
 
-/// Whether [`validate`] may need the keys of the backup. A cluster without leases saves the work of sorting them.
+/// Whether [`validate`] may need the keys of the backup. If the cluster has no leases, the caller
+/// can skip reading and sorting the keys.
 pub(super) async fn needs_keys(env: &Environment, job: &Job) -> bool {
     let view = env.view();
     if !view.is_formed {
         return false;
     }
     if !view.members.is_any_serving {
-        // The cluster may only be electing a leader.
+        // The cluster may be unavailable only because it is electing a leader.
         return job.wait_for(serves_after_election(env)).await;
     }
     match job.wait_for(live_leases(env)).await {
@@ -45,11 +49,13 @@ pub(super) async fn needs_keys(env: &Environment, job: &Job) -> bool {
     }
 }
 
-/// Refuses a backup with a key that the serving cluster no longer has under its lease, although that lease is alive.
+/// Refuses a backup that contains a released key: a key whose lease is still alive in the running
+/// cluster, but which has been deleted or attached to another lease since the backup.
 ///
 /// # Errors
 ///
-/// Also if the cluster serves, and the keys cannot be compared.
+/// Fails if the backup has such a key, or if the cluster is serving but the keys cannot be
+/// compared.
 pub(super) async fn validate(
     env: &Environment,
     backup: Result<Database, String>,
@@ -82,7 +88,8 @@ pub(super) async fn validate(
         .map_err(|error: KeyspaceError| BackupError::LeasesUnknown(error.to_string()))
 }
 
-/// A member that has applied every acknowledged change, and its leases.
+/// Connects to a member that has applied every acknowledged write, and returns the connection with
+/// the IDs of all leases.
 async fn live_leases(
     env: &Environment,
 ) -> Result<(Box<dyn Member>, BTreeSet<i64>), String> {
@@ -106,7 +113,8 @@ async fn live_leases(
     Err(why)
 }
 
-/// Sends the keys of the backup that have one of these leases. Blocks, and fails once the receiver is gone.
+/// Sends, in batches, the backup's keys that are attached to one of `leases`. Blocks the calling
+/// thread, and fails once the receiver is dropped.
 fn send_batches(
     backup: &Database,
     leases: &BTreeSet<i64>,
@@ -134,7 +142,8 @@ fn send_batches(
     send(batch)
 }
 
-/// The first keys that are gone or have another lease, although their own lease is alive.
+/// Returns the first keys from `batches` that have been deleted or attached to another lease,
+/// although their lease from the backup is still alive.
 async fn find_released(
     member: &dyn Member,
     mut batches: mpsc::Receiver<Vec<LeasedKey>>,
@@ -148,7 +157,7 @@ async fn find_released(
             if member.are_keys_leased(std::slice::from_ref(leased)).await? {
                 continue;
             }
-            // The lease may have ended since it was listed.
+            // The lease may have expired since the leases were listed.
             if member.granted_ttl(*lease).await?.is_some() {
                 released.push(text::written(key));
             }

@@ -1,8 +1,9 @@
-//! Which users a restored cluster gets.
+//! Decides which etcd users a restored cluster gets: the backup's or the current ones.
 //!
-//! A snapshot has etcd's users, passwords and roles, so its restore would undo every lock-out since. Unless the operator
-//! has chosen whose users count, such a restore is refused. Only a snapshot shows whether two passwords differ, so the
-//! cluster's users are read from one too.
+//! A snapshot contains etcd's users, passwords and roles, so restoring it would reinstate all
+//! access that has been revoked since. Such a restore is refused unless the operator has chosen
+//! which users to keep. Only a snapshot shows whether two passwords differ, so the cluster's
+//! current users are read from a snapshot too.
 
 use std::sync::Arc;
 
@@ -24,12 +25,14 @@ use crate::error::BackupError;
 use crate::jobs::Job;
 use crate::snapshots::Snapshots;
 
-/// A cluster that only elects a leader must not count as one without quorum.
+/// How long to wait for the cluster to serve again, so that a leader election is not mistaken for a
+/// loss of quorum.
 const ELECTS_WITHIN: Duration = Duration::from_secs(5);
 
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Three heartbeats of `migrate`.
+/// How long a migration counts as running after the last heartbeat of the `migrate` command. This
+/// is three heartbeat intervals.
 const MIGRATION_RUNS_FOR_MS: u64 = 15_000;
 
 pub(crate) struct RestoredUsers {
@@ -37,7 +40,8 @@ pub(crate) struct RestoredUsers {
     snapshots: Arc<Snapshots>,
 }
 
-/// No key is empty.
+/// Returns a key filter that matches nothing, for reading only the users of a snapshot. It asks for
+/// the empty key, which etcd does not allow.
 fn no_keys() -> Wanted {
     Wanted {
         is_exact: true,
@@ -45,7 +49,8 @@ fn no_keys() -> Wanted {
     }
 }
 
-/// Whether the cluster serves, now or after the time of an election.
+/// Whether the cluster serves requests. If it does not at the moment, waits long enough for a
+/// leader election.
 pub(super) async fn serves_after_election(env: &Environment) -> bool {
     env.cluster.wait_for_probes().await;
     if !env.view().is_formed {
@@ -75,7 +80,8 @@ impl RestoredUsers {
         })
     }
 
-    /// All users but `root`, each with whether it may do anything. `None` if no healthy member tells.
+    /// Returns the names of all etcd users except `root`, each with whether the user has any
+    /// permission. Returns `None` if no healthy member can be queried.
     async fn other_users(&self) -> Option<Vec<(String, bool)>> {
         let view = self.env.view();
         let url = &view.members.reachable.first()?.url;
@@ -88,7 +94,8 @@ impl RestoredUsers {
         member.users().await.ok()
     }
 
-    /// The users and roles of the cluster, with every change that was acknowledged before.
+    /// Reads the cluster's users and roles from a snapshot, including every change that was
+    /// acknowledged before the call.
     pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, BackupError> {
         match self.snapshots.keys.keys_now(&no_keys(), job).await {
             Ok((database, _)) => Ok(database.auth),
@@ -96,7 +103,9 @@ impl RestoredUsers {
         }
     }
 
-    /// Checks a stored backup whose own users are to be restored, and returns their names if they can log in.
+    /// Checks that restoring the users of a stored backup reinstates no revoked access, unless the
+    /// operator has made a `choice`. Returns the names of the backup's users if the restored
+    /// cluster will have authentication enabled.
     pub(crate) async fn check_stored(
         &self,
         manifest: &Manifest,
@@ -126,7 +135,8 @@ impl RestoredUsers {
         Ok(self.names(backup))
     }
 
-    /// As [`Self::check_stored`], for the users of an uploaded snapshot. `None` if it could not be parsed.
+    /// Checks the users of an uploaded snapshot like [`Self::check_stored`]. `users` is `None` if
+    /// the snapshot could not be parsed.
     pub(crate) async fn check_upload(
         &self,
         users: Option<AuthData>,
@@ -139,7 +149,9 @@ impl RestoredUsers {
         Ok(self.names(backup))
     }
 
-    /// A recovery does not fail for the sake of names.
+    /// Returns the names of the backup's users if the restored cluster will have authentication
+    /// enabled. An unreadable backup gives an empty list, because a recovery must not fail just for
+    /// these names.
     fn names(&self, backup: Result<AuthData, String>) -> Vec<String> {
         match backup {
             Ok(backup) if backup.is_enabled() || self.wants_authentication() => {
@@ -149,7 +161,8 @@ impl RestoredUsers {
         }
     }
 
-    /// Refuses a backup that gives access which the cluster does not. `is_own` says that this installation has taken it.
+    /// Refuses a backup whose users have access that the cluster's current users do not have.
+    /// `is_own` is whether this installation took the backup.
     async fn validate(
         &self,
         backup: &Result<AuthData, String>,
@@ -159,21 +172,24 @@ impl RestoredUsers {
         let unknown = |why| BackupError::UsersUnknown("the backup", why);
         let backup = backup.as_ref().map_err(|why| unknown(why.clone()))?;
         if backup.has_only_root() {
-            // Most clusters with authentication have no other user either, and then need no snapshot.
+            // If the backup has only `root`, the cluster usually has no other user either. Listing
+            // its users then avoids taking a snapshot.
             let others = job.wait_for(self.other_users()).await;
             if others.is_some_and(|others| others.is_empty()) {
                 return Ok(());
             }
         }
         let current = self.read_current(job).await?;
-        // A service that is being rebuilt has only `root`. So does one whose last client was locked out, which its own
-        // backup or a role that is left reveals.
+        // A cluster with only `root` may be a service that is being rebuilt, whose restore is
+        // allowed. It may also be a cluster whose last client user was removed on purpose, which is
+        // assumed if the backup is its own or a client role is left.
         let may_have_locked_out =
             !backup.has_only_root() && (is_own || current.has_client_roles());
         if current.has_only_root() && !may_have_locked_out {
             return Ok(());
         }
-        // The scheduler sets a managed password again as soon as the restored cluster serves.
+        // A `root` password that the scheduler manages need not be compared, because the scheduler
+        // sets it again as soon as the restored cluster serves.
         let compares_root = !self.env.view().etcd.has_managed_root_password;
         let extra = backup
             .access_beyond(&current, compares_root)
@@ -188,7 +204,8 @@ impl RestoredUsers {
         self.env.view().etcd.wants_authentication
     }
 
-    /// Whether the backup's users are the purpose of the restore: it undoes another one, or is part of `migrate`.
+    /// Whether the backup's users are meant to be restored without asking, because the restore
+    /// undoes an earlier restore or is part of `migrate`.
     fn is_recovery(&self, manifest: &Manifest) -> bool {
         if BackupKind::of(manifest) == BackupKind::Import {
             return self.is_migration_running();
@@ -204,13 +221,15 @@ impl RestoredUsers {
             && serves_after_election(&self.env).await
     }
 
-    /// Whether the scheduler has enabled authentication, or an operator by hand.
+    /// Whether authentication is enabled in etcd, either by the scheduler or manually by an
+    /// operator.
     async fn has_authentication(&self) -> bool {
         let view = self.env.view();
         if view.etcd.may_have_authentication {
             return true;
         }
-        // Without a certificate, the scheduler is locked out by it, and the planner refuses the restore.
+        // Without client certificates, manually enabled authentication would lock the scheduler
+        // out, and the planner refuses the restore in that case.
         if !view.etcd.requires_client_certificates {
             return false;
         }
@@ -230,11 +249,13 @@ impl RestoredUsers {
                 Err(_) => {}
             }
         }
-        // If members serve and none tells, their users decide.
+        // If there are healthy members but none has answered, assume that authentication is
+        // enabled, so that the comparison of the users decides.
         !members.is_empty()
     }
 
-    /// The ID of the snapshot that has the keys of `id` and the cluster's current users.
+    /// Saves the cluster's current users, and returns the ID of a snapshot that combines them with
+    /// the keys of the backup `id`.
     pub(crate) async fn keep_current(
         &self,
         id: &str,
@@ -245,16 +266,20 @@ impl RestoredUsers {
         Ok(backup_id::with_saved_users(id, saved_at_ms))
     }
 
-    /// Whether a restore of a backup's users needs [`Self::revoke_jwts`]. `migrate` has to compare the data with its source.
+    /// Whether a restore with the backup's users has to call [`Self::revoke_jwts`]. A migration is
+    /// exempt, because `migrate` has to compare the restored data with its source.
     pub(crate) fn revokes_jwts(&self) -> bool {
         self.env.view().etcd.issues_jwts && !self.is_migration_running()
     }
 
-    /// Builds a snapshot with the keys and users of `manifest` that accepts no earlier JWT.
+    /// Builds a snapshot that has the keys and users of `manifest`, but in which all previously
+    /// issued JWTs are invalid.
     ///
-    /// A JWT has the auth revision of its login, and etcd rejects only those below its own. After the restore of an older
-    /// revision, a password change would thus not end the JWTs of the replaced cluster. The time in milliseconds is above
-    /// that cluster's revision, and is known without a quorum.
+    /// A JWT contains the auth revision at the time of the login, and etcd rejects only JWTs with a
+    /// revision below its current one. If an older auth revision were restored, even a password
+    /// change would not invalidate the JWTs of the replaced cluster. The auth revision is therefore
+    /// raised to the current time in milliseconds, which is above that cluster's revision and is
+    /// known without a quorum.
     pub(crate) async fn revoke_jwts(
         &self,
         manifest: &Manifest,
@@ -274,7 +299,7 @@ impl RestoredUsers {
         self.snapshots.find(&id, job).await
     }
 
-    /// Adds the event that names the users of a restored cluster, if it has any.
+    /// Emits the event that lists the users of a restored cluster, unless there are none.
     pub(crate) fn announce(&self, mut users: Vec<String>) {
         if users.is_empty() {
             return;
@@ -285,13 +310,15 @@ impl RestoredUsers {
             .announce(What::UsersRestored { users, count }, None);
     }
 
-    /// Says whether the users of the restore that begins have to be named once its cluster serves.
+    /// Records whether the restore that is starting uses a backup whose users the scheduler has not
+    /// read. If so, the users are announced once the restored cluster serves.
     pub(crate) fn set_source_unread(&self, is_unread: bool) {
         self.env.state().restore.is_source_unread = is_unread;
     }
 
-    /// Names the users of each cluster that has started from `backup.restore_from`, or from a backup that went to the
-    /// executors unread. It runs as long as the scheduler.
+    /// Announces the users of each cluster that starts from a snapshot which the scheduler has not
+    /// read: `backup.restore_from`, or a backup that was streamed directly to the executors. Never
+    /// returns.
     pub(crate) async fn watch_unread_sources(&self) {
         let starts_unread = |view: &ClusterView| {
             !view.is_formed

@@ -17,7 +17,7 @@ use crate::BackupService;
 use crate::ClusterView;
 use crate::tests::samples;
 
-/// For example one that the schedule has begun.
+/// The other backup may be a scheduled one, for example.
 #[tokio::test]
 async fn a_restore_waits_for_the_end_of_another_backup() {
     let state = tempfile::tempdir().unwrap();
@@ -39,7 +39,7 @@ async fn a_restore_waits_for_the_end_of_another_backup() {
     assert_eq!(next.await.unwrap().backup.by, "a restore");
 }
 
-/// Nothing has stopped then, and nothing was asked for.
+/// The restore is refused during its check, before any member is stopped or asked to do anything.
 #[tokio::test]
 async fn damaged_and_strange_archives_are_refused() {
     let state = tempfile::tempdir().unwrap();
@@ -84,7 +84,7 @@ async fn damaged_and_strange_archives_are_refused() {
     let mut unpacker = etcd_backup::unpacking::Unpacker::for_agents();
     let unpacked = unpacker.unpack(&outside).and_then(|_| unpacker.finish());
     assert!(unpacked.unwrap_err().to_string().contains("begins with"));
-    // Much data in few bytes.
+    // A small archive that decompresses to 100 MB.
     check(&packed("etcd_snapshot.db", 100 << 20), "checksum").await;
     let newer = Manifest {
         etcd_version: "99.0.0".into(),
@@ -94,7 +94,8 @@ async fn damaged_and_strange_archives_are_refused() {
     check(&archive, "it is from etcd 99.0").await;
 }
 
-/// The checksum is right, since the damage was at the source.
+/// The snapshot's checksum is correct, because the pages were already damaged on the member that
+/// sent it.
 #[tokio::test]
 async fn damaged_pages_stop_no_serving_cluster() {
     let mut snapshot = database(9, 0, false);
@@ -104,7 +105,7 @@ async fn damaged_pages_stop_no_serving_cluster() {
         data: stream::iter([Ok(snapshot.clone().into())]).boxed(),
         length: Some(snapshot.len() as u64),
     };
-    // Damaged pages also hide the leased keys.
+    // Damaged pages also make the leased keys unreadable, so skip the check of released keys.
     let with_leased = RestoreChoices {
         users: None,
         has_chosen_leases: true,
@@ -147,7 +148,8 @@ async fn damaged_pages_stop_no_serving_cluster() {
     }
 }
 
-/// Nothing has stopped then. Each sentence names the option.
+/// Such data is refused before any member is stopped, and each error message names the option to
+/// change.
 #[test]
 fn data_that_the_service_cannot_use() {
     let contents = |data: Vec<u8>| {
@@ -171,7 +173,7 @@ fn data_that_the_service_cannot_use() {
     let both = ["200 MB", "100 MB", "Set etcd.quota to more than 200"];
     check(database(large, 0, false), &with_quota(100), &both);
     check(database(large, 0, false), &with_quota(201), &[]);
-    // A defragmentation frees the rest.
+    // Free pages do not count against the quota, because a defragmentation removes them.
     check(database(small, large - small, false), &with_quota(100), &[]);
 
     let mut secure = with_quota(100);
@@ -181,7 +183,8 @@ fn data_that_the_service_cannot_use() {
     check(database(small, 0, true), &secure, &users);
     secure.requires_client_certificates = true;
     check(database(small, 0, true), &secure, &[]);
-    // The planner switches the users on.
+    // A backup without authentication is accepted, because the planner enables authentication after
+    // the restore.
     secure.wants_authentication = true;
     check(database(small, 0, false), &secure, &[]);
 }
@@ -201,7 +204,8 @@ async fn binaries_that_cannot_restore_are_refused() {
     assert!(refusal.contains("etcdutl is missing"), "{refusal}");
 }
 
-/// A service whose members have lost all data, so that nothing is waited for or saved.
+/// Returns the view of a cluster whose members have lost all data, so that a restore neither waits
+/// for members nor takes a safety backup.
 fn without_data() -> ClusterView {
     let mut view = samples::unhealthy_view();
     view.members.databases.clear();
@@ -209,7 +213,7 @@ fn without_data() -> ClusterView {
     view
 }
 
-/// The oldest one comes first.
+/// Writes `count` intact backups, and returns their manifests from oldest to newest.
 async fn write_good_backups(backups: &Arc<BackupService>, count: u64) -> Vec<Manifest> {
     let store = backups.repository.store().await.unwrap();
     let mut snapshot = database(9, 0, false);
@@ -230,7 +234,8 @@ async fn write_good_backups(backups: &Arc<BackupService>, count: u64) -> Vec<Man
     backups.repository.manifests().await
 }
 
-/// Encrypted or not, each damaged backup is marked. Only `latest` then means the one before.
+/// Checks, with or without encryption, that a restore marks each damaged backup. Only `latest`
+/// falls back to an older backup; an explicit ID is refused.
 async fn damaged_ones_give_way(credentials: &str) {
     let state = tempfile::tempdir().unwrap();
     let backups = samples::backups(state.path(), without_data());
@@ -254,7 +259,8 @@ async fn damaged_ones_give_way(credentials: &str) {
         .await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains(&all[3].id), "{refused}");
-    // Those before it are damaged, too. Nobody has to find that out one by one.
+    // The two preceding backups are damaged too. The error names the newest intact backup, so that
+    // the operator need not try them one by one.
     let next = format!("To restore it, type `restore {}`", all[0].id);
     assert!(refused.ends_with(&next), "{refused}");
     let begins = What::RestoreBegins {
@@ -268,7 +274,7 @@ async fn damaged_ones_give_way(credentials: &str) {
         .unwrap();
     assert_eq!(source.id, all[0].id);
     assert!(is_told());
-    // Operators see it.
+    // A warning shows the damage to operators.
     let warnings = backups.warnings().join("; ");
     assert!(warnings.contains("cannot be restored"), "{warnings}");
     let marked = backups.repository.manifests().await;
@@ -276,7 +282,8 @@ async fn damaged_ones_give_way(credentials: &str) {
         .iter()
         .map(|backup| backup.verification_error().is_some());
     assert_eq!(marked.collect::<Vec<_>>(), [false, true, true, true]);
-    // A task that verifies a backup sees only that the data breaks off.
+    // A verification task sees only that its download breaks off, so the scheduler has to check the
+    // archive itself.
     assert!(
         !backups
             .repository
@@ -303,7 +310,8 @@ async fn an_encrypted_one_does_so_too() {
     damaged_ones_give_way(&format!("AGE_SECRET_KEY={key}")).await;
 }
 
-/// The old data stays on the volumes then, unless members may delete it.
+/// If the safety backup cannot be written, the old data stays on the members' volumes. That is
+/// impossible with `--delete-old-data`.
 #[tokio::test]
 async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_data() {
     let state = tempfile::tempdir().unwrap();
@@ -314,7 +322,7 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
         .await
         .unwrap();
     let store = backups.repository.store().await.unwrap();
-    // Not even root can write a file where a directory is.
+    // A directory in the way makes the store's write test fail, even for root.
     fs::create_dir_all(store.directory().unwrap().join("write-test/in-the-way")).unwrap();
     backups
         .prepare_restore(&all[0].id, false, false, &|_| {})
@@ -330,7 +338,8 @@ async fn a_store_that_takes_no_writes_prevents_only_a_restore_that_deletes_old_d
     );
 }
 
-/// Only a cluster that is seen to serve has users to protect, also if the scheduler cannot read them.
+/// Only a serving cluster has current users to protect. It needs the operator's choice even if the
+/// scheduler cannot read those users.
 #[tokio::test]
 async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
     for (is_serving, choice, is_accepted) in [
@@ -367,11 +376,11 @@ async fn unreadable_users_need_a_choice_unless_the_quorum_is_lost() {
     }
 }
 
-/// The sample's members do not exist, so their leases cannot be read.
+/// The members in the sample view do not exist, so their leases cannot be read.
 #[tokio::test]
 async fn unreadable_leases_need_a_choice_unless_the_quorum_is_lost() {
     let mut file = tempfile::tempfile().unwrap();
-    // The record has only the ID 7.
+    // The lease's protobuf record contains only the ID 7.
     let lease = (7_i64.to_be_bytes().to_vec(), vec![8, 7]);
     let buckets = [("lease".to_owned(), [lease].into())].into();
     write_buckets(file.try_clone().unwrap(), &buckets, PAGE).unwrap();

@@ -1,4 +1,5 @@
-//! Makes space for a backup in a full store. No pin ever ends for that.
+//! Frees space for a new backup in a full store by deleting older backups. Pinned backups are never
+//! deleted for this.
 
 use etcd_api::backup_id;
 use etcd_backup::Store;
@@ -11,8 +12,8 @@ use crate::jobs::Job;
 const REASON: &str = "the store has no space for a new backup";
 
 impl Retention {
-    /// Checks that the store has space for `bytes`. If it has not, this deletes what may give way to `claim`, until there
-    /// is enough.
+    /// Ensures that the store has `bytes` of free space. If necessary, deletes the backups that a
+    /// new backup of the kind `claim` may displace, until there is enough space.
     pub(crate) async fn make_space(
         &self,
         store: &Store,
@@ -33,7 +34,8 @@ impl Retention {
 
         let url = self.repository.config().url.clone();
         let _turn = job.wait_for(self.runs.lock(url.clone())).await;
-        // The backups that are to stay may have been removed by hand, so an earlier listing will not do.
+        // List the store again, because the backups that are meant to be kept may have been deleted
+        // manually since the last listing.
         job.wait_for(self.repository.list()).await?;
         for permit in self.decide(request).backups_to_delete {
             if let Some(permit) =
@@ -49,7 +51,8 @@ impl Retention {
         Err(full)
     }
 
-    /// Checks that [`Self::make_space`] would succeed while `source` is being restored, and deletes nothing.
+    /// Checks, without deleting anything, that [`Self::make_space`] would succeed while the backup
+    /// `source` is being restored.
     pub(crate) async fn check_can_make_space(
         &self,
         store: &Store,
@@ -74,7 +77,8 @@ impl Retention {
         Ok(())
     }
 
-    /// Names the backups to delete if `error` is a lack of space that their deletion would end. Any other error stays as it is.
+    /// If `error` is a lack of space that deleting backups would fix, returns an error that names
+    /// those backups. Any other error is returned unchanged.
     pub(crate) fn advise_deletion(
         &self,
         error: BackupError,
@@ -101,7 +105,8 @@ impl Retention {
         }
     }
 
-    /// Only a directory tells how much space it has.
+    /// Checks that the store has `bytes` of free space. Object stores always pass, because only a
+    /// directory reports its free space.
     pub(crate) async fn check_space(
         &self,
         store: &Store,
@@ -119,7 +124,9 @@ impl Retention {
         }
     }
 
-    /// `None` unless the error is a lack of space. Its numbers are rounded to megabytes, so less may be missing.
+    /// Builds the deletion request that frees the space which `error` reports as missing, or
+    /// returns `None` for other errors. The error's sizes are rounded to megabytes, so the request
+    /// asks for slightly less than their difference.
     fn request_for(
         &self,
         error: &BackupError,
@@ -138,7 +145,8 @@ impl Retention {
     }
 }
 
-/// Only the source counts: a restore that asks for space needs the other backups only until its check has ended.
+/// Returns the backups that a restore keeps in use, which is only its `source`. The restore needs
+/// the other backups only until its check has ended, so their space can be counted on.
 fn needed_by_restore(source: Option<&str>) -> InUse {
     let mut in_use = InUse::default();
     in_use

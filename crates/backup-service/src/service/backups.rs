@@ -17,8 +17,8 @@ use crate::pins;
 use crate::proof::{self, BackupStatus, ListingProof};
 
 impl BackupService {
-    /// Starts a full backup in the background for an operator. It interrupts one of the default schedule, and cancels the
-    /// jobs that are overdue.
+    /// Starts a full backup in the background at an operator's request. A running backup of the
+    /// default schedule is interrupted first, and overdue jobs are cancelled.
     pub async fn create(
         &self,
         by: &str,
@@ -38,7 +38,8 @@ impl BackupService {
         self.full.preempt().await;
     }
 
-    /// Takes and pins a backup before the update with this ID gives the members another etcd version.
+    /// Takes and pins a backup before the update to the target configuration `target_id` changes
+    /// the members' etcd version.
     pub async fn create_before_upgrade(
         &self,
         target_id: &str,
@@ -67,7 +68,8 @@ impl BackupService {
         Ok(())
     }
 
-    /// Stores a snapshot as a backup. With `is_plain_copy`, the upload is a copy of `member/snap/db`.
+    /// Stores an uploaded snapshot as a backup. `is_plain_copy` means that the upload is a copy of
+    /// the file `member/snap/db` instead of a snapshot.
     pub async fn import(
         &self,
         upload: Upload,
@@ -77,7 +79,7 @@ impl BackupService {
         self.full.import(upload, by, is_plain_copy).await
     }
 
-    /// Starts to store the snapshot at this URL as a backup.
+    /// Starts downloading the snapshot at `url` in the background, and stores it as a backup.
     pub async fn import_from_url(
         &self,
         url: &str,
@@ -87,7 +89,8 @@ impl BackupService {
         self.full.fetch(url, by)
     }
 
-    /// Stores the database of a volume as a safety backup, reads it back, and returns its ID.
+    /// Stores the database that was uploaded from a member's volume as a safety backup, reads the
+    /// backup back to check it, and returns its ID.
     pub async fn store_volume(
         &self,
         volume: VolumeUpload,
@@ -101,7 +104,8 @@ impl BackupService {
         self.overview.list().await
     }
 
-    /// Describes what an ID means: a backup, a recovery point, `latest`, or the backup in progress.
+    /// Describes the backup that `id` refers to: a full backup, a recovery point, `latest`, or the
+    /// backup in progress.
     pub async fn show(&self, id: &str) -> Result<Backup, BackupError> {
         self.overview.show(id).await
     }
@@ -112,13 +116,17 @@ impl BackupService {
         Ok(self.repository.describe(manifest, &store))
     }
 
-    /// Lists the store for a waiting client, so that the facts are current. If that takes long, it goes on in the background.
+    /// Lists the store while a client is waiting, so that [`Self::facts`] is current. A slow
+    /// listing continues in the background after this call returns.
     pub async fn refresh(&self) -> Result<(), BackupError> {
         self.repository.list_for_client().await
     }
 
-    /// Says of each of these backups whether it can be restored, as far as the last listing tells. One that may yet turn up in
-    /// a listing or a fetch is left out. This knowledge may keep data, and never releases any.
+    /// Returns whether each backup in `ids` can be restored, according to the last listing. A
+    /// backup that may still appear in a listing or be fetched from a sandbox is omitted.
+    ///
+    /// The result may be outdated. It may be used to decide to keep data, but deleting data
+    /// requires [`Self::proof`].
     pub fn statuses<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
@@ -126,7 +134,8 @@ impl BackupService {
         proof::statuses(&self.repository, ids)
     }
 
-    /// Returns what the last listing proves of these backups. There is no proof if that listing has failed.
+    /// Returns the status of the backups `ids` as proven by the last listing of the store, or
+    /// `None` if that listing has failed.
     pub fn proof<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
@@ -134,7 +143,8 @@ impl BackupService {
         ListingProof::of_last_listing(&self.repository, ids)
     }
 
-    /// Waits for the host's lock, and then for a listing that begins after this call, however long the store keeps answering.
+    /// Waits until the host holds its lock, and then for a listing of the store that begins after
+    /// this call. There is no time limit as long as the store keeps responding.
     pub async fn list_for_proof(&self) -> Result<(), BackupError> {
         self.env.wait_for_lock().await;
         self.repository.list().await
@@ -153,12 +163,13 @@ impl BackupService {
         self.verifier.begin_verification(id).await
     }
 
-    /// Ends the warning that a backup may lack data.
+    /// Accepts a backup that is suspected of having lost data, which clears the warning about it.
     pub async fn accept(&self, id: &str) -> Result<Backup, BackupError> {
         self.repository.accept(id).await
     }
 
-    /// Pins a backup for this time, or until [`Self::unpin`].
+    /// Exempts a backup from retention for `duration`, or until [`Self::unpin`] is called if
+    /// `duration` is `None`.
     pub async fn pin(
         &self,
         id: &str,
@@ -167,17 +178,20 @@ impl BackupService {
         self.repository.pin_for_operator(id, duration).await
     }
 
-    /// Ends the pins of a backup, apart from those that a retained volume or a warning needs.
+    /// Removes the pins of a backup, except those that a retained volume or the warning about lost
+    /// keys requires.
     pub async fn unpin(&self, id: &str) -> Result<Backup, BackupError> {
         self.repository.unpin(id).await
     }
 
-    /// Returns the manifest of the archive that an ID means. The archive of a recovery point is built first.
+    /// Returns the manifest of the archive that `id` refers to. For a recovery point, the archive
+    /// is built first.
     pub async fn find_archive(&self, id: &str) -> Result<Manifest, BackupError> {
         self.snapshots.find(id, &Job::default()).await
     }
 
-    /// Reads an archive from this byte on. If it turns out to be damaged, its backup is marked.
+    /// Streams an archive, starting at the byte offset `from`. If the archive turns out to be
+    /// damaged, the backup is marked as damaged.
     pub async fn read_archive(
         &self,
         manifest: &Manifest,
@@ -186,17 +200,20 @@ impl BackupService {
         self.repository.read(manifest, from).await
     }
 
-    /// Whether the snapshot in this archive has passed its own checksum, so that the archive's checksum is enough.
+    /// Whether the checksum of the snapshot inside this archive has already been checked, so that a
+    /// reader need only check the archive's checksum.
     pub fn is_snapshot_checked(&self, manifest: &Manifest) -> bool {
         self.repository.is_proven(manifest)
     }
 
-    /// Opens the current store for the copies of the scheduler's state. It takes writes only while the host holds its lock.
+    /// Opens the current backup store, in which the scheduler also keeps copies of its own state.
+    /// The store accepts writes only while the host holds its lock.
     pub async fn open_store(&self) -> Result<Store, BackupError> {
         self.repository.store().await
     }
 
-    /// Runs the copying of the scheduler's state as a job, so that a store that hangs is reported and given up.
+    /// Runs `work`, which copies the scheduler's state to the backup store, as a supervised job. If
+    /// the store hangs, the job is reported as overdue and eventually abandoned.
     pub async fn supervise_state_copy<F: Future>(
         self: &Arc<Self>,
         work: F,

@@ -1,6 +1,7 @@
 //! The commands that read the keys of backups and of the cluster, and that restore single keys.
 //!
-//! A command that takes a [`Job`] says through it what it is doing, and ends when its future is dropped.
+//! A command that takes a [`Job`] reports its progress through that job, and is cancelled when its
+//! future is dropped.
 
 use bytes::Bytes;
 use etcd_api::keys::{KeyLine, PartialRestore, PrefixOrder, PrefixPreview, Usage};
@@ -25,7 +26,8 @@ impl BackupService {
         self.snapshots.keys_of(id, wanted, job).await
     }
 
-    /// Reads the keys of the cluster from a snapshot, with every write that was acknowledged before.
+    /// Reads the cluster's keys from a new snapshot, which includes every write that was
+    /// acknowledged before the call.
     pub async fn current_keys(
         &self,
         wanted: &Wanted,
@@ -45,7 +47,7 @@ impl BackupService {
         self.snapshots.history(wanted, since_ms, job, lines).await
     }
 
-    /// Measures what fills the database below a prefix.
+    /// Measures how much database space the keys under `prefix` use.
     pub async fn usage(
         &self,
         prefix: &str,
@@ -55,13 +57,16 @@ impl BackupService {
         self.usage.usage(prefix, depth, job).await
     }
 
-    /// Returns a measurement of the last minute, and begins one if there is none. The error says what that waits for.
+    /// Returns the database usage under `prefix` as measured within the last minute, and starts a
+    /// measurement if there is none. Until the result is ready, the error describes the current
+    /// step of the running measurement.
     pub async fn recent_usage(&self, prefix: &str) -> Result<UsageMeasurement, String> {
         self.usage.recent_usage(prefix).await
     }
 
-    /// Hashes the keys of these members from their snapshots, one at a time. The facts show an error until the next
-    /// comparison, or until [`Self::forget_comparison`].
+    /// Hashes the keys of the members in `pods`, reading one member's snapshot at a time. An error
+    /// stays visible in [`Self::facts`] until the next comparison, or until
+    /// [`Self::forget_comparison`] is called.
     pub async fn compare_members(
         &self,
         pods: Vec<SlotName>,
@@ -71,12 +76,14 @@ impl BackupService {
         result
     }
 
-    /// Clears the error of a comparison that is no longer needed.
+    /// Clears the error of the last comparison of members' data, once that comparison is no longer
+    /// needed.
     pub fn forget_comparison(&self) {
         self.env.state().comparison_error = None;
     }
 
-    /// Says what a prefix restore would do. The order's revision 0 becomes the current one.
+    /// Returns what a prefix restore would do, without writing any key. If `order.revision` is 0,
+    /// it is set to the cluster's current revision.
     pub async fn preview_prefix_restore(
         &self,
         order: PrefixOrder,
@@ -85,7 +92,8 @@ impl BackupService {
         self.prefix_restore.preview(order, job).await
     }
 
-    /// Stores a prefix restore, and begins it. An order that comes again while it runs changes nothing.
+    /// Persists a prefix restore and starts it. Repeating the request of the running restore just
+    /// returns that restore.
     pub async fn begin_prefix_restore(
         &self,
         order: PrefixOrder,
@@ -102,16 +110,19 @@ impl BackupService {
         self.prefix_restore.stop_partial_restore(by).await
     }
 
-    /// Lets a running prefix restore record which of its keys clients have deleted, before a compaction erases that. The
-    /// caller sends the pieces of a snapshot that has the revision of the compaction, compares the checksum, drops the
-    /// sender, and only then awaits the future.
+    /// Lets a running prefix restore record which of its keys clients have deleted, before a
+    /// compaction erases that history. Returns `None` if no prefix restore is running.
+    ///
+    /// The caller must send the chunks of a snapshot that includes the compaction revision, verify
+    /// the snapshot's checksum, drop the sender, and only then await the future.
     pub fn record_deletions(
         &self,
     ) -> Option<(mpsc::Sender<Bytes>, BoxFuture<'static, ()>)> {
         self.prefix_restore.record_deletions()
     }
 
-    /// Takes up the prefix restore that the previous scheduler has stored. The error says why that cannot be read.
+    /// Loads the prefix restore that the previous scheduler has persisted, and resumes it if it was
+    /// still running. `stored` is an error if the persisted restore could not be read.
     pub fn resume_prefix_restore(&self, stored: Result<Option<PartialRestore>, String>) {
         self.prefix_restore.resume_partial_restore(stored);
     }

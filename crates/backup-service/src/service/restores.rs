@@ -1,4 +1,5 @@
-//! The commands that prepare a restore of all data. The planner carries it out.
+//! The commands that prepare a restore of the whole cluster. The planner carries out the restore
+//! itself.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::jobs::{Job, JobKind};
 use crate::restore_check::{CheckedBackup, RestoreCandidate, RestoreChoices};
 
 impl BackupService {
-    /// Makes the checks of a restore from the store, and changes nothing.
+    /// Runs the checks for a restore of the stored backup `id` as a dry run, without changing
+    /// anything.
     pub async fn check_restore(
         &self,
         id: &str,
@@ -22,7 +24,7 @@ impl BackupService {
         self.restore.check_stored(id, choices).await
     }
 
-    /// Makes the checks of an import and of its restore, and stores nothing.
+    /// Checks that an uploaded snapshot could be imported and restored, without storing it.
     pub async fn check_upload(
         &self,
         upload: Upload,
@@ -31,8 +33,12 @@ impl BackupService {
         self.restore.check_upload(upload, choices).await
     }
 
-    /// Checks that the store would take the safety backup of a restore from `source`. Without `must_save`, the replaced
-    /// data may stay on the volumes, and only a lack of space that an operator can end at once is refused. Any other gives a warning.
+    /// Checks that the store can take the safety backup that a restore from `source` makes of the
+    /// current data.
+    ///
+    /// If `must_save` is `false`, the replaced data may stay on the members' volumes instead. The
+    /// check then fails only for a lack of space that an operator can fix at once by deleting
+    /// backups. Any other lack of space returns a warning in `Ok`.
     pub async fn check_can_save(
         &self,
         source: Option<&str>,
@@ -41,8 +47,9 @@ impl BackupService {
         self.restore.check_can_save(source, must_save).await
     }
 
-    /// Checks and pins the source of a restore that has begun. `announce` gets each backup that the request may mean, before
-    /// it is read, so that the members can stage it meanwhile.
+    /// Checks and pins the source backup of a restore that has begun. `announce` is called with
+    /// each backup that `request` may resolve to before that backup is read, so that the members
+    /// can download it while it is being checked.
     pub async fn prepare_restore(
         &self,
         request: &str,
@@ -60,13 +67,13 @@ impl BackupService {
             .await?
     }
 
-    /// Ends [`Self::prepare_restore`], if it runs.
+    /// Cancels [`Self::prepare_restore`] if it is running.
     pub fn cancel_restore_check(&self) {
         self.env.jobs.cancel(&JobKind::RestoreCheck);
     }
 
-    /// Lists the backups, and the segments unless their listing is younger than `max_age`, so that the facts have every
-    /// recovery point.
+    /// Lists the full backups and the segments, so that [`Self::facts`] includes every recovery
+    /// point. A listing of the segments that is more recent than `max_age` is reused.
     pub async fn list_recovery_points(
         &self,
         max_age: Duration,
@@ -83,8 +90,8 @@ impl BackupService {
             .await?
     }
 
-    /// Reads every file of a recovery point, and returns a lower bound of its last Raft entry. `None` if its database cannot
-    /// be parsed.
+    /// Reads every file of a recovery point, and returns a lower bound for the position of its last
+    /// Raft entry. Returns `None` if the database cannot be parsed.
     pub async fn read_raft_position(
         &self,
         point: RecoveryPoint,
@@ -96,12 +103,13 @@ impl BackupService {
             .await?
     }
 
-    /// Takes a heartbeat of `migrate`, or the news that it has ended.
+    /// Records a heartbeat of the `migrate` command, or with `false` that the command has ended.
     pub fn set_migration_running(&self, is_running: bool) {
         self.restore.users.set_migration_running(is_running);
     }
 
-    /// Records whether the cluster may lack data of a migration's source, also for the next scheduler.
+    /// Records and persists whether a migration is incomplete, which means that the cluster may
+    /// lack some data of the source cluster.
     pub async fn set_migration_incomplete(&self, is_incomplete: bool) {
         self.env.state().restore.is_migration_incomplete = is_incomplete;
         self.env.persist().await;

@@ -1,4 +1,4 @@
-//! When keys were changed or deleted, from the segments.
+//! Reads the history of changes and deletions of keys from the segments of the continuous backup.
 
 use std::pin::pin;
 
@@ -22,7 +22,8 @@ fn gap(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLi
 }
 
 impl Snapshots {
-    /// Sends the changes of the wanted keys since a time, the newest first, until the receiver goes.
+    /// Sends the changes of the wanted keys since `since_ms` to `lines`, the newest first. Stops
+    /// early if the receiver is dropped.
     pub(crate) async fn history(
         &self,
         wanted: &Wanted,
@@ -55,7 +56,8 @@ impl Snapshots {
                 .filter(|it| it.until_ms >= since_ms && it.from_ms < forked_ms);
             let mut segments: Vec<Segment> = segments.copied().collect();
             segments.sort_by_key(|it| std::cmp::Reverse(it.last));
-            // The oldest revision so far, and a time before it.
+            // The oldest revision covered so far, and a time before that revision. It is used to
+            // detect gaps between segments.
             let mut reached = timeline.head.map(|it| (it.revision + 1, it.until_ms));
             let mut batches = pin!(self.repository.batches(&store, cluster_id, segments));
             while let Some((segment, batch)) = batches.next().await {

@@ -1,4 +1,5 @@
-//! Asks the catalog what an ID means, and reads the segment that has the exact time or revision.
+//! Resolves a backup ID to a full backup or a recovery point with the help of the catalog. For a
+//! point in time or a revision, it reads the segment that contains that point.
 
 use std::time::Duration;
 
@@ -11,28 +12,31 @@ use super::Snapshots;
 use crate::error::BackupError;
 use crate::recorder::FLUSHED_WITHIN;
 
-/// Another installation may be writing the segments that a new one restores.
+/// How long a new installation reuses a listing of the segments. The time is short, because another
+/// installation may still be writing the segments that are about to be restored.
 const FOREIGN_FRESH_FOR: Duration = Duration::from_secs(2);
 
 pub(crate) struct Resolved {
     pub(crate) point: RecoveryPoint,
     pub(crate) leases: Leases,
     pub(crate) users_saved_at_ms: Option<u64>,
-    /// Of the result. One that has to be built has no archive until then.
+    /// The manifest of the resolved snapshot. If the snapshot still has to be built, the manifest
+    /// has no archive size or checksum yet.
     pub(crate) manifest: Manifest,
-    /// Newer data that `latest` has skipped.
+    /// The newer recovery points that `latest` has skipped, each with the defect that makes it
+    /// unrestorable.
     pub(crate) skipped: Vec<(RecoveryPoint, Defect)>,
     pub(crate) notes: Vec<String>,
 }
 
 impl Snapshots {
-    /// Builds nothing.
+    /// Resolves `id` to a full backup or recovery point, without building its snapshot.
     pub(crate) async fn resolve(&self, id: &str) -> Result<Resolved, BackupError> {
         self.list_for(id).await?;
         self.resolve_listed(id).await
     }
 
-    /// Lists the store if the ID names no backup, as `latest` does.
+    /// Lists the store if `id` does not name a specific full backup, for example if it is `latest`.
     pub(super) async fn list_for(&self, id: &str) -> Result<(), BackupError> {
         match catalog::Target::parse(id) {
             Some(target) if target.backup.is_none() => {
@@ -42,7 +46,7 @@ impl Snapshots {
         }
     }
 
-    /// [`Self::resolve`] for a caller that has just listed the store.
+    /// Like [`Self::resolve`], but without listing the store, for a caller that has just listed it.
     pub(crate) async fn resolve_listed(&self, id: &str) -> Result<Resolved, BackupError> {
         let target = catalog::Target::parse(id)
             .ok_or_else(|| BackupError::Unknown(id.to_owned()))?;

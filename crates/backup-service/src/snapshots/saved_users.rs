@@ -1,4 +1,5 @@
-//! The users that a restore keeps, from its check until its end.
+//! Stores the etcd users and roles that a restored cluster is to get. They are kept in the backup
+//! store from the check of the restore until the restore ends.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ impl Snapshots {
         self.env.part(|state| &mut state.restore.saved_users)
     }
 
-    /// Returns the time by which a snapshot's ID refers to them.
+    /// Writes `users` to the store, and returns the timestamp by which a snapshot ID can refer to
+    /// them.
     pub(crate) async fn save_users(&self, users: &AuthData) -> Result<u64, BackupError> {
         let saved_at_ms = self.env.now_ms();
         let store = self.repository.store_for_data().await?;
@@ -35,7 +37,7 @@ impl Snapshots {
         Ok(users)
     }
 
-    /// Deletes them once no restore can need them.
+    /// Deletes the saved users from the store once no restore is running.
     pub(super) async fn expire_saved_users(&self) {
         let saved = self.saved_users().clone();
         if saved.is_empty() || self.env.view().restore.is_running {
@@ -45,7 +47,7 @@ impl Snapshots {
             return;
         };
         for saved_at_ms in saved {
-            // Some stores allow no deletion, so it is tried only once.
+            // The deletion is attempted only once, because some stores allow no deletions.
             self.saved_users().remove(&saved_at_ms);
             if let Err(error) = store.delete_users(saved_at_ms).await {
                 warn!(%error, "cannot delete the users that a restore has saved");

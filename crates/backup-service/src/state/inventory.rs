@@ -1,8 +1,10 @@
-//! What is known about the stores. [`Inventory::apply`] is the only way to change it, and does no I/O.
+//! The in-memory view of the files in the backup stores. [`Inventory::apply`] is the only way to
+//! change it, and does no I/O.
 //!
-//! A listing reads each file at some time between its start and its end, so its result may be older than an edit that the
-//! inventory already has. Each edit therefore stays in a journal until no listing can have missed it, and is replayed on
-//! the result of each listing that began before the store had it. Neither side has to wait for the other.
+//! A listing reads each file at some time between its start and its end, so its result may be older
+//! than an edit that the inventory already has. Each edit therefore stays in a journal until no
+//! running listing can have missed it, and is replayed on the result of each listing that began
+//! before the edit reached the store. Listings and edits never have to wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +15,12 @@ use etcd_backup::store::{PinFile, Segment};
 use etcd_backup::timeline::Head;
 use etcd_backup::{Manifest, doubt, order};
 
-/// The position of an input among all inputs. It identifies the listing or the edit that the input began.
+/// The sequence number of an input to the inventory. It also identifies the listing or the write
+/// that the input began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Sequence(u64);
 
-/// What a listing covers.
+/// The kind of files that a listing of the store covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     Backups,
@@ -26,20 +29,25 @@ pub(crate) enum Scope {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
-    /// Supersedes an earlier listing of this scope that has not ended, whose result is then ignored.
+    /// A listing has begun. It supersedes any unfinished listing of the same scope, whose result is
+    /// then ignored.
     ListingBegan(Scope),
     ListingEnded(Sequence, ListingResult),
-    /// The manifests that an earlier scheduler has read. They stand in until the first listing has ended.
+    /// The manifests that an earlier scheduler has cached. They are used until the first listing
+    /// has ended.
     CacheRead(Vec<Manifest>),
-    /// An edit that the store has already, or that is not written to it.
+    /// An edit that has already been written to the store, or that is never written to it.
     Edited(Edit),
-    /// An edit that is about to be written. It overrides all listings until [`Input::WriteEnded`].
+    /// An edit that is about to be written to the store. It overrides the results of all listings
+    /// until [`Input::WriteEnded`].
     WriteBegan(Edit),
-    /// Listings that begin from now on show whether the store has the edit.
+    /// The write with this sequence number has ended, successfully or not. Listings that begin from
+    /// now on show whether the edit reached the store.
     WriteEnded(Sequence),
-    /// The recorder has got this far in the store with this URL.
+    /// The continuous backup of this timeline has reached a new position in the store with this
+    /// URL.
     HeadMoved(String, TimelineId, Head),
-    /// `backup.store` has this URL now.
+    /// `backup.store` has changed to this URL.
     StoreChanged(String),
 }
 
@@ -51,27 +59,29 @@ pub(crate) enum ListingResult {
         /// The URLs of earlier stores that cannot be read, and why.
         unreadable_stores: Vec<(String, String)>,
     },
-    /// Why the full backups cannot be listed.
+    /// The listing of the full backups has failed with this error.
     BackupsFailed(String),
     Segments(BTreeMap<String, Vec<Segment>>),
 }
 
-/// A change by this scheduler. Applying one twice has the same result as applying it once.
+/// A change that this scheduler makes to the contents of the store. Applying an edit is idempotent.
 #[derive(Clone, Debug)]
 pub(crate) enum Edit {
-    /// This backup is being written. Whatever a listing finds of it is no stored backup yet.
+    /// The backup with this ID is still being written, so it does not count as stored even if a
+    /// listing finds its files.
     Unfinished(String),
     Added(Box<Manifest>),
     Verified {
         id: String,
         result: Verified,
     },
-    /// An operator has cleared the doubt about this backup.
+    /// An operator has accepted the backup with this ID, which was suspected of having lost data.
     Accepted(String),
     Deleted(String),
     Pinned(PinFile),
     Unpinned(PinFile),
-    /// Ignored unless `store` is the current one.
+    /// A change to the segments of a timeline. It is ignored unless `store` is the URL of the
+    /// current store.
     Segments {
         store: String,
         timeline: TimelineId,
@@ -88,7 +98,8 @@ pub(crate) enum SegmentChange {
 
 struct JournalEntry {
     began: Sequence,
-    /// `None` while the store may lack the edit.
+    /// The sequence number at which the write of this edit ended, or `None` while the edit may not
+    /// have reached the store.
     ended: Option<Sequence>,
     edit: Edit,
 }
@@ -104,21 +115,23 @@ pub(crate) struct Inventory {
     store: String,
     contents: Contents,
     last_input: Sequence,
-    /// When each listing in progress began.
+    /// For each scope with a listing in progress, the sequence number at which that listing began.
     listings: BTreeMap<Scope, Sequence>,
-    /// The oldest edit comes first.
+    /// The edits that a listing may still miss, the oldest first.
     journal: Vec<JournalEntry>,
 }
 
 #[derive(Default)]
 struct Contents {
     listing: Listing,
-    /// The paths of the segments whose last read failed. The store has no place for this mark.
+    /// The paths of the segments whose last read failed. They are tracked here because the store
+    /// cannot record that a segment is damaged.
     damaged_segments: BTreeSet<String>,
 }
 
 impl Inventory {
-    /// `damaged_segments` are those that the previous scheduler has found in this store.
+    /// Creates an empty inventory for the store with the URL `store`. `damaged_segments` holds the
+    /// paths of the damaged segments that the previous scheduler has found in that store.
     pub(crate) fn new(store: String, damaged_segments: BTreeSet<String>) -> Self {
         Inventory {
             store,
@@ -140,7 +153,8 @@ impl Inventory {
         &self.contents.damaged_segments
     }
 
-    /// A manifest that has just been read from the store, with the edits that the store may still lack.
+    /// Applies to a manifest that was just read from the store the edits that may not have reached
+    /// the store yet.
     pub(crate) fn with_unwritten_edits(&self, mut manifest: Manifest) -> Manifest {
         for entry in self.journal.iter().filter(|entry| entry.ended.is_none()) {
             entry.edit.apply_to_manifest(&mut manifest);
@@ -148,7 +162,7 @@ impl Inventory {
         manifest
     }
 
-    /// Returns the number of this input.
+    /// Applies an input to the inventory, and returns the input's sequence number.
     pub(crate) fn apply(&mut self, input: Input, now_ms: u64) -> Sequence {
         self.last_input.0 += 1;
         let sequence = self.last_input;
@@ -196,7 +210,8 @@ impl Inventory {
     fn add_edit(&mut self, edit: Edit, ended: Option<Sequence>, now_ms: u64) {
         match &edit {
             Edit::Segments { store, .. } if *store != self.store => return,
-            // An earlier result that the store never took would otherwise outlast this edit.
+            // Drop earlier verification results of this backup from the journal. A result that was
+            // never written to the store would otherwise be replayed even after this edit.
             Edit::Verified { id, .. } | Edit::Deleted(id) => self.journal.retain(
                 |entry| !matches!(&entry.edit, Edit::Verified { id: other, .. } if other == id),
             ),
@@ -286,7 +301,8 @@ impl Contents {
                     .collect();
                 manifests.push(Manifest::clone(added));
                 self.set_backups(manifests, now_ms);
-                // The store has just shown this backup in a listing of its folder.
+                // The store has just listed this backup's folder successfully, so an earlier
+                // listing error is outdated.
                 self.listing.error = None;
             }
             Edit::Verified { .. } | Edit::Accepted(_) => {
@@ -329,7 +345,8 @@ impl Contents {
                 } else {
                     self.damaged_segments.remove(&path);
                 }
-                // A read of a segment that was deleted meanwhile does not bring it back.
+                // Update only a segment that is still listed, so that reading a segment which was
+                // deleted meanwhile does not add it again.
                 if let Some(known) = timelines.get_mut(timeline)
                     && let Ok(index) =
                         known.binary_search_by_key(&identity(segment), identity)
@@ -352,7 +369,8 @@ impl Contents {
         self.listing.backups = Arc::new(manifests.into_iter().map(Into::into).collect());
     }
 
-    /// Keeps the marks of the listed segments, and forgets the others.
+    /// Replaces the known segments with the result of a listing. Damage marks are kept for the
+    /// segments that are still listed, and dropped for all others.
     fn set_segments(&mut self, listed: BTreeMap<String, Vec<Segment>>) {
         let mut marked = std::mem::take(&mut self.damaged_segments);
         let mut timelines = BTreeMap::new();
@@ -372,7 +390,7 @@ impl Contents {
     }
 }
 
-/// What the file name of a segment says.
+/// Returns `segment` without its damage mark, which leaves the fields that its file name encodes.
 fn identity(segment: &Segment) -> Segment {
     Segment {
         is_damaged: false,

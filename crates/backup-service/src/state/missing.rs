@@ -1,24 +1,27 @@
-//! Notices backups that leave the store although this scheduler has not deleted them.
+//! Detects backups that disappear from the store although this scheduler has not deleted them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_backup::catalog::{Catalog, Entry, Location, Warning};
 
-/// Nothing can bring back a backup that somebody has deleted by hand, so the warning has to end by itself.
+/// How long the warning about a missing backup lasts. It has to expire by itself, because a
+/// manually deleted backup will never return.
 const WARNING_DURATION_MS: u64 = 24 * 3600 * 1000;
 
-/// This installation's backups in the current store, as of its listings.
+/// This installation's backups that are expected in the current store, based on earlier listings.
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedBackups {
     backups: BTreeMap<String, Presence>,
-    /// The newest backup that the previous scheduler knew, until the first listing.
+    /// The ID of the newest backup that the previous scheduler knew. The first listing checks and
+    /// clears it.
     inherited: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Presence {
     Expected,
-    /// Retention no longer keeps it, so a lifecycle rule of the store may just as well remove it.
+    /// Retention no longer keeps the backup, so there is no warning if a lifecycle rule of the
+    /// store deletes it.
     Expired,
     BeingDeleted,
     Missing {
@@ -27,7 +30,8 @@ enum Presence {
 }
 
 impl ExpectedBackups {
-    /// Continues from the [`Self::newest`] of the previous scheduler.
+    /// Creates the state from the result of [`Self::newest`] that the previous scheduler has
+    /// persisted.
     pub(crate) fn resume(newest: Option<String>) -> Self {
         ExpectedBackups {
             backups: BTreeMap::new(),
@@ -35,7 +39,9 @@ impl ExpectedBackups {
         }
     }
 
-    /// Only this one is persisted. Older ones may have been deleted by a scheduler whose state was not saved.
+    /// Returns the ID of the newest expected backup, which is the only one that is persisted. Older
+    /// backups may have been deleted by a scheduler whose state was not saved afterwards, and would
+    /// cause false warnings.
     pub(crate) fn newest(&self) -> Option<String> {
         let mut backups = self.backups.iter().rev();
         let newest =
@@ -54,7 +60,8 @@ impl ExpectedBackups {
         self.backups.insert(id.to_owned(), Presence::BeingDeleted);
     }
 
-    /// To be called after each listing.
+    /// Compares the expected backups with `catalog`, and marks those that have disappeared as
+    /// missing. Call this after each listing.
     pub(crate) fn compare(&mut self, catalog: &Catalog) {
         let stored = catalog
             .listing()
@@ -62,7 +69,8 @@ impl ExpectedBackups {
             .iter()
             .filter(|entry| entry.location == Location::Current);
         let listed: BTreeSet<&str> = stored.clone().map(|entry| &*entry.id).collect();
-        // A later backup shows that the state is older than the store.
+        // Expect the inherited backup only if the store has no later backup. A later backup shows
+        // that the persisted state is outdated.
         if let Some(id) = self.inherited.take()
             && listed.last().is_none_or(|newest| **newest < *id)
         {

@@ -1,4 +1,5 @@
-//! The part of the state that the backup store does not show, and that the next scheduler needs on any machine.
+//! The part of the service's state that is persisted in the state store, because the next scheduler
+//! needs it on any machine and cannot derive it from the backup store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,28 +17,33 @@ use super::{Attempt, Preemption, RestoreState, State, VerificationState};
 use crate::config::{Config, OWN_DIRECTORY, own_url};
 use crate::pins::HeldPins;
 
-/// The state store limits the size of an entry.
+/// The most damaged segments that are persisted, because the state store limits the size of an
+/// entry.
 const PERSISTED_DAMAGED_SEGMENTS: usize = 2_000;
 
-/// What the next scheduler's service starts with. The default is that of a new installation.
+/// The state with which the backup service of the next scheduler starts. The default value is the
+/// state of a new installation.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PersistedState {
-    /// The URLs of all stores with backups, and when one was last seen there.
+    /// The URLs of all stores that contain backups, each with the time at which a backup was last
+    /// seen there.
     pub(crate) stores: BTreeMap<String, u64>,
     /// The sandboxes with backups that the next scheduler has to fetch, the newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) sandboxes: Vec<SandboxStore>,
     /// The backup in progress, or the last one if it failed.
     pub(crate) attempt: Option<Backup>,
-    /// The time in the last backup's ID. The next ID may be needed before the store is listed.
+    /// The timestamp in the ID of the last backup. It keeps IDs unique if a backup is started
+    /// before the store has been listed.
     pub(crate) last_begun_at_ms: u64,
     /// The backup whose verification failed last, and why.
     pub(crate) not_verified: Option<(String, String)>,
     pub(crate) pins: HeldPins,
-    /// The store that `newest_backup` and `continuous` are about.
+    /// The URL of the store to which `newest_backup` and `continuous` refer.
     pub(crate) store: String,
-    /// The next scheduler warns if this backup has vanished.
+    /// The ID of the newest backup. The next scheduler warns if this backup has disappeared from
+    /// the store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) newest_backup: Option<String>,
     pub(crate) continuous: Continuous,
@@ -57,7 +63,7 @@ pub(crate) struct Continuous {
 }
 
 impl State {
-    /// Continues from the previous scheduler.
+    /// Builds the state from the `saved` state of the previous scheduler.
     pub(crate) fn resume(
         mut saved: PersistedState,
         config: &Config,
@@ -71,7 +77,7 @@ impl State {
         let own_directory = own_directory(state_dir);
         let mut stores = Stores::read(state_dir);
         if !config.is_own_disk && own_directory.is_dir() {
-            // These backups are from before the first store was set.
+            // The local default store still holds backups from before `backup.store` was first set.
             stores.note(&own_url(state_dir), StoreContent::Backups, now_ms);
         }
         stores.known.extend(saved.stores);
@@ -127,7 +133,8 @@ impl State {
         }
     }
 
-    /// `sandbox_machine` is the name of this machine, if the next scheduler has to fetch the default store from it.
+    /// Returns the state to persist. `sandbox_machine` is this machine's host name if the default
+    /// store is in a sandbox, from which the next scheduler has to fetch the backups.
     pub(crate) fn to_persisted(
         &self,
         config: &Config,
@@ -135,7 +142,8 @@ impl State {
         sandbox_machine: Option<&str>,
     ) -> PersistedState {
         let mut stores = self.stores.known.clone();
-        // No other machine has this disk.
+        // Do not persist the URL of the local default store, because a scheduler on another machine
+        // cannot access this disk.
         stores.remove(&own_url(state_dir));
         let own_sandbox = sandbox_machine
             .and_then(|machine| self.own_sandbox(config, state_dir, machine));
@@ -165,7 +173,8 @@ impl State {
     fn attempt_to_persist(&self) -> Option<Backup> {
         let attempt = &self.attempt;
         let backup = attempt.backup.as_ref().or(attempt.interrupted.as_ref())?;
-        // The next scheduler takes a backup of the default schedule again, and nobody needs to hear of that.
+        // A running backup of the default schedule is not persisted. The next scheduler simply
+        // takes it again, and its interruption need not be reported.
         if backup.state == BackupState::Running && attempt.preemption != Preemption::Never
         {
             return None;
@@ -176,8 +185,9 @@ impl State {
         })
     }
 
-    /// This scheduler's default store, if it has backups. The one in progress counts, since it may be complete before the
-    /// next save.
+    /// Describes the default store in this scheduler's sandbox, or returns `None` if it has no
+    /// backups. A backup in progress is included, because it may complete before the state is next
+    /// persisted.
     fn own_sandbox(
         &self,
         config: &Config,

@@ -1,4 +1,4 @@
-//! What the recorder of the continuous backup remembers between its watches.
+//! The state that the recorder of the continuous backup keeps from one watch to the next.
 
 use std::collections::BTreeMap;
 
@@ -7,47 +7,55 @@ use etcd_backup::manifest::Auth;
 use etcd_backup::timeline::Head;
 use serde::{Deserialize, Serialize};
 
-/// The granted TTL of each lease in seconds: `None` until it is known, and 0 if the lease had expired.
+/// The granted TTL in seconds by lease ID. A TTL is `None` until it is known, and 0 if the lease
+/// had already expired when its TTL was requested.
 pub(crate) type Ttls = BTreeMap<i64, Option<i64>>;
 
 #[derive(Default)]
 pub(crate) struct RecorderState {
-    /// The cluster's users and roles, while a watch runs.
+    /// The cluster's authentication status and auth revision, or `None` if no watch is running.
     pub(crate) auth: Option<Auth>,
-    /// Leases that were stored without a TTL. The next segment has it.
+    /// The leases whose TTLs were unknown when the last segment was stored. The recorder requests
+    /// them again for the next segment.
     pub(crate) unknown_ttls: Ttls,
     pub(crate) is_recording: bool,
     pub(crate) failure: Option<String>,
     pub(crate) progress: Progress,
-    /// Since when the continuous backup has been on in this scheduler, and for which store and cluster.
+    /// When the continuous backup was enabled in this scheduler process, with the store URL and the
+    /// cluster ID to which that time applies.
     pub(crate) enabled_since: Option<(tokio::time::Instant, [String; 2])>,
 }
 
-/// What the next scheduler needs to resume without harming a member.
+/// The recorder's persisted state, which the next scheduler needs to resume the watch without
+/// overloading a member.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {
     pub(crate) baselines: Baselines,
-    /// Only the newest skip is remembered.
+    /// The most recent range of revisions that the watch has skipped. Earlier ranges are not kept.
     pub(crate) skip: Option<Skip>,
 }
 
-/// Revisions that the watch has skipped. No watch requests them again.
+/// A range of revisions that the watch has skipped. No later watch requests them; they can only be
+/// backfilled from a full backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Skip {
     pub(crate) cluster_id: String,
     pub(crate) after: Head,
     pub(crate) until: Head,
-    /// Of the backfill. 0 once it is done or cannot be done.
+    /// How many more attempts may be made to backfill these revisions. 0 once the backfill is done
+    /// or impossible.
     pub(crate) attempts_left: u8,
 }
 
-/// Earlier readings of the members' counters by client URL, the oldest first.
+/// Earlier readings of each member's write counters, by client URL and the oldest first. The size
+/// of a watch backlog is estimated from the growth since such a reading.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Baselines(BTreeMap<String, Vec<WriteCounters>>);
 
 impl Baselines {
-    /// Adds readings. Of the earlier ones, the last before each of `heads` stays.
+    /// Adds new readings. Earlier readings are dropped, except the last one at or before each
+    /// revision in `heads`.
     pub(crate) fn update(
         &mut self,
         readings: Vec<(String, WriteCounters)>,
@@ -67,7 +75,8 @@ impl Baselines {
         }
     }
 
-    /// An upper bound for the changes between `head` and a reading.
+    /// Returns an upper bound in bytes for the changes between the revision `head` and `reading`,
+    /// or `None` if the member at `url` has no usable baseline.
     pub(crate) fn bytes_after(
         &self,
         head: i64,

@@ -1,8 +1,10 @@
-//! The sandboxes of earlier schedulers that still have backups. This module does no I/O.
+//! Tracks the sandboxes of earlier schedulers that still hold backups. This module does no I/O.
 //!
-//! On DC/OS the default store is in the scheduler's sandbox, and Marathon gives each scheduler a new one. So each scheduler
-//! persists where its own store is, and the next one fetches from there (`repository/fetching.rs`). A sandbox stays in that
-//! list until all of it has arrived, so a scheduler that is killed meanwhile leaves its successor both.
+//! On DC/OS the default store is in the scheduler's sandbox, and Marathon gives each scheduler a
+//! new sandbox. Each scheduler therefore persists the location of its own store, and the next
+//! scheduler fetches the backups from there (`repository/fetching.rs`). A sandbox stays in the
+//! persisted list until all its files have been copied, so if a scheduler is killed during the
+//! fetch, its successor knows both sandboxes.
 
 use std::collections::BTreeSet;
 
@@ -11,37 +13,45 @@ use etcd_backup::catalog::Warning;
 use etcd_backup::sandbox::{SANDBOX_SCHEME, SandboxFiles};
 use serde::{Deserialize, Serialize};
 
-/// DC/OS collects a sandbox after two days at the latest (`--gc_delay`).
+/// How long the scheduler keeps trying to fetch from an earlier sandbox. DC/OS garbage-collects a
+/// sandbox after two days at the latest (`--gc_delay`).
 const GIVEN_UP_AFTER_MS: u64 = 2 * 24 * 3600 * 1000;
 
-/// A restarting agent answers before it has attached its sandboxes again.
+/// How long an agent has to keep reporting a sandbox or its backups as absent before they count as
+/// lost. A restarting agent answers requests before it has attached its sandboxes again.
 const GONE_AFTER_MS: u64 = 30_000;
 
-/// The state store limits the size of an entry, and a message names no more.
+/// How many backup IDs are persisted for each sandbox. The state store limits the size of an entry,
+/// and a message lists no more IDs than this anyway.
 const REMEMBERED_IDS: usize = NAMED_USERS;
 
-/// A default store in a sandbox. It is persisted in `backup-state`.
+/// The location and contents of a default backup store in a scheduler's sandbox. It is persisted in
+/// the state store's entry `backup-state`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SandboxStore {
     /// The agent's host name.
     pub(crate) host: String,
-    /// The store's path on that host.
+    /// The absolute path of the store's directory on the agent.
     pub(crate) directory: String,
-    /// The IDs of its newest backups, so that their loss is noticed and named.
+    /// The IDs of the newest backups in this sandbox, so that their loss can be detected and
+    /// reported.
     pub(crate) backups: Vec<String>,
-    /// The one of `backups` that was still being written, and so is no loss if the sandbox lacks it.
+    /// The ID in `backups` of a backup that was still being written. It is not reported as lost if
+    /// the sandbox lacks it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unfinished: Option<String>,
-    /// When the next scheduler started, in milliseconds since 1970.
+    /// When the scheduler that succeeded this sandbox's owner started, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     left_at_ms: Option<u64>,
-    /// The backups that were deleted since, or reported as damaged. They must not come back from here.
+    /// The IDs of the backups that a later scheduler has deleted or reported as damaged. They must
+    /// not be fetched from this sandbox again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     deleted: BTreeSet<String>,
 }
 
 impl SandboxStore {
-    /// `backups` has the oldest first.
+    /// Describes the store in `directory` on `host`. `backups` must be ordered from oldest to
+    /// newest, because only the newest IDs are kept.
     pub(crate) fn new(
         host: String,
         directory: String,
@@ -65,19 +75,22 @@ impl SandboxStore {
     }
 }
 
-/// An earlier sandbox, and how far this scheduler has got with it.
+/// The sandbox of an earlier scheduler, with the progress of fetching its backups.
 pub(crate) struct Source {
     pub(crate) store: SandboxStore,
-    /// `None` while the agent does not list them.
+    /// The files in the sandbox, or `None` while the agent has not listed them.
     pub(crate) files: Option<SandboxFiles>,
     pub(crate) phase: Phase,
-    /// Why the last attempt has failed. It stays during the next one.
+    /// The error of the last fetch attempt. It remains set while the next attempt runs.
     pub(crate) failure: Option<String>,
-    /// Since when the agent has said that it lacks the sandbox, or has listed it without some of its backups.
+    /// Since when the agent has been reporting the sandbox as absent, or listing it without some of
+    /// its backups.
     absent_since_ms: Option<u64>,
-    /// The segments whose damage has had its event. Each further attempt skips them.
+    /// The names of the damaged segments that have already been reported in an event. Later
+    /// attempts skip them.
     pub(crate) damaged_segments: BTreeSet<String>,
-    /// The backups whose pins have been copied. A further attempt must not bring back a pin that an operator has ended since.
+    /// The IDs of the backups whose pin files have been copied. A later attempt must not copy them
+    /// again, or it would restore a pin that an operator has removed since.
     pub(crate) with_copied_pins: BTreeSet<String>,
 }
 
@@ -96,14 +109,15 @@ impl Source {
         (self.files, self.phase) = (Some(files), Phase::Fetching);
     }
 
-    /// Ends an attempt. `absent_at_ms` is the current time if the agent has said that it lacks what is still missing.
+    /// Records a failed fetch attempt. `absent_at_ms` is the current time if the agent has reported
+    /// the sandbox or the remaining backups as absent, and `None` after any other failure.
     pub(crate) fn fail(&mut self, failure: String, absent_at_ms: Option<u64>) {
         (self.phase, self.failure) = (Phase::AwaitingRetry, Some(failure));
         self.absent_since_ms =
             absent_at_ms.map(|now_ms| self.absent_since_ms.unwrap_or(now_ms));
     }
 
-    /// Gives up a backup whose loss has had its event.
+    /// Stops trying to fetch a backup whose loss has been reported in an event.
     pub(crate) fn write_off(&mut self, id: &str) {
         self.store.deleted.insert(id.to_owned());
     }
@@ -120,20 +134,23 @@ impl Source {
     }
 }
 
-/// All earlier sandboxes, the newest first: it has the latest pins and verifications.
+/// The sandboxes of all earlier schedulers. The newest sandbox comes first, because it has the
+/// latest pins and verification results.
 #[derive(Default)]
 pub(crate) struct Sandboxes {
     pub(crate) sources: Vec<Source>,
-    /// The restores that wait for these backups, which are fetched first.
+    /// The IDs of the backups that restores are waiting for. These backups are fetched first.
     pub(crate) wanted: BTreeSet<String>,
-    /// The backups that this scheduler has deleted while it had sandboxes to fetch.
+    /// The IDs of the backups that this scheduler has deleted while sandboxes were still to be
+    /// fetched. They must not be fetched again.
     excluded: BTreeSet<String>,
-    /// Set once an agent has failed to show a sandbox: the store needs a backup from after this time.
+    /// The time after which the current store needs a backup. It is set when an agent fails to list
+    /// a sandbox, whose backups may therefore be lost.
     pub(crate) backup_needed_after_ms: Option<u64>,
 }
 
 impl Sandboxes {
-    /// Takes over what the previous scheduler has persisted.
+    /// Creates the state from the sandboxes that the previous scheduler has persisted.
     pub(crate) fn resume(stores: Vec<SandboxStore>, now_ms: u64) -> Self {
         let sources = stores.into_iter().map(|mut store| {
             store.left_at_ms.get_or_insert(now_ms);
@@ -172,14 +189,16 @@ impl Sandboxes {
             .all(|source| source.phase != Phase::Untried)
     }
 
-    /// Whether the store is about to get more files. An agent that is away does not count, since that may last for days.
+    /// Whether a fetch is running or about to start. A sandbox that is waiting for a retry does not
+    /// count, because its agent may be down for days.
     pub(crate) fn is_fetching(&self) -> bool {
         self.sources
             .iter()
             .any(|source| source.phase != Phase::AwaitingRetry)
     }
 
-    /// Notes that an agent does not show a sandbox.
+    /// Records that the agent has failed to list the sandbox `url`. `is_absent` means that the
+    /// agent has reported the sandbox as nonexistent.
     pub(crate) fn fail_to_open(
         &mut self,
         url: &str,
@@ -196,7 +215,7 @@ impl Sandboxes {
         self.backup_needed_after_ms = self.backup_needed_after_ms.max(left_at_ms);
     }
 
-    /// Keeps a backup from being fetched.
+    /// Prevents the deleted backup `id` from being fetched from any sandbox.
     pub(crate) fn exclude(&mut self, id: &str) {
         for source in &mut self.sources {
             self.excluded.insert(id.to_owned());
@@ -218,7 +237,8 @@ impl Sandboxes {
         self.excluded.contains(id)
     }
 
-    /// The backups of a sandbox that are in no other place, as far as their IDs are known.
+    /// Returns the known backups of a sandbox that have been neither copied to the current store
+    /// nor deleted.
     pub(crate) fn unfetched(
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
@@ -228,7 +248,8 @@ impl Sandboxes {
         ids
     }
 
-    /// The backups that were complete in a sandbox, and have not arrived.
+    /// Returns the backups of a sandbox that have not been copied to the current store, except one
+    /// that was still being written.
     pub(crate) fn missing(
         store: &SandboxStore,
         is_stored: impl Fn(&str) -> bool,
@@ -238,7 +259,8 @@ impl Sandboxes {
         ids
     }
 
-    /// The missing backups of a sandbox that has been given up, apart from those that another sandbox may still give.
+    /// Returns the backups that are lost when the sandbox `store` is given up: those that have not
+    /// been copied, and that no remaining sandbox has either.
     pub(crate) fn lost_with(
         &self,
         store: &SandboxStore,
@@ -252,7 +274,8 @@ impl Sandboxes {
         ids
     }
 
-    /// One warning for all sandboxes, since they often have the same backups and fail for the same reason.
+    /// Returns the warning about backups that cannot be fetched. One warning covers all sandboxes,
+    /// because they often hold the same backups and fail for the same reason.
     pub(crate) fn warning(&self, is_stored: impl Fn(&str) -> bool) -> Option<Warning> {
         let mut ids = BTreeSet::new();
         let mut failures: Vec<&str> = Vec::new();
@@ -303,7 +326,8 @@ mod tests {
                 vec!["1".to_owned()],
                 None,
             );
-            // The two days count from the first successor's start.
+            // The two days count from the start of the first successor, and a second successor does
+            // not reset them.
             let first = Sandboxes::resume(vec![store.clone()], 0);
             let mut sandboxes = Sandboxes::resume(first.stores(), 10);
             for (is_absent, now_ms) in absences.into_iter().zip([0, last_ms]) {

@@ -1,4 +1,4 @@
-//! Short ways for tests to ask the workers.
+//! Shorthand methods on `BackupService` for tests.
 
 use std::sync::Arc;
 
@@ -10,12 +10,13 @@ use futures_util::stream::BoxStream;
 use crate::{BackupError, BackupService, Job};
 
 impl BackupService {
-    /// All backups, as the store has them now.
+    /// Lists the store, and returns all backups.
     pub(crate) async fn backup_list(self: &Arc<Self>) -> Result<BackupList, BackupError> {
         Ok(self.list().await?.list)
     }
 
-    /// The archive of a backup, from this byte on.
+    /// Returns the manifest of the backup `id`, and a stream of its archive that starts at the byte
+    /// offset `from`.
     pub(crate) async fn read(
         self: &Arc<Self>,
         id: &str,
@@ -25,7 +26,7 @@ impl BackupService {
         self.snapshots.read(id, from, &Job::default()).await
     }
 
-    /// What operators should know.
+    /// Returns the texts of the current warnings for operators.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.facts()
             .warnings()

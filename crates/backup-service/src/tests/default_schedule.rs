@@ -1,4 +1,4 @@
-//! The backups that an installation takes if nobody sets `backup.schedule`.
+//! Tests of the default schedule, which takes backups if `backup.schedule` is not set.
 
 use etcd_api::backups::Backup;
 
@@ -16,7 +16,8 @@ async fn with_default_schedule(etcd: &Etcd, store: &TempDir, age: Duration) -> S
     service
 }
 
-/// While a blocking task runs, paused time does not jump over the waits for etcd. That task ends with the result.
+/// Pauses tokio's clock, and starts a blocking task that keeps the clock from auto-advancing while
+/// the test waits for etcd. The task ends when the returned sender is dropped.
 fn pause_time() -> std::sync::mpsc::Sender<()> {
     let (running, ended) = std::sync::mpsc::channel::<()>();
     spawn_blocking(move || ended.recv());
@@ -38,7 +39,7 @@ async fn a_cluster_gets_backups_once_it_has_a_write_and_full_agents_are_no_warni
     backups.schedule.take_if_due().await;
     assert_eq!(service.ids().len(), 1);
 
-    // No agent takes the task.
+    // No agent has resources for the verification task, so it never starts.
     assert!(backups.verifier.being_verified().is_some());
     until("the wait for an agent", || {
         backups.cluster.verification().is_some()

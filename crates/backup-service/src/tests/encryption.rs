@@ -1,4 +1,5 @@
-//! Credentials that have lost their key, in a running scheduler and in a new one.
+//! Tests of credentials from which the encryption key has disappeared, both in a running scheduler
+//! and in a new one.
 
 use std::fs;
 
@@ -10,7 +11,8 @@ use super::*;
 const WITHOUT_KEY: &str = "USE_HOST_IDENTITY=false";
 const SWITCHED_OFF: &str = "ALLOW_UNENCRYPTED_BACKUPS=true";
 
-/// A scheduler without any state, whose credentials are a file in the store's directory.
+/// Starts a service without any persisted state, which reads its credentials from a file in the
+/// store's directory.
 async fn start(etcd: &Etcd, store: &TempDir, minutes: u32) -> Service {
     let mut service = Service::new(etcd, store, minutes * MINUTE).await;
     service.options.backup.credentials =

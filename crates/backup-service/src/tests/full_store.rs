@@ -1,4 +1,4 @@
-//! Backups in a directory that is full.
+//! Tests of a backup store in a directory that has run out of space.
 
 use etcd_admin::pages::sample::database;
 use etcd_backup::Manifest;
@@ -33,7 +33,8 @@ pub(super) async fn fill(service: &Service) -> Vec<String> {
     ids
 }
 
-/// The store is in the state directory, whose limit leaves it `megabytes`.
+/// Starts a service whose store is in the state directory, with a disk limit that leaves
+/// `megabytes` for backups.
 async fn service_with_space(
     etcd: &Etcd,
     state: &TempDir,
@@ -91,7 +92,8 @@ async fn the_default_store_gives_up_its_oldest_unpinned_backup_but_not_to_the_sc
         backups.full.submit(request).unwrap().result().await
     };
 
-    // Neither a check, nor the default schedule, nor a backup that may delete nothing costs one.
+    // No old backup is deleted by a space check, by a backup of the default schedule, or by a
+    // backup with `RetentionMode::Never`.
     let store = backups.repository.store().await.unwrap();
     let claim = SpaceClaim::Snapshot(Trigger::Request);
     backups
@@ -123,11 +125,11 @@ async fn a_restore_does_not_count_on_the_space_of_its_source() {
     let (etcd, state) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
     let service = service_with_space(&etcd, &state, 4, false).await;
     let (backups, old) = (&service.backups, fill(&service).await);
-    // The safety backup itself needs no space then.
+    // With an empty database, the safety backup itself needs no space.
     backups
         .cluster
         .edit_view(|view| view.members.file_bytes = 0);
-    // Only the third one has expired and is not pinned.
+    // Pin the two oldest backups, so that only the third is expired and unpinned.
     for id in &old[..2] {
         backups.repository.pin_restore_source(id);
     }
@@ -191,7 +193,8 @@ async fn the_default_store_keeps_what_the_operator_has_set() {
         ..Default::default()
     };
     let backups = &service.backups;
-    // The default's value, which counts only if it is given.
+    // 7 is the default of `keep_last`, but the default store keeps that many backups only if the
+    // operator sets the option explicitly.
     let text = br#"{"backup": {"keep_last": 7}}"#;
     let given = GivenOptions::parse(text, &etcd_config::load::Origin::Request).unwrap();
     for (given, expected) in [(given, 7), (GivenOptions::default(), 3)] {
@@ -236,7 +239,8 @@ async fn a_restore_names_the_backups_to_delete_unless_the_cluster_is_down_or_non
         "{refusal}"
     );
 
-    // No deletion makes space for this database, so its data stays on the volumes.
+    // No deletion of backups frees enough space for a 50 MB database, so the replaced data stays on
+    // the volumes.
     set_database(50);
     let warning = check().await.unwrap().unwrap();
     assert!(warning.contains("stays on the volumes"), "{warning}");

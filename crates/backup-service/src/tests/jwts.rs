@@ -1,4 +1,5 @@
-//! The auth revision of a restored cluster, by which etcd rejects JWTs.
+//! Tests the auth revision of a restored cluster, which determines whether etcd rejects earlier
+//! JWTs.
 
 use etcd_api::backup_id::{UserChoice, with_user_choice};
 use etcd_keys::Wanted;
@@ -29,7 +30,7 @@ async fn the_users_of_a_backup_get_a_revision_above_that_of_all_jwts() {
             users.revision().cmp(&current.revision()),
         )
     };
-    // Without JWTs, the backup is restored as it is.
+    // If the cluster issues no JWTs, the backup is restored with its own auth revision.
     let (names, revision) = restored_users(Some(UserChoice::Backup)).await;
     assert!(names == "early" && revision.is_lt(), "{names} {revision:?}");
 

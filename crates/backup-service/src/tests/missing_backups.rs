@@ -1,4 +1,5 @@
-//! Backups that leave the store without a deletion by the scheduler, and return.
+//! Tests of backups that disappear from the store without the scheduler deleting them, and that
+//! later reappear.
 
 use etcd_backup::catalog::Warning;
 

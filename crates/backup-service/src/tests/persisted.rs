@@ -1,4 +1,4 @@
-//! What a scheduler on another host learns from the state store.
+//! Tests that a scheduler on another host continues correctly from the persisted state.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ const FORMAT_1: &str = r#"{"format": 1, "value": {
             "until": {"revision": 9, "until_ms": 300}, "attempts_left": 3},
         "damaged": ["c1/0000000000000000005-6-90-200-71.gz"]}}}"#;
 
-/// One state store, for schedulers on several hosts.
+/// A test fixture with one state store, which schedulers on several hosts share.
 struct Site {
     root: TempDir,
     state: Arc<StandInStateStore>,
@@ -45,7 +45,7 @@ impl Site {
         format!("file://{}", directory.display())
     }
 
-    /// A scheduler on a new host.
+    /// Starts a scheduler with an empty state directory, as on a new host.
     fn scheduler(&self, store: &str) -> Instance {
         let host = tempfile::tempdir_in(&self.root).unwrap().keep();
         let mut options = samples::options_in(&host);
@@ -54,7 +54,7 @@ impl Site {
         samples::backups_with(&options, samples::healthy_view(), &self.state)
     }
 
-    /// Stores the value of an entry, and returns it.
+    /// Writes the `value` of a sample JSON entry to the state store, and returns that value.
     fn put_sample(&self, entry: &str) -> serde_json::Value {
         let mut entry: serde_json::Value = serde_json::from_str(entry).unwrap();
         self.state.backup_state.write(&entry["value"]);
@@ -62,7 +62,7 @@ impl Site {
     }
 }
 
-/// Completes a backup in the store, unknown to the scheduler.
+/// Writes a complete backup directly to the store, without the scheduler's knowledge.
 async fn upload(backups: &BackupService, id: &str) -> Manifest {
     let manifest = Manifest {
         id: id.to_owned(),
@@ -131,7 +131,8 @@ async fn another_host_lists_the_earlier_store() {
 async fn no_id_is_given_again_before_the_first_listing() {
     let site = Site::new();
     let first = site.scheduler("a");
-    // Each ID is a second after the one before, so the last is ahead of the clock.
+    // Each backup ID is at least a second after the previous ID, so the last ID is ahead of the
+    // clock.
     let mut last_id = String::new();
     for _ in 0..10 {
         let reservation = first.full.reserve("alice", &Job::default()).unwrap();

@@ -1,4 +1,4 @@
-//! Which backups a prefix restore leaves in the store, with `backup.keep_last=1`.
+//! Tests which backups remain in the store after a prefix restore, with `backup.keep_last=1`.
 
 use etcd_api::keys::PartialState;
 use tokio::task::JoinHandle;
@@ -8,7 +8,8 @@ use crate::full::RetentionMode;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A cluster that has lost all keys, and has a backup from before and one from after that.
+/// A test fixture with a cluster that has lost all keys, one backup from before the loss (`good`),
+/// and one from after it.
 struct Site {
     etcd: Etcd,
     store: TempDir,
@@ -72,7 +73,8 @@ impl Site {
             start_scheduler(&self.etcd, &self.store, &self.state, age).await;
     }
 
-    /// Returns when the restore and all that follows it have ended.
+    /// Restores `prefix` from the good backup, and waits until the restore and any backup that
+    /// follows it have ended.
     async fn restore(&self, prefix: &str) {
         let backups = &self.service.backups;
         let order = PrefixOrder {
@@ -83,7 +85,8 @@ impl Site {
             ..PrefixOrder::default()
         };
         backups.begin_prefix_restore(order, "alice").await.unwrap();
-        // Its task has the only other reference.
+        // The restore's task holds the only other reference, so the count drops to 1 when that task
+        // ends.
         wait_until("the end of the restore", || {
             Arc::strong_count(&backups.prefix_restore) == 1
         })
@@ -117,7 +120,8 @@ async fn the_warning_and_the_source_outlast_the_restore_of_one_prefix() {
 #[tokio::test]
 async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
     let site = Site::new().await;
-    // These two backups are not the source, and any run of the retention would delete some.
+    // Take two more backups, with keys and without, so that the store has backups besides the
+    // restore's source that any retention run would delete.
     for key in ["/new/a", "/new/b", "/new/c"] {
         etcdctl(&site.etcd, &["put", key, "value"]);
     }
@@ -149,7 +153,8 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
 #[tokio::test]
 async fn retention_keeps_the_source_for_a_day_across_restarts() {
     let mut site = Site::new().await;
-    // Otherwise the source is pinned for longer, as the last backup before keys were lost.
+    // Accept the backup from after the key loss. Otherwise the source would stay pinned for longer,
+    // as the last backup before the loss.
     let doubted = site.service.ids().pop().unwrap();
     site.service
         .backups

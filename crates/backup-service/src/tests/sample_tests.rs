@@ -1,4 +1,4 @@
-//! Reads the frozen samples of the files that the service keeps in the state directory.
+//! Tests that the files which earlier releases wrote to the state directory can still be read.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,8 @@ use crate::state::stores::Stores;
 const FIRST_STORE: &str = "file:///srv/etcd-mesos/backups";
 const NEXT_STORE: &str = "file:///srv/etcd-mesos/next-backups";
 
-/// Reads a copy of the list of stores that a release has written.
+/// Reads a temporary copy of the sample file `name`, the list of known stores as `release` wrote
+/// it.
 fn read_stores(name: &str, release: &str) -> Stores {
     let samples: PathBuf = [
         env!("CARGO_MANIFEST_DIR"),

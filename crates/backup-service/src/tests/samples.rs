@@ -1,4 +1,4 @@
-//! A cluster and a service for tests.
+//! Sample cluster views, options and backup services for tests.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::{
     VolumeUpload,
 };
 
-/// A time in the past, a few hours after the sample's cluster has formed.
+/// A fixed time in the past, a few hours after the sample cluster was bootstrapped.
 pub(crate) const NOW_MS: u64 = 1_763_700_000_000;
 
 const QUOTA_BYTES: u64 = 2 << 30;
@@ -26,7 +26,7 @@ pub(crate) fn calendar_ms() -> u64 {
     since_epoch.as_millis().try_into().unwrap()
 }
 
-/// The default options, with the state in this directory.
+/// Returns the default options with `directory` as the state directory.
 pub(crate) fn options_in(directory: &Path) -> Options {
     let mut options = Options::default();
     options.scheduler.state_dir = directory.to_owned();
@@ -65,7 +65,8 @@ fn view_of(member: MemberEndpoint, started_at_ms: u64) -> ClusterView {
     }
 }
 
-/// A cluster that counts as healthy, although its member answers no request.
+/// Returns the view of a one-member cluster that is reported as healthy, although its member
+/// answers no request.
 pub(crate) fn healthy_view() -> ClusterView {
     let member = MemberEndpoint {
         pod: SlotName::of(0),
@@ -76,7 +77,7 @@ pub(crate) fn healthy_view() -> ClusterView {
     view_of(member, 1_763_690_000_000)
 }
 
-/// The cluster of [`healthy_view`], when no member is healthy.
+/// Returns the view of the same cluster as [`healthy_view`], but without any healthy member.
 pub(crate) fn unhealthy_view() -> ClusterView {
     let mut view = healthy_view();
     view.members.is_any_healthy = false;
@@ -86,7 +87,7 @@ pub(crate) fn unhealthy_view() -> ClusterView {
     view
 }
 
-/// A healthy cluster whose member is this etcd, which is reached at `port`.
+/// Returns the view of a healthy cluster whose only member is `etcd`, reached at `port`.
 pub(super) async fn view_on(etcd: &Etcd, port: u16, started_at_ms: u64) -> ClusterView {
     let status = etcd.client.status().await.unwrap();
     let member = MemberEndpoint {
@@ -98,12 +99,14 @@ pub(super) async fn view_on(etcd: &Etcd, port: u16, started_at_ms: u64) -> Clust
     view_of(member, started_at_ms)
 }
 
-/// A service at the real time, with the default store in this directory and an empty state store.
+/// Creates a backup service whose clock starts at the real time, with the default store in
+/// `state_dir` and an empty state store.
 pub(crate) fn backups(state_dir: &Path, view: ClusterView) -> Instance {
     backups_with(&options_in(state_dir), view, &Arc::default())
 }
 
-/// A service at the real time, which continues from this state store.
+/// Creates a backup service whose clock starts at the real time, and which loads its persisted
+/// state from `state`.
 pub(crate) fn backups_with(
     options: &Options,
     view: ClusterView,
@@ -113,7 +116,8 @@ pub(crate) fn backups_with(
     Instance::start(options, &watch::Sender::new(Arc::new(view)), host)
 }
 
-/// The upload of a retained volume on `volume_host`, or else of the data that a restore has replaced.
+/// Describes an upload from a retained volume on `volume_host`. If `volume_host` is `None`,
+/// describes an upload of the data that a restore has replaced.
 pub(crate) fn volume_upload(
     cluster_id: ClusterId,
     volume_host: Option<&str>,

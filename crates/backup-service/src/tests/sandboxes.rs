@@ -1,4 +1,5 @@
-//! Schedulers in one sandbox after the other. A stand-in for the agent reads the earlier sandboxes from this disk.
+//! Tests of successive schedulers, each in a new sandbox. A fake Mesos agent serves the earlier
+//! sandboxes from the local disk.
 
 use std::fs;
 use std::path::PathBuf;
@@ -53,7 +54,7 @@ impl Site {
         )
     }
 
-    /// A scheduler that has tried each earlier sandbox once.
+    /// Starts a new scheduler, and lets it make one attempt to fetch each earlier sandbox.
     async fn next_scheduler(&self) -> Instance {
         let backups = self.scheduler();
         Box::pin(backups.repository.fetch_once()).await;
@@ -61,7 +62,8 @@ impl Site {
         backups
     }
 
-    /// The first scheduler, with a pin on the first of its backups, and a segment. Returns the backups.
+    /// Runs the first scheduler, which writes `count` backups, a pin on the oldest of them, a
+    /// segment and a file of saved users. Returns the manifests of the backups.
     async fn fill(&self, count: u64) -> Vec<Manifest> {
         let backups = self.scheduler();
         let (repository, cluster_id) = (&backups.repository, backups.env.cluster_id());
@@ -97,7 +99,8 @@ impl Site {
     }
 }
 
-/// The backups that can be read whole, each with whether it is still in a sandbox.
+/// Returns the IDs of the backups whose archives can be read completely, each with whether it is
+/// still in an earlier sandbox.
 async fn readable(backups: &Instance) -> Vec<(String, bool)> {
     let mut readable = Vec::new();
     for manifest in backups.repository.manifests().await {

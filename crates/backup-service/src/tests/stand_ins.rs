@@ -1,4 +1,4 @@
-//! Stand-ins for all that surrounds the service.
+//! Test doubles for the backup service's dependencies: the cluster and the host process.
 
 mod cluster;
 mod host;
@@ -15,7 +15,8 @@ pub(crate) use self::host::{
 };
 use crate::{BackupService, ClusterView, HostSettings};
 
-/// The service of one scheduler, with its stand-ins.
+/// The backup service of one scheduler, together with its test doubles for the cluster and the
+/// host.
 #[derive(Clone)]
 pub(crate) struct Instance {
     service: Arc<BackupService>,
@@ -24,7 +25,8 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// Starts from what the host's state store has. None of the background tasks runs.
+    /// Creates a service from the state in the host's state store, without starting any background
+    /// task.
     pub(crate) fn start(
         options: &Options,
         view: &watch::Sender<Arc<ClusterView>>,

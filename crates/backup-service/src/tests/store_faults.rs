@@ -1,4 +1,4 @@
-//! Backups with a store that fails or hangs at one request.
+//! Tests of backups with a store in which one chosen request fails or hangs.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,25 +22,25 @@ enum Fault {
     Refused,
     /// The store refuses a request as MinIO does when its disks are full.
     Full,
-    /// A write to a directory fails with this error number.
+    /// A write to a directory store fails with this errno.
     FileSystem(i32),
     /// The store carries out a write, and then reports an error.
     AnswerLost,
-    /// The request continues once the backup has been cancelled.
+    /// The request blocks until the test releases it, usually after cancelling the backup.
     Slow,
-    /// The store carries out a write, and never answers. It never answers a read either.
+    /// The store carries out the request, whether a write or a read, but never responds.
     Hangs,
 }
 
 #[derive(Debug)]
 struct Injection {
     fault: Fault,
-    /// Counts from 0.
+    /// The zero-based index of the request that gets the fault.
     at_request: usize,
     requests: AtomicUsize,
     is_reached: CancellationToken,
     is_released: CancellationToken,
-    /// The store has carried out the slow request.
+    /// Signalled once the store has carried out the request that `Fault::Slow` delayed.
     is_done: CancellationToken,
 }
 
@@ -123,7 +123,8 @@ impl ObjectStore for Layer {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        // A store carries out a request also if its client has left.
+        // Run the write in its own task, because a real store carries out a request even if its
+        // client has disconnected.
         let (inner, path) = (Arc::clone(&self.inner), path.clone());
         let put = async move { inner.put_opts(&path, payload, options).await };
         tokio::spawn(self.injection().around(put)).await.unwrap()
@@ -216,7 +217,7 @@ fn files_of(service: &Service, store: &TempDir, id: &str) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
-/// Skips the time that a cancelled job gets to end by itself.
+/// Advances the clock past the grace period that a cancelled job gets to finish on its own.
 async fn skip_grace_period() {
     tokio::task::yield_now().await;
     tokio::time::pause();
@@ -224,7 +225,7 @@ async fn skip_grace_period() {
     tokio::time::resume();
 }
 
-/// Cancels a backup that waits for the faulty request.
+/// Cancels the backup `id` while it is blocked on the faulty request.
 async fn cancel(service: &Service, id: &str, injection: &Injection) {
     let mut deletion = Box::pin(service.backups.delete(id));
     assert!((&mut deletion).now_or_never().is_none());
@@ -238,7 +239,8 @@ async fn cancel(service: &Service, id: &str, injection: &Injection) {
 #[tokio::test]
 async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    // Each later backup is doubted, and so has to read this one.
+    // Take a first backup with keys, and then delete the keys. Each later backup is then suspected
+    // of having lost data, and so has to read the first backup.
     for number in 0..10 {
         etcdctl(&etcd, &["put", &format!("/{number}"), "value"]);
     }
@@ -266,14 +268,16 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
                 format!("{fault:?} at request {at_request}"),
             );
             if !injection.is_reached.is_cancelled() {
-                // The backup has made fewer requests, and the fault is not for later ones.
+                // The backup finished before it reached the faulty request. Disable the fault, so
+                // that the following requests do not trigger it.
                 injection.requests.store(at_request + 1, Ordering::Relaxed);
                 assert!(result.unwrap().manifest.doubt.is_some());
                 service.backups.delete(&id).await.unwrap();
                 break;
             }
             match result {
-                // A backup does without the segments, and without the keys of the earlier one.
+                // A backup still succeeds if it cannot list the segments, or cannot read the keys
+                // of the earlier backup.
                 Ok(_) => {
                     assert!(!is_cancelled, "{case}");
                     assert_eq!(files_of(&service, &store, &id).len(), 2, "{case}");
@@ -301,12 +305,14 @@ async fn a_backup_that_fails_or_is_cancelled_at_any_request_leaves_nothing() {
             assert_eq!(service.ids(), [first.id.as_str(), &next.id], "{case}");
             service.backups.delete(&next.id).await.unwrap();
         }
-        // At least the listing, the archive, the manifest and the search for both.
+        // At least four requests are essential: listing the store, writing the archive, writing the
+        // manifest, and listing the folder to confirm both files.
         assert!(failures >= 4, "{fault:?}: {failures}");
     }
 }
 
-/// Starts a backup, and waits until it has made the slow request. Request 0 writes the archive.
+/// Starts a backup, and waits until it is blocked on its request with the index `number`. Request 0
+/// writes the archive.
 async fn start_until_request(
     service: &Service,
     injection: &Injection,
@@ -332,7 +338,8 @@ async fn start_until_request(
 #[tokio::test]
 async fn a_backup_is_not_listed_as_stored_before_it_has_ended() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    // With only its archive, and with its manifest too.
+    // Block the backup first when only its archive is in the store, and then when its manifest is
+    // there too.
     for files in [1, 2] {
         let injection = Injection::new(Fault::Slow, 1000);
         let service = service_with(&etcd, &store, &injection).await;
@@ -475,7 +482,7 @@ async fn a_listing_needs_no_request_for_each_backup_or_pin() {
         std::fs::write(folder.join(etcd_backup::store::ARCHIVE), "").unwrap();
         folders.push(folder);
     }
-    // This one fills the cache of manifests.
+    // The first listing fills the manifest cache.
     let repository = &service.backups.repository;
     repository.list().await.unwrap();
     for folder in folders {
@@ -535,10 +542,12 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
         .location(&source);
     let archive = Bytes::from(std::fs::read(archive).unwrap());
 
-    // It comes after the archive, the manifest and the search for both.
+    // Request 3 reads the upload back. It follows the writes of the archive and the manifest, and
+    // the listing that confirms both files.
     let injection = Injection::new(Fault::Refused, 3);
     let service = service_with(&etcd, &store, &injection).await;
-    // An upload without a key needs a listing, whose requests are not to count.
+    // An upload without an encryption key needs a listing of the store. Do that listing now, past
+    // the fault, so that its requests are not counted.
     injection.requests.store(4, Ordering::Relaxed);
     service.backups.repository.list().await.unwrap();
     injection.requests.store(0, Ordering::Relaxed);
@@ -566,10 +575,12 @@ async fn an_upload_that_cannot_be_read_back_stays_but_does_not_count_as_saved() 
 #[tokio::test]
 async fn a_repeated_upload_replaces_its_unread_copy() {
     let (etcd, store) = (Etcd::start("ours").await, tempfile::tempdir().unwrap());
-    // It comes after the archive, the manifest and the search for both.
+    // Request 3 reads the upload back. It follows the writes of the archive and the manifest, and
+    // the listing that confirms both files.
     let injection = Injection::new(Fault::Refused, 3);
     let service = service_with(&etcd, &store, &injection).await;
-    // An upload without a key needs a listing, whose requests are not to count.
+    // An upload without an encryption key needs a listing of the store. Do that listing now, past
+    // the fault, so that its requests are not counted.
     injection.requests.store(4, Ordering::Relaxed);
     service.backups.repository.list().await.unwrap();
     let receive = async |cluster_id, is_readable| {
@@ -597,7 +608,7 @@ async fn a_repeated_upload_replaces_its_unread_copy() {
         ids[2] = newest;
         assert_eq!(service.ids(), ids);
     }
-    // A copy that was read back stays.
+    // An earlier upload that was read back successfully is not replaced.
     ids.push(receive(1, true).await);
     service.backups.repository.list().await.unwrap();
     assert_eq!(service.ids(), ids);

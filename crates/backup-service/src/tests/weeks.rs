@@ -1,8 +1,9 @@
-//! Weeks in the life of the backup service, on paused time.
+//! Simulates several weeks of operating the backup service, on paused tokio time.
 //!
-//! The service, etcd and the store are real. The scheduler, the executors, the slow line and the store's faults are
-//! stand-ins. A seed shuffles the episodes and chooses the pauses between them. The operator knows only what `status` and
-//! `backup list` say, and `world.rs` checks after each step that all of that still holds.
+//! The service, etcd and the store are real. The scheduler, the executors, the slow network link
+//! and the store's faults are simulated. A seed shuffles the episodes and chooses the pauses
+//! between them. The simulated operator relies only on what `status` and `backup list` report, and
+//! `world.rs` checks after each step that all of this is still true.
 //!
 //! `ETCD_BACKUP_SEEDS=1..21` runs other seeds.
 
@@ -20,7 +21,8 @@ use self::sandboxes::{BackupFile, Outage};
 use self::world::{DAY, HOUR, StoreKind, World};
 use super::*;
 
-/// Six of the ten keys that an accident deletes are below the first prefix, so its restore brings back more than half.
+/// The key prefixes that a simulated accident deletes, each with its number of keys. Six of the ten
+/// keys are under the first prefix, so restoring it brings back more than half of the keys.
 const PREFIXES: [(&str, usize); 2] = [("/app/shop/", 6), ("/app/billing/", 4)];
 
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +71,8 @@ const EPISODES: [Episode; 19] = [
     Episode::RunOfRestores,
 ];
 
-/// The default store does not outlast the state, so it gets no episode that loses the state.
+/// The episodes for the run with the default store. None of them loses the scheduler's state,
+/// because the default store would be lost with it.
 const DEFAULT_STORE_EPISODES: [Episode; 7] = [
     Episode::RestoreEachPrefixAfterLoss,
     Episode::RetainVolume,
@@ -125,8 +128,9 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
         world.pass(hours * HOUR).await;
     }
 
-    // All pins end, and then only the counts of the retention are left. The operator has to end those of a volume that
-    // the lost state had saved.
+    // Wait until all pins have expired, so that only the backups within the retention counts
+    // remain. The pins on backups of retained volumes that a lost state had recorded never expire,
+    // so the operator deletes these backups.
     for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
         world.write_all_keys().await;
         world.pass(pause).await;
@@ -226,7 +230,8 @@ impl World {
             }
             Episode::RetainVolume => {
                 let saved = Box::pin(self.save_retained_volume()).await;
-                // Its safety backup would displace that of the volume.
+                // Without a pin, the safety backup of this restore would displace the backup of the
+                // retained volume.
                 self.restore(&self.newest_backup(), shop).await;
                 self.restart_scheduler().await;
                 self.pass(2 * DAY).await;
@@ -259,7 +264,8 @@ impl World {
                 let source = self.newest_backup();
                 self.restore(&source, shop).await;
                 Box::pin(self.return_to_state(older)).await;
-                // Its safety backup would displace that of the volume.
+                // Without a pin, the safety backup of this restore would displace the backup of the
+                // retained volume.
                 self.restore(&self.newest_backup(), billing).await;
                 self.pass(5 * HOUR).await;
             }
@@ -328,10 +334,12 @@ impl World {
         self.upgrade_archive = Some(stored.location);
     }
 
-    /// Returns the backup or recovery point that `status` then advises to restore.
+    /// Deletes the application's keys, waits for the warning about lost keys, and returns the
+    /// backup or recovery point that the warning recommends for a restore.
     async fn lose_keys(&mut self) -> String {
         self.delete_prefix("/app/").await;
-        // A backup lacks the number of its keys if the member was too slow to count them.
+        // The warning may take several backups, because a backup has no key count if the member was
+        // too slow to count the keys.
         for _ in 0..5 {
             self.pass(5 * HOUR).await;
             if let Some(advised) = self.advised_restore() {
@@ -410,7 +418,8 @@ impl World {
                 backup.state == BackupState::Running && backup.copied_bytes > 0
             })
         };
-        // The sockets may have the rest of the snapshot already, which then succeeds despite the crash.
+        // Try several times, because the rest of the snapshot may already be in the socket buffers,
+        // so that the backup succeeds despite the crash.
         for _ in 0..5 {
             self.line.set_slow(true);
             self.run_until("a snapshot", || {
@@ -431,7 +440,8 @@ impl World {
         panic!("no crash has interrupted a backup");
     }
 
-    /// Compacts all history, which the continuous backup may still need after the crash.
+    /// Compacts all of etcd's history, including revisions that the continuous backup may not have
+    /// recorded yet after the crash.
     async fn free_space(&mut self) {
         let member = &self.etcd().client;
         self.retry("a compaction", async || {
@@ -444,7 +454,8 @@ impl World {
         .await;
     }
 
-    /// The operator makes space with a pinned backup, and the schedule then continues.
+    /// Lets the store run full. The operator frees space by deleting a pinned backup, after which
+    /// scheduled backups must resume.
     async fn outlast_full_store(&mut self) {
         let source = self.newest_backup();
         self.restore(&source, PREFIXES[0].0).await;

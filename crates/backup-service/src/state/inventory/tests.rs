@@ -1,4 +1,5 @@
-//! Interleaves listings of any duration with every kind of edit, and compares the inventory with a model that knows no listings.
+//! A randomized test that interleaves listings of any duration with every kind of edit. It compares
+//! the inventory with a reference model to which edits are applied directly, without listings.
 
 use etcd_backup::Doubt;
 
@@ -9,11 +10,12 @@ const STEPS: usize = 300;
 const NOW_MS: u64 = 1_800_000_000_000;
 const TIMELINE: &str = "c1";
 
-/// The files of a store, or what a scheduler has to know about them.
+/// A set of backups and segments: the actual contents of a store, or the contents that the
+/// inventory should report.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Files {
     backups: BTreeMap<String, Manifest>,
-    /// By their first revision.
+    /// The segments by their first revision.
     segments: BTreeMap<i64, Segment>,
 }
 
@@ -32,11 +34,12 @@ struct SlowListing {
     scope: Scope,
     seen: Files,
     backups_added_before: usize,
-    /// By a later listing, or by a change of the store.
+    /// Whether a later listing or a change of the store has superseded this listing.
     is_superseded: bool,
 }
 
-/// The store takes a write some time before the scheduler learns of that.
+/// A write in progress. It reaches the store some time before the scheduler learns that it has
+/// ended.
 struct SlowWrite {
     began: Sequence,
     target: WriteTarget,
@@ -96,7 +99,8 @@ impl World {
         self.next_number
     }
 
-    /// The repository writes or deletes the files of one backup in turn.
+    /// Picks a random backup, or returns `None` if a write of it is in progress. The real
+    /// repository also serializes the writes and the deletion of one backup.
     fn idle_backup(&mut self) -> Option<String> {
         let id = self.random.choice(self.model.backups.keys())?.clone();
         let target = WriteTarget::Manifest(id.clone());
@@ -121,7 +125,7 @@ impl World {
         });
     }
 
-    /// Returns `None` if the chosen step has nothing to act on.
+    /// Performs one random step. Returns `None` if the chosen step has nothing to act on.
     fn step(&mut self, listing_weight: u32) -> Option<()> {
         match self.random.u32(..34 + listing_weight) {
             0..3 => self.add_backup(),
@@ -230,7 +234,8 @@ impl World {
         Some(())
     }
 
-    /// The full backups stay visible in the earlier store, and its segments do not.
+    /// Sometimes switches to a new store. The full backups of the earlier store stay visible, but
+    /// its segments do not.
     fn change_store(&mut self) {
         if self.random.u8(..4) > 0 {
             return;
@@ -266,7 +271,8 @@ impl World {
         for listing in &mut self.listings {
             let number = self.random.i64(0..=self.next_number);
             let (seen, store) = (&mut listing.seen, &self.store);
-            // All files up to this one were read earlier.
+            // The listing keeps what it has read before `number`, and reads all later files again
+            // from the current store.
             let id = format!("{number:06}");
             seen.backups.retain(|other, _| *other < id);
             seen.backups
@@ -333,7 +339,7 @@ fn segments_result(files: Files) -> ListingResult {
 fn no_listing_undoes_an_edit() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
-        // With a small weight, a listing lasts for many edits.
+        // With a small weight, listings rarely begin or end, so each listing overlaps many edits.
         let listing_weight = world.random.u32(1..20);
         for step in 0..STEPS {
             world.step(listing_weight);
@@ -347,7 +353,7 @@ fn no_listing_undoes_an_edit() {
     }
 }
 
-/// Somebody else may change the store, so an edit must not override listings forever.
+/// Another process may change the store, so an edit must not override listings forever.
 #[test]
 fn a_listing_that_began_after_all_writes_is_taken_as_it_is() {
     for seed in 0..SEEDS / 10 {

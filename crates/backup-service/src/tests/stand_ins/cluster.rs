@@ -1,4 +1,5 @@
-//! A stand-in for the scheduler's access to a real etcd. The test sets the view, and plays the verifying agent.
+//! A test double for the scheduler's access to a real etcd. The test sets the cluster view, and
+//! plays the Mesos task that verifies backups.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -24,10 +25,10 @@ use crate::{
     RequestLimits, VerificationError, VerificationRequest,
 };
 
-/// The URL of a member that does not answer. The stand-in opens no connection to it.
+/// The URL of an unreachable member. Requests to it fail at once, without opening a connection.
 pub(crate) const ABSENT_URL: &str = "http://absent.invalid";
 
-// These limits are the scheduler's.
+// These timeouts are the same as in the real scheduler.
 const SHORT_LIMITS: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
     local: Duration::from_secs(2),
@@ -46,7 +47,8 @@ enum Verification {
     Ended(Verified),
 }
 
-/// Ends a verification when it is dropped, which also happens if the service cancels its job.
+/// Ends a verification when the guard is dropped, which also happens if the service cancels the
+/// verification's job.
 struct EndGuard<'a>(&'a watch::Sender<Verification>);
 
 impl Drop for EndGuard<'_> {
@@ -83,7 +85,7 @@ impl StandInCluster {
         });
     }
 
-    /// The number of the verification that the service waits for.
+    /// Returns the sequence number of the verification that the service is waiting for, if any.
     pub(crate) fn verification(&self) -> Option<u64> {
         let is_awaited = *self.verification.borrow() != Verification::None;
         is_awaited.then(|| self.verifications_asked.load(Ordering::Relaxed))
@@ -105,7 +107,8 @@ impl StandInCluster {
         });
     }
 
-    /// Only the cluster of the view can answer on this connection.
+    /// Connects to the member at `url`. The client accepts responses only from the cluster in the
+    /// current view.
     async fn open(
         &self,
         url: &str,

@@ -1,4 +1,5 @@
-//! A stand-in for the scheduler's process, with its state store and the agents that have its earlier sandboxes.
+//! A test double for the scheduler process, including its state store and the Mesos agent that
+//! holds its earlier sandboxes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::{
     SecretSource,
 };
 
-/// A calendar that follows tokio's time, also while that is paused.
+/// A wall clock that advances with tokio's clock, even while tokio's clock is paused.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     start_ms: u64,
@@ -43,7 +44,8 @@ impl Clock {
     }
 }
 
-/// An entry of the state store. It is kept as JSON, so that what serde skips is lost.
+/// An entry of the state store. It is kept as JSON, so that fields which serde skips are lost as in
+/// a real restart.
 #[derive(Default)]
 pub(crate) struct JsonEntry(Mutex<Option<String>>);
 
@@ -57,7 +59,7 @@ impl JsonEntry {
     }
 }
 
-/// What outlasts a scheduler on any machine.
+/// An in-memory state store, which survives scheduler restarts and moves to another machine.
 #[derive(Default)]
 pub(crate) struct StandInStateStore {
     pub(crate) backup_state: JsonEntry,
@@ -71,15 +73,15 @@ impl StandInStateStore {
     }
 }
 
-/// How the agent with the earlier sandboxes fails.
+/// The faults to inject into the fake Mesos agent that serves the earlier sandboxes.
 #[derive(Clone, Default)]
 pub(crate) struct AgentFaults {
     pub(crate) refusal: Option<SandboxError>,
-    /// Downloads whose paths have this text break off.
+    /// Downloads whose paths contain this text fail with a connection reset.
     pub(crate) broken_download: Option<String>,
-    /// So many of the first downloads break off.
+    /// How many of the next downloads fail with a connection reset.
     pub(crate) hiccups: Arc<AtomicUsize>,
-    /// Listings omit the files whose paths have this text.
+    /// The agent's listings omit the files whose paths contain this text.
     pub(crate) unlisted: Option<String>,
     /// The paths of all downloads so far.
     pub(crate) downloads: Arc<Mutex<Vec<String>>>,
@@ -111,7 +113,7 @@ pub(crate) struct StandInHost {
 }
 
 impl StandInHost {
-    /// A host that holds its lock, and whose stores have no faults.
+    /// Creates a host that holds the scheduler's lock, and injects no faults into backup stores.
     pub(crate) fn new(clock: Clock, state: &Arc<StandInStateStore>) -> Self {
         StandInHost {
             clock,
@@ -146,7 +148,7 @@ impl StandInHost {
             .collect()
     }
 
-    /// The IDs that each event about lost backups has named.
+    /// Returns the backup IDs of each `BackupsLost` event so far.
     pub(crate) fn losses(&self) -> Vec<Vec<String>> {
         let mut losses = Vec::new();
         for event in self.events() {
