@@ -18,9 +18,9 @@ use crate::verification::Verifier;
 
 /// `backup list` lists the continuous backup's segments again if their last listing is older than
 /// this, and waits briefly for the result.
-const FRESH_FOR: Duration = Duration::from_secs(2);
+const MAX_SEGMENT_LISTING_AGE: Duration = Duration::from_secs(2);
 
-const LISTED_WITHIN: Duration = Duration::from_millis(500);
+const SEGMENT_LISTING_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Overview {
     pub(crate) repository: Arc<Repository>,
@@ -95,13 +95,11 @@ impl Overview {
 
     async fn refresh_segments(&self) {
         let repository = Arc::clone(&self.repository);
-        let listing = self
-            .repository
-            .env
-            .jobs
-            .spawn(async move { repository.list_segments(FRESH_FOR).await });
+        let listing = self.repository.env.jobs.spawn(async move {
+            repository.list_segments(MAX_SEGMENT_LISTING_AGE).await
+        });
         // A timeout is harmless: the catalog adds a caveat if the segments have never been listed.
-        let _ = timeout(LISTED_WITHIN, listing).await;
+        let _ = timeout(SEGMENT_LISTING_TIMEOUT, listing).await;
     }
 
     pub(crate) async fn show(&self, id: &str) -> Result<Backup, BackupError> {

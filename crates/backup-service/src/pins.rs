@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// How long the backup that a restore has read stays pinned. An operator who has restored one
 /// prefix may need to restore another prefix from the same backup.
-const AFTER_RESTORE_MS: u64 = DAY_MS;
+const RESTORE_SOURCE_PIN_MS: u64 = DAY_MS;
 /// How long safety backups, pre-upgrade backups and backups from before a state loss stay pinned.
 /// Problems with a new etcd version, or a restore of the wrong backup, may take days to show.
 const TWO_WEEKS_MS: u64 = 14 * DAY_MS;
@@ -34,7 +34,7 @@ pub(crate) const RETAINED_VOLUME_PREFIX: &str = "the retained volume on";
 /// the ID of a backup or recovery point.
 pub(crate) fn restore_source(id: &str, now_ms: u64) -> Option<BackupPin> {
     let (backup, point, _) = backup_id::parse(id)?;
-    let ends_at_ms = Some(now_ms + AFTER_RESTORE_MS);
+    let ends_at_ms = Some(now_ms + RESTORE_SOURCE_PIN_MS);
     let mut pin = BackupPin::new(backup, PinReason::RestoreSource, ends_at_ms);
     // A restore resolves a point in time to a revision before it begins, so `Point::Time` needs no
     // handling here.
@@ -166,9 +166,9 @@ impl HeldPins {
         self.unwritten.insert(pin);
     }
 
-    pub(crate) fn remove(&mut self, is_meant: impl Fn(&BackupPin) -> bool) {
-        self.unwritten.retain(|pin| !is_meant(pin));
-        self.of_adoption.retain(|pin| !is_meant(pin));
+    pub(crate) fn remove(&mut self, should_remove: impl Fn(&BackupPin) -> bool) {
+        self.unwritten.retain(|pin| !should_remove(pin));
+        self.of_adoption.retain(|pin| !should_remove(pin));
     }
 
     pub(crate) fn unwritten(&self) -> impl Iterator<Item = &BackupPin> {
@@ -185,10 +185,10 @@ impl HeldPins {
     /// A pin is kept even if its backup is missing from the catalog, because the store may only be
     /// unavailable for the moment.
     pub(crate) fn update(&mut self, catalog: &Catalog, facts: &PinFacts) {
-        self.unwritten.extend(needed_now(catalog, facts));
+        self.unwritten.extend(required_pins(catalog, facts));
         self.volume_backups
             .extend(facts.volume_backups.iter().cloned());
-        self.follow_adoption(catalog, facts.adopted_at_ms);
+        self.update_adoption_pins(catalog, facts.adopted_at_ms);
 
         let written: BTreeSet<&BackupPin> =
             own_files(catalog).map(|file| &file.pin).collect();
@@ -266,7 +266,7 @@ impl HeldPins {
         obsolete
     }
 
-    fn follow_adoption(&mut self, catalog: &Catalog, adopted_at_ms: Option<u64>) {
+    fn update_adoption_pins(&mut self, catalog: &Catalog, adopted_at_ms: Option<u64>) {
         let Some(at_ms) =
             adopted_at_ms.filter(|_| adopted_at_ms != self.pinned_adoption_ms)
         else {
@@ -279,7 +279,7 @@ impl HeldPins {
             .filter(|pin| pin.reason == PinReason::StateLoss)
             .map(|pin| (&pin.backup, pin.revision))
             .collect();
-        self.of_adoption = after_adoption(catalog, at_ms);
+        self.of_adoption = pins_after_adoption(catalog, at_ms);
         self.of_adoption.retain(|pin| {
             !written.contains(&(&pin.backup, pin.revision))
                 && !has_ended(pin, catalog.now_ms())
@@ -303,7 +303,7 @@ pub(crate) fn own_files(catalog: &Catalog) -> impl Iterator<Item = &PinFile> {
 
 /// Returns the pins that are currently required by retained volumes and by the warning about lost
 /// keys.
-pub(crate) fn needed_now(catalog: &Catalog, facts: &PinFacts) -> Vec<BackupPin> {
+pub(crate) fn required_pins(catalog: &Catalog, facts: &PinFacts) -> Vec<BackupPin> {
     let volumes = facts.volume_backups.iter();
     let of_volumes =
         volumes.map(|id| BackupPin::new(id, PinReason::RetainedVolume, None));
@@ -333,7 +333,7 @@ fn before_key_loss(catalog: &Catalog) -> Vec<BackupPin> {
 /// The pin on the backup of a retained volume never expires. The volume may exist for longer than
 /// any fixed time. An adoption does not even find the volume while its agent is down, and the
 /// backup is then the only readable copy.
-fn after_adoption(catalog: &Catalog, adopted_at_ms: u64) -> BTreeSet<BackupPin> {
+fn pins_after_adoption(catalog: &Catalog, adopted_at_ms: u64) -> BTreeSet<BackupPin> {
     let listing = catalog.listing();
     let is_earlier = |entry: &&Entry| {
         entry.location == Location::Current

@@ -34,16 +34,16 @@ const BACKOFF: Backoff = Backoff::from_secs(1, 30);
 
 /// How long a prefix restore keeps retrying without progress before it fails. Clients would not
 /// expect keys to reappear much later.
-const GIVES_UP_AFTER: Duration = Duration::from_secs(15 * 60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long a restore that has found too little space waits for a NOSPACE alarm before it fails. If
 /// a client is filling the database, etcd raises the alarm soon, and the health probes report it
 /// within this time.
-const ALARM_SEEN_WITHIN: Duration = Duration::from_secs(10);
+const ALARM_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times the scheduler tries to write the final result of a prefix restore to the state
 /// store.
-const STORE_TRIES: u32 = 20;
+const MAX_SAVE_ATTEMPTS: u32 = 20;
 
-fn runs(restore: &PartialRestore) -> bool {
+fn is_running(restore: &PartialRestore) -> bool {
     restore.state == PartialState::Running
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct PrefixRestore {
     /// operator.
     request: watch::Sender<Job>,
     /// Serializes the requests that begin or stop a prefix restore.
-    asked: tokio::sync::Mutex<()>,
+    request_lock: tokio::sync::Mutex<()>,
 }
 
 impl PrefixRestore {
@@ -83,7 +83,7 @@ impl PrefixRestore {
             is_stopped: watch::Sender::default(),
 
             request: watch::Sender::default(),
-            asked: tokio::sync::Mutex::default(),
+            request_lock: tokio::sync::Mutex::default(),
         }
     }
 
@@ -94,7 +94,7 @@ impl PrefixRestore {
 
     /// Updates the progress of the latest prefix restore in memory, without waking the tasks that
     /// wait for state changes.
-    pub(crate) fn note(&self, change: impl FnOnce(&mut PartialRestore)) {
+    pub(crate) fn update_progress(&self, change: impl FnOnce(&mut PartialRestore)) {
         if let Some(restore) = &mut self.env.state().restore.prefix {
             change(restore);
         }
@@ -116,7 +116,7 @@ impl PrefixRestore {
     pub(crate) fn partial_restore(&self) -> Result<PartialRestore, KeyspaceError> {
         let restore = self.env.state().restore.prefix.clone();
         let mut restore = restore.ok_or(KeyspaceError::NoRestore)?;
-        if runs(&restore) {
+        if is_running(&restore) {
             restore.why = Some(self.request.borrow().step()).filter(|it| !it.is_empty());
         }
         Ok(restore)
@@ -129,9 +129,9 @@ impl PrefixRestore {
         stored: Result<Option<PartialRestore>, String>,
     ) {
         match stored {
-            Ok(Some(restore)) if runs(&restore) => self.run_partial(restore),
+            Ok(Some(restore)) if is_running(&restore) => self.spawn_restore(restore),
             Ok(restore) => self.set(restore),
-            Err(why) => self.note_unread(&why),
+            Err(why) => self.record_unreadable_restore(&why),
         }
         self.report_result();
     }
@@ -160,7 +160,7 @@ impl PrefixRestore {
 
     /// Records a failed prefix restore when the persisted one cannot be read. That restore may have
     /// been in progress, so operators have to be informed.
-    fn note_unread(&self, why: &str) {
+    fn record_unreadable_restore(&self, why: &str) {
         let mut unread = PartialRestore {
             state: PartialState::Failed,
             why: Some(format!("it is not known how far it came: {why}")),
@@ -181,8 +181,8 @@ impl PrefixRestore {
         order: PrefixOrder,
         by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
-        let _alone = self.asked.lock().await;
-        match self.partial_restore().ok().filter(runs) {
+        let _guard = self.request_lock.lock().await;
+        match self.partial_restore().ok().filter(is_running) {
             Some(running) if running.order == order => return Ok(running),
             Some(_) => return Err(KeyspaceError::Busy),
             None => self.validate_cluster(&order)?,
@@ -194,8 +194,11 @@ impl PrefixRestore {
             ..PartialRestore::default()
         };
         self.save(&restore).await?;
-        self.tell_request(format!("restore a prefix of {}", restore.order.backup), by);
-        self.run_partial(restore.clone());
+        self.announce_request(
+            format!("restore a prefix of {}", restore.order.backup),
+            by,
+        );
+        self.spawn_restore(restore.clone());
         Ok(restore)
     }
 
@@ -208,7 +211,7 @@ impl PrefixRestore {
         &self,
         by: &str,
     ) -> Result<PartialRestore, KeyspaceError> {
-        let _alone = self.asked.lock().await;
+        let _guard = self.request_lock.lock().await;
         let mut restore = self.partial_restore()?;
         match restore.state {
             PartialState::Complete | PartialState::Stopped => return Ok(restore),
@@ -222,14 +225,14 @@ impl PrefixRestore {
                 self.set(Some(restore));
             }
         }
-        self.tell_request("stop the partial restore".to_owned(), by);
+        self.announce_request("stop the partial restore".to_owned(), by);
         self.env
-            .wait_until(|state| !state.restore.prefix.as_ref().is_some_and(runs))
+            .wait_until(|state| !state.restore.prefix.as_ref().is_some_and(is_running))
             .await;
         self.partial_restore()
     }
 
-    fn tell_request(&self, request: String, by: &str) {
+    fn announce_request(&self, request: String, by: &str) {
         self.env.host.announce(BackupEvent {
             what: What::OperatorRequest {
                 request,
@@ -240,7 +243,7 @@ impl PrefixRestore {
         });
     }
 
-    fn run_partial(self: &Arc<Self>, restore: PartialRestore) {
+    fn spawn_restore(self: &Arc<Self>, restore: PartialRestore) {
         self.is_stopped.send_replace(false);
         let hold = self.repository.hold(&restore.order.backup);
         self.repository.pin_restore_source(&restore.order.backup);
@@ -275,7 +278,7 @@ impl PrefixRestore {
             drop(hold);
             let has_restored_all = ended.state == PartialState::Complete
                 && ended.order.prefixes().any(String::is_empty);
-            this.end_partial(ended).await;
+            this.record_final_state(ended).await;
             // Only a newer backup clears the warning about lost keys, so take one if all keys were
             // restored. After the restore of a single prefix, other keys may still be missing.
             let warnings = this.repository.catalog().warnings(None, None);
@@ -300,7 +303,7 @@ impl PrefixRestore {
 
     async fn try_until_written(self: &Arc<Self>, job: Job) -> Result<(), KeyspaceError> {
         let (order, job) = (self.get().order, &job);
-        let (mut backup, mut most) = (None, 0);
+        let (mut backup, mut most_written) = (None, 0);
         let hold_saved = || self.get().saved_as.map(|id| self.repository.hold(&id));
         let mut hold = hold_saved();
         let (mut failing_since, mut failures) = (None, 0);
@@ -311,10 +314,10 @@ impl PrefixRestore {
                 // is taken in vain if the source is damaged.
                 let backup = match &backup {
                     Some(read) => read,
-                    None => &*backup.insert(self.values_for(&order, job).await?),
+                    None => &*backup.insert(self.read_backup_values(&order, job).await?),
                 };
                 self.backup_keys.send_replace(Some(Arc::clone(backup)));
-                self.save_present(job).await?;
+                self.take_safety_backup(job).await?;
                 hold = hold_saved();
                 let written = self.env.while_locked(self.write_back(
                     &order,
@@ -326,7 +329,7 @@ impl PrefixRestore {
             let why = match tried.await {
                 Err(why) if why.is_transient() => why,
                 Err(why @ KeyspaceError::OverQuota(..)) => {
-                    if !self.sees_alarm(true, ALARM_SEEN_WITHIN).await {
+                    if !self.wait_for_alarm(true, ALARM_TIMEOUT).await {
                         return Err(why);
                     }
                     why
@@ -334,11 +337,11 @@ impl PrefixRestore {
                 ended => return ended,
             };
             let written = self.get().keys.writes();
-            if written > most {
-                (most, failing_since, failures) = (written, None, 0);
+            if written > most_written {
+                (most_written, failing_since, failures) = (written, None, 0);
             }
             let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
-            if failing_for >= GIVES_UP_AFTER {
+            if failing_for >= RETRY_TIMEOUT {
                 return Err(why);
             }
             warn!(%why, "the partial restore is tried again");
@@ -347,10 +350,10 @@ impl PrefixRestore {
             sleep(BACKOFF.delay(failures)).await;
             // While the NOSPACE alarm is raised, the snapshot of another attempt would delay the
             // defragmentation that clears the alarm.
-            if self.sees_alarm(true, Duration::ZERO).await {
+            if self.wait_for_alarm(true, Duration::ZERO).await {
                 job.set_step("waiting until the NOSPACE alarm is cleared");
-                let remaining = GIVES_UP_AFTER.saturating_sub(failing_for);
-                if !job.wait_for(self.sees_alarm(false, remaining)).await {
+                let remaining = RETRY_TIMEOUT.saturating_sub(failing_for);
+                if !job.wait_for(self.wait_for_alarm(false, remaining)).await {
                     return Err(why);
                 }
                 failures = 0;
@@ -363,7 +366,10 @@ impl PrefixRestore {
     /// One safety backup is enough for all attempts: the restore writes only keys that have not
     /// changed since its preview, so any backup from after the preview has every value that gets
     /// overwritten.
-    async fn save_present(self: &Arc<Self>, job: &Job) -> Result<(), KeyspaceError> {
+    async fn take_safety_backup(
+        self: &Arc<Self>,
+        job: &Job,
+    ) -> Result<(), KeyspaceError> {
         let mut restore = self.get();
         if restore.saved_as.is_some() {
             return Ok(());
@@ -390,12 +396,12 @@ impl PrefixRestore {
         self.env.persist().await;
         restore.saved_as = Some(saved.id);
         self.save(&restore).await?;
-        self.note(|it| it.saved_as = restore.saved_as);
+        self.update_progress(|it| it.saved_as = restore.saved_as);
         Ok(())
     }
 
-    async fn end_partial(&self, ended: PartialRestore) {
-        for _ in 0..STORE_TRIES {
+    async fn record_final_state(&self, ended: PartialRestore) {
+        for _ in 0..MAX_SAVE_ATTEMPTS {
             let Err(why) = self.save(&ended).await else {
                 break;
             };
@@ -431,7 +437,7 @@ mod tests {
         // Hold the key reader's lock in both schedulers, so that neither can read the backup and
         // the restore stays running.
         let job = Job::default();
-        let _turns = (first.keys.turn(&job).await, next.keys.turn(&job).await);
+        let _guards = (first.keys.turn(&job).await, next.keys.turn(&job).await);
         let begin = |backup: &str| {
             let order = PrefixOrder {
                 backup: backup.into(),
@@ -450,7 +456,7 @@ mod tests {
             next.repository.in_use().is_restored("1")
                 && !next.repository.in_use().is_restored("2")
         );
-        assert!(runs(&next.facts().prefix_restore.unwrap()));
+        assert!(is_running(&next.facts().prefix_restore.unwrap()));
 
         let stopped = next.stop_prefix_restore("bob").await.unwrap();
         let result = next.host.prefix_restore_result();

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use crate::environment::Environment;
-use crate::repository::{LEAVE_WITHIN, Repository};
+use crate::repository::{FINAL_WRITE_TIMEOUT, Repository};
 use crate::state::recording::RecorderState;
 use parking_lot::MappedMutexGuard;
 
@@ -119,7 +119,7 @@ impl Recorder {
             return;
         }
         let began_ms = self.env.now_ms();
-        self.flush_changes(LEAVE_WITHIN).await;
+        self.flush_changes(FINAL_WRITE_TIMEOUT).await;
         if *self.stored_ms.borrow() < began_ms {
             let catalog = self.repository.catalog();
             let end = catalog.timeline(&self.env.cluster_id(), View::Stored).end();

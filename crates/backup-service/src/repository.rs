@@ -27,7 +27,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 pub(crate) use self::archives::{PageScan, page_damage};
-pub(crate) use self::forwarding::LEAVE_WITHIN;
+pub(crate) use self::forwarding::FINAL_WRITE_TIMEOUT;
 use crate::cluster::{ClusterOrigin, ClusterView};
 use crate::config::Config;
 use crate::credentials;
@@ -51,7 +51,7 @@ const HISTORY_LENGTH: usize = 100;
 
 /// The kinds of store access that are serialized. Each value has its own lock.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Turn {
+enum LockKey {
     ListBackups,
     ListSegments,
     ChangePinFiles,
@@ -64,7 +64,7 @@ pub(crate) struct Repository {
     pub(crate) env: Arc<Environment>,
     /// The cache of the manifests that have been read.
     manifests: Arc<Known>,
-    turns: KeyedLock<Turn>,
+    locks: KeyedLock<LockKey>,
     pin_added: Notify,
 }
 
@@ -73,7 +73,7 @@ impl Repository {
         let cache = std::fs::read(env.disk.state_dir().join(MANIFEST_CACHE_FILE));
         Repository {
             manifests: Arc::new(Known::read(&cache.unwrap_or_default())),
-            turns: KeyedLock::default(),
+            locks: KeyedLock::default(),
             pin_added: Notify::new(),
             env,
         }
@@ -309,7 +309,7 @@ impl Repository {
         if config
             .credentials
             .as_ref()
-            .is_some_and(|place| place.starts_with('/'))
+            .is_some_and(|location| location.starts_with('/'))
         {
             // The result is recorded in the state.
             let _ = self.settings().await;
@@ -321,7 +321,7 @@ impl Repository {
     fn source_of_settings(&self) -> String {
         match self.config().credentials.as_deref() {
             Some(url) if url.contains("://") => "backup.credentials".to_owned(),
-            Some(place) => format!("backup.credentials ({place})"),
+            Some(location) => format!("backup.credentials ({location})"),
             None => "the variables of the scheduler's environment".to_owned(),
         }
     }
@@ -365,8 +365,8 @@ impl Repository {
             .note(&self.config().url, StoreContent::Backups, self.env.now_ms());
     }
 
-    pub(crate) fn take_halves(&self) -> Vec<Half> {
-        std::mem::take(&mut self.state().halves)
+    pub(crate) fn take_unfinished_uploads(&self) -> Vec<Half> {
+        std::mem::take(&mut self.state().unfinished_uploads)
     }
 }
 

@@ -22,7 +22,7 @@ use crate::jobs::{Job, JobKind};
 use crate::state::RetentionState;
 use parking_lot::MappedMutexGuard;
 
-const DELETED_AT_ONCE: usize = 8;
+const DELETE_CONCURRENCY: usize = 8;
 
 pub(crate) struct Retention {
     repository: Arc<Repository>,
@@ -119,7 +119,7 @@ impl Retention {
         let job = &job;
         let url = self.repository.config().url.clone();
         let has_left_store = || self.repository.config().url != url;
-        let _turn = job.wait_for(self.runs.lock(url.clone())).await;
+        let _guard = job.wait_for(self.runs.lock(url.clone())).await;
         let config = self.repository.config();
         let store = &self.repository.store().await?;
         job.wait_for(self.repository.list()).await?;
@@ -145,18 +145,23 @@ impl Retention {
                 Ok(())
             });
         let mut results: Vec<_> = deletions
-            .buffer_unordered(store.concurrency(DELETED_AT_ONCE))
+            .buffer_unordered(store.concurrency(DELETE_CONCURRENCY))
             .collect()
             .await;
 
         if has_left_store() {
             return Ok(Vec::new());
         }
-        let mut halves_seen = self.state().halves_seen.clone();
-        let mut halves = self.repository.take_halves();
-        halves.retain(|half| catalog.manages(half.cluster_id()));
+        let mut unfinished_uploads_seen_at =
+            self.state().unfinished_uploads_seen_at.clone();
+        let mut unfinished_uploads = self.repository.take_unfinished_uploads();
+        unfinished_uploads.retain(|upload| catalog.manages(upload.cluster_id()));
         for deleted in store
-            .delete_halves(&halves, self.repository.env.now_ms(), &mut halves_seen)
+            .delete_halves(
+                &unfinished_uploads,
+                self.repository.env.now_ms(),
+                &mut unfinished_uploads_seen_at,
+            )
             .await
         {
             match deleted {
@@ -165,7 +170,7 @@ impl Retention {
                 Err(error) => results.push(Err(error.into())),
             }
         }
-        self.state().halves_seen = halves_seen;
+        self.state().unfinished_uploads_seen_at = unfinished_uploads_seen_at;
         for permit in decision.segments_to_delete {
             results.push(
                 self.repository

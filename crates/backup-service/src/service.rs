@@ -179,13 +179,13 @@ impl BackupService {
                 tokio::join!(self.follow_timelines(), self.keep_persisted());
             }
             BackgroundTask::Listing => Box::pin(schedule.keep_listed()).await,
-            BackgroundTask::Pins => Box::pin(repository.keep_pin_files()).await,
+            BackgroundTask::Pins => Box::pin(repository.maintain_pin_files()).await,
             BackgroundTask::Fetch => Box::pin(repository.fetch_sandboxes()).await,
             BackgroundTask::Schedule => schedule.run().await,
             BackgroundTask::Recorder => Box::pin(recorder.record_changes()).await,
             BackgroundTask::Backfill => Box::pin(recorder.backfill_gaps()).await,
             BackgroundTask::RestoredUsers => {
-                self.restore.users.watch_unread_sources().await
+                self.restore.users.announce_users_after_restores().await
             }
         }
     }
@@ -291,7 +291,7 @@ impl BackupService {
     /// buffered changes of the continuous backup, and a forwarding note that points to the new
     /// store.
     pub async fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
-        let _turn = self.reconfiguring.lock().await;
+        let _guard = self.reconfiguring.lock().await;
         let old = self.env.config();
         if old.is_from(options, given) {
             return;

@@ -36,7 +36,7 @@ use crate::repository::Repository;
 use parking_lot::{Mutex, MutexGuard};
 
 /// How many built snapshots are cached. A diff of two recovery points needs two.
-const CACHED: usize = 2;
+const MAX_CACHED_SNAPSHOTS: usize = 2;
 const EXPIRES_AFTER: Duration = Duration::from_secs(3600);
 
 /// How many times building a recovery point is attempted. Each attempt marks the damaged file that
@@ -137,7 +137,7 @@ impl Snapshots {
             return Ok(unbuilt);
         }
         let built = tokio::task::spawn_blocking(move || {
-            let _alone = this.derived.building.blocking_lock();
+            let _guard = this.derived.building.blocking_lock();
             match this.derived.get(&unbuilt.id) {
                 Some(cached) => Ok(cached),
                 None => this.build(&inputs, unbuilt, &job),
@@ -151,7 +151,7 @@ impl Snapshots {
     /// more.
     pub(crate) async fn expire_derived(&self) {
         self.expire_saved_users().await;
-        let Ok(_alone) = self.derived.building.try_lock() else {
+        let Ok(_guard) = self.derived.building.try_lock() else {
             return;
         };
         let is_empty = {
@@ -201,7 +201,7 @@ impl Snapshots {
         let evicted = {
             let mut built = self.derived.built();
             built.push((manifest.clone(), Instant::now()));
-            (built.len() > CACHED).then(|| built.remove(0).0)
+            (built.len() > MAX_CACHED_SNAPSHOTS).then(|| built.remove(0).0)
         };
         #[expect(clippy::disallowed_methods, reason = "a cached snapshot is no backup")]
         if let Some(oldest) = evicted {
@@ -226,15 +226,15 @@ impl Snapshots {
         &self,
         store: &Store,
         base: &Manifest,
-        moment: &RecoveryPoint,
+        point: &RecoveryPoint,
         job: &Job,
     ) -> Result<ChangeLog, BackupError> {
-        let log = ChangeLog::new(moment.revision, &self.env.disk.scratch);
+        let log = ChangeLog::new(point.revision, &self.env.disk.scratch);
         let mut log = log.map_err(StoreError::from)?;
         let mut batches = pin!(self.repository.batches(
             store,
             &base.cluster_id,
-            moment.segments.clone()
+            point.segments.clone()
         ));
         while let Some((_, batch)) = batches.next().await {
             job.progress();
@@ -273,7 +273,7 @@ impl Snapshots {
         wanted: &Wanted,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        let _turn = self.keys.turn(job).await;
+        let _guard = self.keys.turn(job).await;
         job.set_step(match backup_id::is_moment(id) {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),

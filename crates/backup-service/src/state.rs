@@ -47,7 +47,7 @@ pub(crate) struct State {
     pub(crate) last_listing: Option<LastListing>,
     pub(crate) segments_listed_at: Option<Instant>,
     /// The unfinished uploads that the last listing found: temporary archives without a manifest.
-    pub(crate) halves: Vec<Half>,
+    pub(crate) unfinished_uploads: Vec<Half>,
     pub(crate) expected: ExpectedBackups,
     /// The URLs of the former stores in which this scheduler has left a forwarding note that points
     /// to the next store.
@@ -213,7 +213,7 @@ pub(crate) struct ScheduleState {
 pub(crate) struct RetentionState {
     /// For each unfinished upload in the store, the time at which it was first seen without a
     /// manifest.
-    pub(crate) halves_seen: BTreeMap<String, u64>,
+    pub(crate) unfinished_uploads_seen_at: BTreeMap<String, u64>,
     /// The URL of the last store that was found free of the empty folders which earlier releases
     /// left behind. That store is not scanned for them again.
     pub(crate) tidied_store: Option<String>,
@@ -236,7 +236,7 @@ pub(crate) struct RestoreState {
     /// its users are not known yet.
     pub(crate) is_source_unread: bool,
     /// The time of the last heartbeat of the `migrate` command, in milliseconds since 1970.
-    pub(crate) migration_heard_at_ms: Option<u64>,
+    pub(crate) migration_heartbeat_at_ms: Option<u64>,
     /// Whether a migration has begun, and has neither succeeded nor been dismissed.
     pub(crate) is_migration_incomplete: bool,
 }

@@ -37,23 +37,23 @@ impl KeyReader {
         pods: Vec<SlotName>,
         job: Job,
     ) -> Result<MemberHashes, String> {
-        let mut round = MemberHashes::default();
+        let mut result = MemberHashes::default();
         for pod in pods {
             let read = self.keys_from(Some(pod), &Wanted::default(), &job).await;
             let (database, source) = read.map_err(|why| why.to_string())?;
-            if round.hashes.is_empty() {
-                round.revision = database.revision;
+            if result.hashes.is_empty() {
+                result.revision = database.revision;
             }
             // Each snapshot is taken after a linearizable read, so a member whose snapshot has a
             // lower revision than the first snapshot has diverged.
-            let revision = round.revision.min(database.revision);
+            let revision = result.revision.min(database.revision);
             let digest = spawn_thread(move || Ok(database.digest(revision)?)).await;
             let digest = digest.map_err(|why| why.to_string())?;
             let digest = digest.ok_or_else(|| {
                 format!("{pod} has compacted revision {revision} meanwhile")
             })?;
-            round.hashes.insert(pod, (source.member_id, digest as u32));
+            result.hashes.insert(pod, (source.member_id, digest as u32));
         }
-        Ok(round)
+        Ok(result)
     }
 }

@@ -17,12 +17,12 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// How long a successful measurement is reused. Measuring is expensive, because it reads all data
 /// of a member.
-const FRESH_FOR: Duration = Duration::from_secs(60);
+const SUCCESS_TTL: Duration = Duration::from_secs(60);
 /// How long a failed measurement is reused before the next attempt.
-const FAILED_FOR: Duration = Duration::from_secs(10);
+const FAILURE_TTL: Duration = Duration::from_secs(10);
 /// How long a request from the web UI waits for a new measurement before it gets the progress
 /// instead.
-const PAGE_WAITS: Duration = Duration::from_secs(3);
+const WEB_UI_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a finished measurement of database usage.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub struct UsageMeasurement {
 
 impl UsageMeasurement {
     fn is_fresh(&self) -> bool {
-        self.at.elapsed() < self.usage.as_ref().map_or(FAILED_FOR, |_| FRESH_FOR)
+        self.at.elapsed() < self.usage.as_ref().map_or(FAILURE_TTL, |_| SUCCESS_TTL)
     }
 }
 
@@ -121,7 +121,7 @@ impl UsageMeter {
                 usages.running = None;
             });
             // After a timeout, the measurement continues in the background.
-            let _ = timeout(PAGE_WAITS, measuring).await;
+            let _ = timeout(WEB_UI_TIMEOUT, measuring).await;
         }
         let usages = &self.cache();
         let step = || usages.running.as_ref().map(Job::step).unwrap_or_default();

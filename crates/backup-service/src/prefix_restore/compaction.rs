@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{PrefixRestore, runs};
+use super::{PrefixRestore, is_running};
 use crate::error::KeyspaceError;
 use crate::keyspace::{spawn_parser, spawn_thread};
 
@@ -37,7 +37,7 @@ impl PrefixRestore {
     pub(crate) fn record_deletions(
         self: &Arc<Self>,
     ) -> Option<(mpsc::Sender<Bytes>, BoxFuture<'static, ()>)> {
-        let restore = self.partial_restore().ok().filter(runs)?;
+        let restore = self.partial_restore().ok().filter(is_running)?;
         let (pieces, cluster) = spawn_parser(
             "the snapshot before the compaction".to_owned(),
             false,
@@ -65,7 +65,7 @@ impl PrefixRestore {
         let has_ended = self.env.wait_until(|state| {
             let newest = state.restore.prefix.as_ref();
             !newest.is_some_and(|restore| {
-                runs(restore) && restore.begun_at_ms == begun_at_ms
+                is_running(restore) && restore.begun_at_ms == begun_at_ms
             })
         });
         // Check first whether this restore has ended, because keys that are published afterwards
@@ -97,7 +97,7 @@ impl PrefixRestore {
 
     /// Waits until the members' NOSPACE alarm is raised or cleared, as `is_raised` selects. Returns
     /// `false` if that does not happen within the given time.
-    pub(super) async fn sees_alarm(&self, is_raised: bool, within: Duration) -> bool {
+    pub(super) async fn wait_for_alarm(&self, is_raised: bool, within: Duration) -> bool {
         let seen = self
             .env
             .wait_for_view(|view| view.members.has_no_space_alarm == is_raised);

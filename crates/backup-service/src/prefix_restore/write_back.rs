@@ -20,10 +20,10 @@ use crate::cluster::{Initiator, RequestLimits};
 
 /// The percentage of the database quota that a prefix restore may fill. At the quota itself, etcd
 /// would refuse the writes of all clients.
-const FILLS_UP_TO_PERCENT: u64 = 95;
+const MAX_QUOTA_PERCENT: u64 = 95;
 
 fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
-    match needed <= quota / 100 * FILLS_UP_TO_PERCENT {
+    match needed <= quota / 100 * MAX_QUOTA_PERCENT {
         true => Ok(()),
         false => Err(KeyspaceError::OverQuota(
             megabytes(needed),
@@ -35,9 +35,9 @@ fn validate_quota(needed: u64, quota: u64) -> Result<(), KeyspaceError> {
 /// Checks that the cluster has reached the restore's revision and has enough free space, and
 /// returns the counts of keys that would be added, overwritten and so on.
 fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, KeyspaceError> {
-    let (wanted, present) = (restore.order.revision, restore.cluster.revision);
-    if wanted > present {
-        return Err(KeyspaceError::Ahead(wanted, present));
+    let (wanted, current) = (restore.order.revision, restore.cluster.revision);
+    if wanted > current {
+        return Err(KeyspaceError::Ahead(wanted, current));
     }
     let (keys, bytes) = restore.preview()?;
     // etcd accepts deletions on a full database.
@@ -111,7 +111,7 @@ impl PrefixRestore {
     }
 
     /// Reads from the backup the keys and values that the prefix restore `order` may write.
-    pub(crate) async fn values_for(
+    pub(crate) async fn read_backup_values(
         self: &Arc<Self>,
         order: &PrefixOrder,
         job: &Job,
@@ -155,8 +155,8 @@ impl PrefixRestore {
             };
             let all = validate_restore(&restore, quota)?.writes();
             // A cancelled attempt must not overwrite the progress of the next attempt.
-            let note = |keys: &Tally| {
-                this.note(|it| {
+            let update_progress = |keys: &Tally| {
+                this.update_progress(|it| {
                     if !sender.is_closed() {
                         (it.keys, it.writes) = (keys.clone(), Some(all));
                     }
@@ -168,8 +168,9 @@ impl PrefixRestore {
                 let answer = sent.and_then(|()| answer.blocking_recv().ok());
                 answer.ok_or_else(|| io::Error::other("the pass has ended"))
             };
-            let keys = restore.carry_out(&mut transact, &mut |keys| note(keys))?;
-            note(&keys);
+            let keys =
+                restore.carry_out(&mut transact, &mut |keys| update_progress(keys))?;
+            update_progress(&keys);
             match keys.missing() {
                 0 => Ok(()),
                 missing => Err(KeyspaceError::Missing(missing)),

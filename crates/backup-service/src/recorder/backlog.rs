@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The backlog of a watch may be at most a member's memory divided by this number. Raft entries may
 /// take half of the memory, and etcd holds up to three copies of a backlog: the events, their
 /// encoding, and the garbage of the previous batch.
-const MEMORY_SHARE: u64 = 16;
+const MEMORY_DIVISOR: u64 = 16;
 /// The most revisions that a watch may catch up on. The time that etcd needs for this is quadratic
 /// in the number of revisions.
 const MAX_REVISIONS: i64 = 200_000;
@@ -28,7 +28,7 @@ pub(super) enum OverBudget {
 
 impl Recorder {
     pub(super) fn backlog_budget(&self) -> u64 {
-        self.env.view().members.memory_bytes / MEMORY_SHARE
+        self.env.view().members.memory_bytes / MEMORY_DIVISOR
     }
 
     fn read_counters(&self) -> impl Stream<Item = (String, WriteCounters)> + use<> {

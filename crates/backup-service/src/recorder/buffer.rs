@@ -32,7 +32,7 @@ pub(super) struct Checkpoint {
 /// The error for a revision that does not directly follow the previous one, which means that the
 /// watch has missed changes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Skipped;
+pub(super) struct MissedRevision;
 
 /// A segment that is still in memory, and has not been written to the store.
 pub(super) struct PendingSegment {
@@ -82,7 +82,7 @@ pub(super) struct SegmentBuffer {
 impl SegmentBuffer {
     pub(super) fn new(head: Head, first: Checkpoint) -> Self {
         let mut buffer = SegmentBuffer::for_history(head, first.revision);
-        buffer.note(first);
+        buffer.add_checkpoint(first);
         buffer
     }
 
@@ -105,7 +105,7 @@ impl SegmentBuffer {
         !self.ahead.is_empty()
     }
 
-    pub(super) fn note(&mut self, checkpoint: Checkpoint) {
+    pub(super) fn add_checkpoint(&mut self, checkpoint: Checkpoint) {
         self.ahead.push_back(checkpoint);
         self.pass_checkpoints();
     }
@@ -122,11 +122,11 @@ impl SegmentBuffer {
         &mut self,
         (revision, records): Revision,
         now_ms: u64,
-    ) -> Result<(), Skipped> {
+    ) -> Result<(), MissedRevision> {
         match revision - self.head.revision {
             ..=0 => return Ok(()),
             1 => {}
-            _ => return Err(Skipped),
+            _ => return Err(MissedRevision),
         }
         self.received_bytes += records
             .iter()
@@ -225,12 +225,12 @@ mod tests {
         for (revision, now_ms) in [(4, 1_010), (5, 1_010), (6, 1_010), (7, 1_020)] {
             buffer.add((revision, Vec::new()), now_ms).unwrap();
         }
-        buffer.note(checkpoint(1_500, 8));
-        buffer.note(checkpoint(4_000, 8));
+        buffer.add_checkpoint(checkpoint(1_500, 8));
+        buffer.add_checkpoint(checkpoint(4_000, 8));
         assert_eq!(buffer.head.until_ms, 1_000);
         buffer.add((8, Vec::new()), 4_100).unwrap();
         buffer.add((9, Vec::new()), 4_200).unwrap();
-        assert_eq!(buffer.add((11, Vec::new()), 4_300), Err(Skipped));
+        assert_eq!(buffer.add((11, Vec::new()), 4_300), Err(MissedRevision));
         let sealed = buffer.seal().unwrap();
         assert_eq!(sealed.segment.name(), "0000000000000000005-9-900-4200-0.gz");
         let encoded = [sealed.encoded.clone(), sealed.trailer()].concat();

@@ -17,18 +17,18 @@ const CONCURRENCY: usize = 16;
 const GIVE_UP_AFTER: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn unknown(ttls: &Ttls) -> Ttls {
+pub(super) fn unknown_ttls(ttls: &Ttls) -> Ttls {
     let unknown = ttls.iter().filter(|(_, ttl)| ttl.is_none());
     unknown.map(|(id, _)| (*id, None)).collect()
 }
 
 /// Requests the unknown TTLs in `ttls` from a member. The TTLs received so far stay in `ttls` if a
 /// request fails or the future is cancelled.
-pub(super) async fn request(
+pub(super) async fn request_ttls(
     client: &dyn Member,
     ttls: &mut Ttls,
 ) -> Result<(), EtcdError> {
-    let requests = stream::iter(unknown(ttls).into_keys())
+    let requests = stream::iter(unknown_ttls(ttls).into_keys())
         .map(|id| async move { client.granted_ttl(id).await.map(|ttl| (id, ttl)) });
     let mut answers = requests.buffer_unordered(CONCURRENCY);
     while let Some((id, ttl)) = answers.try_next().await? {
@@ -43,7 +43,7 @@ impl Recorder {
     pub(super) async fn complete_ttls(&self, ttls: &mut Ttls) {
         let mut progress_at = Instant::now();
         for attempt in 0.. {
-            let missing = unknown(ttls).len();
+            let missing = unknown_ttls(ttls).len();
             if missing == 0 || progress_at.elapsed() >= GIVE_UP_AFTER {
                 return;
             }
@@ -54,11 +54,11 @@ impl Recorder {
                     .cluster
                     .connect(&source.url, RequestLimits::Short)
                     .await
-                && request(&*client, ttls).await.is_ok()
+                && request_ttls(&*client, ttls).await.is_ok()
             {
                 return;
             }
-            if unknown(ttls).len() < missing {
+            if unknown_ttls(ttls).len() < missing {
                 progress_at = Instant::now();
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::backfill::ATTEMPTS;
 use super::backlog::OverBudget;
-use super::buffer::{Checkpoint, SegmentBuffer, Skipped};
+use super::buffer::{Checkpoint, MissedRevision, SegmentBuffer};
 use super::{Recorder, auth_of};
 use crate::cluster::{ClusterView, Member, RequestLimits};
 use crate::config::Config;
@@ -24,16 +24,16 @@ use crate::error::{BackupError, catch_panic};
 use crate::state::recording::Skip;
 use futures_util::future::BoxFuture;
 
-pub(super) const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
-const ASK_AUTH_EVERY: Duration = Duration::from_secs(10);
+pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
+const AUTH_POLL_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(super) const RETRY_STORE_AFTER: Duration = Duration::from_secs(2);
 /// How long the watch may wait for buffer space before it is closed. Meanwhile, the member keeps
 /// all undelivered events in its memory.
-const BLOCKED_FOR: Duration = Duration::from_secs(5);
-const BASELINE_EVERY: Duration = Duration::from_secs(10);
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(5);
+const BASELINE_INTERVAL: Duration = Duration::from_secs(10);
 /// If a timer fires this much too late, the scheduler process is assumed to have been paused.
-const PAUSED_AFTER: Duration = Duration::from_secs(2);
+const PAUSE_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// Why a watch has ended.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ enum WatchEnd {
     #[error("the store takes changes more slowly than clients make them")]
     Blocked,
     #[error("etcd has compacted changes before they were recorded")]
-    Overtaken,
+    Compacted,
     #[error(transparent)]
     TooFarBehind(#[from] OverBudget),
     #[error("{0}")]
@@ -68,7 +68,7 @@ impl From<WatchError> for WatchEnd {
 impl From<EtcdError> for WatchEnd {
     fn from(why: EtcdError) -> Self {
         match why {
-            EtcdError::Compacted => WatchEnd::Overtaken,
+            EtcdError::Compacted => WatchEnd::Compacted,
             EtcdError::NotSent { reason } => WatchEnd::Suspended(reason),
             why => WatchEnd::Member(why),
         }
@@ -94,7 +94,7 @@ impl Recorder {
             let _ = config.wait_for(|it| it.options.continuous).await;
             let recording = self.env.while_locked(self.record(&mut last_pod));
             let Err(why) = catch_panic(async { recording.await? }).await;
-            let is_of_store = !matches!(why, BackupError::NoSource(_));
+            let is_store_error = !matches!(why, BackupError::NoSource(_));
             let why = why.to_string();
             {
                 let mut state = self.state();
@@ -103,7 +103,7 @@ impl Recorder {
                     info!(why, "the continuous backup is interrupted");
                 }
             }
-            sleep(if is_of_store {
+            sleep(if is_store_error {
                 RETRY_STORE_AFTER
             } else {
                 RETRY_AFTER
@@ -150,13 +150,13 @@ impl Recorder {
 impl Session<'_> {
     async fn run(&self) -> Result<!, WatchEnd> {
         let Err(mut ended) = Box::pin(self.catch_up()).await;
-        while let WatchEnd::Overtaken
+        while let WatchEnd::Compacted
         | WatchEnd::TooFarBehind(_)
         | WatchEnd::TooLarge
         | WatchEnd::Suspended(_) = ended
         {
             sleep(RETRY_AFTER).await;
-            let first = self.skip_to_present(&ended).await?;
+            let first = self.skip_to_current_revision(&ended).await?;
             Err(ended) = Box::pin(self.resume(start_at(first), first, 0)).await;
         }
         Err(ended)
@@ -198,12 +198,15 @@ impl Session<'_> {
     /// Skips all unrecorded changes up to the current revision, and returns the checkpoint at which
     /// the watch restarts. Unless etcd has compacted them, the skipped changes are backfilled from
     /// the next full backup.
-    async fn skip_to_present(&self, cause: &WatchEnd) -> Result<Checkpoint, WatchEnd> {
+    async fn skip_to_current_revision(
+        &self,
+        cause: &WatchEnd,
+    ) -> Result<Checkpoint, WatchEnd> {
         let stored = self.stored_head();
         self.recorder.update_baselines([i64::MAX; 2]).await;
         let checkpoint = self.checkpoint().await?;
         let until = start_at(checkpoint);
-        let is_compacted = matches!(cause, WatchEnd::Overtaken);
+        let is_compacted = matches!(cause, WatchEnd::Compacted);
         let mut pending = None;
         let mut state = self.recorder.state();
         if self.recorder.repository.config().url == self.config.url {
@@ -246,14 +249,14 @@ impl Session<'_> {
             let ended = tokio::select! {
                 biased;
                 ended = detect_pause() => ended,
-                ended = self.keep_checking(&buffer) => ended,
-                ended = self.keep_baselines(&buffer) => ended,
+                ended = self.take_checkpoints(&buffer) => ended,
+                ended = self.refresh_baselines(&buffer) => ended,
                 ended = self.receive(&buffer, first.revision, watch, caught_up) => ended,
             };
             buffer.send_modify(|it| it.has_ended = true);
             ended
         };
-        self.note_head(head);
+        self.record_stored_head(head);
         tokio::join!(watching, self.store_all(&buffer)).0
     }
 
@@ -284,16 +287,18 @@ impl Session<'_> {
                 head = buffer.head.revision;
                 buffer.is_full()
             });
-            added.map_err(|Skipped| WatchEnd::Overtaken)?;
+            added.map_err(|MissedRevision| WatchEnd::Compacted)?;
             if head >= current
                 && let Some(caught_up) = caught_up.take()
             {
                 caught_up.await;
             }
             if is_full {
-                let sealed =
-                    timeout(BLOCKED_FOR, changes.wait_for(|buffer| !buffer.is_full()))
-                        .await;
+                let sealed = timeout(
+                    BLOCKED_TIMEOUT,
+                    changes.wait_for(|buffer| !buffer.is_full()),
+                )
+                .await;
                 sealed.map(drop).map_err(|_| WatchEnd::Blocked)?;
             }
         }
@@ -302,7 +307,7 @@ impl Session<'_> {
     /// Periodically reads the members' write counters, from which the size of a watch backlog is
     /// estimated. This is skipped while the whole database is well within the memory budget for a
     /// backlog.
-    async fn keep_baselines(
+    async fn refresh_baselines(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Result<!, WatchEnd> {
@@ -312,14 +317,14 @@ impl Session<'_> {
             let head = buffer.borrow().head.revision;
             let received = buffer.borrow().received_bytes;
             let is_due = last.is_none_or(|(at, before)| {
-                at.elapsed() >= BASELINE_EVERY || received - before >= budget / 4
+                at.elapsed() >= BASELINE_INTERVAL || received - before >= budget / 4
             });
             if is_due && self.recorder.env.view().members.used_bytes > budget / 2 {
                 let stored = self.stored_head().map_or(head, |stored| stored.revision);
                 self.recorder.update_baselines([stored, head]).await;
                 last = Some((Instant::now(), received));
             }
-            sleep(CHECKPOINT_EVERY).await;
+            sleep(CHECKPOINT_INTERVAL).await;
         }
     }
 
@@ -339,20 +344,20 @@ impl Session<'_> {
     /// Takes a checkpoint with a linearizable read at regular intervals, until the options change.
     /// Without that read, a silent watch on an idle member could not be distinguished from one on a
     /// partitioned member.
-    async fn keep_checking(
+    async fn take_checkpoints(
         &self,
         buffer: &watch::Sender<SegmentBuffer>,
     ) -> Result<!, WatchEnd> {
         let mut auth_asked: Option<Instant> = None;
         while self.is_configured() {
-            if auth_asked.is_none_or(|at| at.elapsed() >= ASK_AUTH_EVERY) {
+            if auth_asked.is_none_or(|at| at.elapsed() >= AUTH_POLL_INTERVAL) {
                 let auth = auth_of(self.client.authentication().await?);
                 self.recorder.state().auth = Some(auth);
                 auth_asked = Some(Instant::now());
             }
             let checkpoint = self.checkpoint().await?;
-            buffer.send_modify(|it| it.note(checkpoint));
-            sleep(CHECKPOINT_EVERY).await;
+            buffer.send_modify(|it| it.add_checkpoint(checkpoint));
+            sleep(CHECKPOINT_INTERVAL).await;
             // A running watch that falls behind costs the member as much as one that starts behind.
             if buffer.borrow().is_behind() {
                 let head = buffer.borrow().head.revision;
@@ -367,7 +372,7 @@ impl Session<'_> {
             && self.config.options.continuous
     }
 
-    pub(super) fn note_head(&self, head: Head) {
+    pub(super) fn record_stored_head(&self, head: Head) {
         self.recorder
             .repository
             .set_head(&self.config.url, &self.cluster_id, head);
@@ -388,8 +393,8 @@ fn start_at(checkpoint: Checkpoint) -> Head {
 async fn detect_pause() -> Result<!, WatchEnd> {
     loop {
         let started = Instant::now();
-        sleep(CHECKPOINT_EVERY).await;
-        if started.elapsed() > CHECKPOINT_EVERY + PAUSED_AFTER {
+        sleep(CHECKPOINT_INTERVAL).await;
+        if started.elapsed() > CHECKPOINT_INTERVAL + PAUSE_THRESHOLD {
             return Err(WatchEnd::Paused);
         }
     }

@@ -6,7 +6,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::buffer::{PendingSegment, SegmentBuffer};
-use super::session::{CHECKPOINT_EVERY, RETRY_STORE_AFTER, Session};
+use super::session::{CHECKPOINT_INTERVAL, RETRY_STORE_AFTER, Session};
 use super::{Recorder, leases};
 use crate::error::BackupError;
 use crate::jobs::{Job, JobKind};
@@ -37,7 +37,7 @@ impl Session<'_> {
                 // the recorded position past its changes.
                 return;
             }
-            self.note_head(head);
+            self.record_stored_head(head);
             self.recorder.state().failure = None;
             if has_ended {
                 return;
@@ -52,10 +52,13 @@ impl Session<'_> {
             .borrow()
             .open
             .as_ref()
-            .map(|open| leases::unknown(&open.leases));
+            .map(|open| leases::unknown_ttls(&open.leases));
         let mut ttls = ttls.unwrap_or_default();
-        let _ =
-            timeout(CHECKPOINT_EVERY, leases::request(&*self.client, &mut ttls)).await;
+        let _ = timeout(
+            CHECKPOINT_INTERVAL,
+            leases::request_ttls(&*self.client, &mut ttls),
+        )
+        .await;
         buffer.send_if_modified(|buffer| {
             if let Some(open) = &mut buffer.open {
                 open.leases.extend(ttls);
@@ -78,7 +81,7 @@ impl Session<'_> {
         recorder.complete_ttls(&mut sealed.leases).await;
         // Leave the TTLs that are still unknown to the next segment. Without a quorum no member
         // answers TTL requests, and storing the changes must not wait for them.
-        recorder.state().unknown_ttls = leases::unknown(&sealed.leases);
+        recorder.state().unknown_ttls = leases::unknown_ttls(&sealed.leases);
         let packed = self.retry(|| recorder.pack_segment(&sealed)).await?;
         drop(sealed);
         buffer.send_if_modified(|buffer| std::mem::take(&mut buffer.is_packing));

@@ -47,7 +47,7 @@ impl Repository {
     pub(crate) fn describe(&self, manifest: Manifest, store: &Store) -> Backup {
         Backup {
             pins: self.pins().of(&manifest),
-            ..shown(manifest, store, &self.catalog())
+            ..to_api_backup(manifest, store, &self.catalog())
         }
     }
 
@@ -56,14 +56,14 @@ impl Repository {
             .listing()
             .backups
             .iter()
-            .map(|entry| shown(entry.manifest.clone(), store, catalog))
+            .map(|entry| to_api_backup(entry.manifest.clone(), store, catalog))
             .collect()
     }
 
     /// Whether the checksum of the snapshot inside this archive has already been checked, either by
     /// a verification or while this scheduler wrote the archive. If so, checking the archive's
     /// checksum is enough.
-    pub(crate) fn is_proven(&self, manifest: &Manifest) -> bool {
+    pub(crate) fn is_snapshot_checked(&self, manifest: &Manifest) -> bool {
         manifest.is_verified()
             || self.state().last_written.as_ref() == Some(&manifest.archive_sha256)
     }
@@ -112,8 +112,15 @@ impl Repository {
         job: &Job,
     ) -> Result<PageScan, BackupError> {
         let manifest = &self.fetched_copy(manifest);
-        let is_proven = self.is_proven(manifest);
-        let checked = check(&self.store().await?, manifest, is_proven, parser, job).await;
+        let is_snapshot_checked = self.is_snapshot_checked(manifest);
+        let checked = check(
+            &self.store().await?,
+            manifest,
+            is_snapshot_checked,
+            parser,
+            job,
+        )
+        .await;
         if let Err(BackupError::Damaged { why, .. }) = &checked {
             self.note_verified(manifest.clone(), Some(why.clone()))
                 .await;
@@ -311,11 +318,11 @@ async fn unpack(
 /// if its pages can be parsed.
 ///
 /// The snapshot's own checksum takes most of the time, and is skipped if it [has been checked
-/// before](Repository::is_proven). `parser` receives the unpacked snapshot.
+/// before](Repository::is_snapshot_checked). `parser` receives the unpacked snapshot.
 async fn check(
     store: &Store,
     manifest: &Manifest,
-    is_proven: bool,
+    is_snapshot_checked: bool,
     parser: Option<mpsc::Sender<Bytes>>,
     job: &Job,
 ) -> Result<PageScan, BackupError> {
@@ -335,7 +342,7 @@ async fn check(
     let inspected = spawn_blocking(move || {
         let (mut snapshot, mut pages) = (SnapshotSum::default(), Pages::default());
         while let Some(data) = receiver.blocking_recv() {
-            if !is_proven {
+            if !is_snapshot_checked {
                 snapshot.feed(&data);
             }
             pages.feed(&data);
@@ -364,7 +371,7 @@ async fn check(
     let (snapshot, pages) = inspected
         .await
         .map_err(|error| StoreError::from(std::io::Error::from(error)))?;
-    if !is_proven {
+    if !is_snapshot_checked {
         snapshot.finish().map_err(damaged)?;
     }
     let contents = pages.finish();
@@ -374,7 +381,7 @@ async fn check(
     Ok(contents)
 }
 
-fn shown(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
+fn to_api_backup(manifest: Manifest, store: &Store, catalog: &Catalog) -> Backup {
     if manifest.is_placeholder() {
         return Backup {
             is_import: BackupKind::of(&manifest) == BackupKind::Import,

@@ -10,7 +10,7 @@ use etcd_backup::{Keep, Store};
 use etcd_config::{BackupOptions, GivenOptions};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use super::{Repository, Turn};
+use super::{LockKey, Repository};
 use crate::config::Config;
 use crate::credentials;
 use crate::decision::{
@@ -22,7 +22,7 @@ use crate::pins::{HeldPins, Pins};
 use crate::state::inventory::{Edit, Input, SegmentChange};
 use etcd_launch::EtcdVersion;
 
-const SEGMENTS_DELETED_AT_ONCE: usize = 8;
+const SEGMENT_DELETE_CONCURRENCY: usize = 8;
 
 /// A guard that protects a backup and the segments of its timeline from deletion, even by an
 /// operator, until it is dropped.
@@ -171,9 +171,9 @@ impl Repository {
         store: &Store,
         permit: BackupPermit,
     ) -> Result<bool, BackupError> {
-        let _turn = self
-            .turns
-            .lock(Turn::ChangeBackup(permit.manifest().id.clone()))
+        let _guard = self
+            .locks
+            .lock(LockKey::ChangeBackup(permit.manifest().id.clone()))
             .await;
         if permit.is_pinned(&self.pins()) {
             return Ok(false);
@@ -232,7 +232,7 @@ impl Repository {
             Ok(())
         });
         deletions
-            .buffer_unordered(store.concurrency(SEGMENTS_DELETED_AT_ONCE))
+            .buffer_unordered(store.concurrency(SEGMENT_DELETE_CONCURRENCY))
             .try_collect()
             .await
     }

@@ -3,7 +3,7 @@
 
 use etcd_backup::Manifest;
 
-use super::{Repository, Turn};
+use super::{LockKey, Repository};
 use crate::error::BackupError;
 use crate::state::inventory::{Edit, Input, Sequence};
 
@@ -64,9 +64,9 @@ impl Repository {
     /// the `manifest` that the caller has read.
     async fn write_manifest(&self, manifest: Manifest) -> Result<(), BackupError> {
         let store = self.store().await?;
-        let _turn = self
-            .turns
-            .lock(Turn::ChangeBackup(manifest.id.clone()))
+        let _guard = self
+            .locks
+            .lock(LockKey::ChangeBackup(manifest.id.clone()))
             .await;
         let known = self.catalog().get(&manifest.id).cloned();
         let newest = match known {

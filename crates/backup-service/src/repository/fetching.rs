@@ -18,7 +18,9 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::Repository;
-use super::sandbox_copy::{FAILURE_PATIENCE, FailedFiles, SandboxCopy, copy_failure};
+use super::sandbox_copy::{
+    FailedFiles, MAX_FAILED_TRANSFER_TIME, SandboxCopy, copy_failure,
+};
 
 use crate::error::{BackupError, catch_panic};
 use crate::host::SandboxError;
@@ -30,7 +32,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_secs(2, 60);
 
 /// How long a listing waits for the first responses of the Mesos agents, and how long a client's
 /// request waits for the segments to be fetched. Clients time out after 30 s.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(10);
+const CLIENT_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
     catalog.get(id).is_some_and(|entry| {
@@ -173,8 +175,9 @@ impl Repository {
         let listed = match open(&files)?.look().await {
             Ok(listed) => listed,
             Err(_) => {
-                for (path, error) in
-                    files.remove_unreadable_backups(FAILURE_PATIENCE).await
+                for (path, error) in files
+                    .remove_unreadable_backups(MAX_FAILED_TRANSFER_TIME)
+                    .await
                 {
                     failed.add(path, &error);
                 }
@@ -214,15 +217,15 @@ impl Repository {
 
     fn give_up_sandboxes(&self) {
         let catalog = self.catalog();
-        let mut hopeless = Vec::new();
+        let mut abandoned = Vec::new();
         self.change_sandboxes(|sandboxes| {
-            hopeless.extend(
+            abandoned.extend(
                 sandboxes
                     .sources
-                    .extract_if(.., |source| source.is_hopeless(catalog.now_ms())),
+                    .extract_if(.., |source| source.should_give_up(catalog.now_ms())),
             );
         });
-        for source in hopeless {
+        for source in abandoned {
             let ids = self
                 .sandboxes()
                 .lost_with(&source.store, |id| is_stored(&catalog, id));
@@ -270,7 +273,7 @@ impl Repository {
     /// not show an empty store.
     pub(super) async fn wait_for_sandbox_listings(&self) {
         let tried = self.env.wait_until(|state| state.sandboxes.are_all_tried());
-        let _ = timeout(CLIENT_PATIENCE, tried).await;
+        let _ = timeout(CLIENT_WAIT_TIMEOUT, tried).await;
     }
 
     /// Whether backups are being fetched from earlier sandboxes, or are about to be. Until the
@@ -292,7 +295,7 @@ impl Repository {
         if !self.config().options.continuous {
             return Ok(());
         }
-        timeout(CLIENT_PATIENCE, self.wait_for_fetch())
+        timeout(CLIENT_WAIT_TIMEOUT, self.wait_for_fetch())
             .await
             .map_err(|_| BackupError::StillFetching)
     }

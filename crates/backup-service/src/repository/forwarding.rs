@@ -15,7 +15,7 @@ use crate::error::BackupError;
 use crate::state::MovedStore;
 
 /// The timeout for the last writes to a store before the scheduler stops using it.
-pub(crate) const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+pub(crate) const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl MovedStore {
     /// Reads the forwarding note that belongs to the newest regular backup in `backups`, if there
@@ -83,12 +83,12 @@ impl Repository {
         };
         let write = async {
             let store = self.open_fenced(from, self.settings().await?)?;
-            store.look_for_directory(true, LEAVE_WITHIN).await?;
+            store.look_for_directory(true, FINAL_WRITE_TIMEOUT).await?;
             Ok::<_, BackupError>(
                 store.put_forwarding(&last, &hide_url_passwords(to)).await?,
             )
         };
-        if let Ok(Ok(())) = timeout(LEAVE_WITHIN, write).await {
+        if let Ok(Ok(())) = timeout(FINAL_WRITE_TIMEOUT, write).await {
             self.state().forwarded.insert(from.to_owned());
         } else {
             self.state().forwarded.remove(from);

@@ -12,7 +12,7 @@ use etcd_launch::write_private;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::{MANIFEST_CACHE_FILE, Repository, Turn};
+use super::{LockKey, MANIFEST_CACHE_FILE, Repository};
 use crate::error::{BackupError, catch_panic};
 use crate::jobs::{Job, JobKind};
 use crate::state::LastListing;
@@ -94,7 +94,7 @@ impl Repository {
     pub(crate) async fn list(&self) -> Result<(), BackupError> {
         self.wait_for_sandbox_listings().await;
         let asked_at = Instant::now();
-        let _turn = self.turns.lock(Turn::ListBackups).await;
+        let _guard = self.locks.lock(LockKey::ListBackups).await;
         if let Some(last) = &self.state().last_listing
             && last.began_at >= asked_at
         {
@@ -162,8 +162,8 @@ impl Repository {
             unreadable_stores: listed.unread,
         };
         self.apply(Input::ListingEnded(began, result));
-        self.state().halves = listed.halves;
-        self.follow_inventory();
+        self.state().unfinished_uploads = listed.halves;
+        self.update_known_stores();
         self.record_timeline();
         self.compare_with_expected();
     }
@@ -184,7 +184,7 @@ impl Repository {
 
     /// Records which of the current and earlier stores contain backups, according to the last
     /// listing.
-    fn follow_inventory(&self) {
+    fn update_known_stores(&self) {
         let now_ms = self.env.now_ms();
         let listing = self.state().inventory.listing().clone();
         if !listing.has_backups_listed {
@@ -264,7 +264,7 @@ impl Repository {
         if is_fresh() {
             return Ok(());
         }
-        let _turn = self.turns.lock(Turn::ListSegments).await;
+        let _guard = self.locks.lock(LockKey::ListSegments).await;
         if is_fresh() {
             return Ok(());
         }

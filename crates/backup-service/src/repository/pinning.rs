@@ -12,7 +12,7 @@ use etcd_backup::{Manifest, Store};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::{Repository, Turn};
+use super::{LockKey, Repository};
 use crate::error::{BackupError, catch_panic};
 use crate::jobs::{Job, JobKind};
 use crate::pins::{self, HeldPins, PinFacts, Pins};
@@ -87,7 +87,7 @@ impl Repository {
     }
 
     /// Keeps the pin files in the store up to date. Never returns.
-    pub(crate) async fn keep_pin_files(self: Arc<Self>) {
+    pub(crate) async fn maintain_pin_files(self: Arc<Self>) {
         loop {
             self.env.wait_for_lock().await;
             let sync = |job| catch_panic(self.sync_pin_files(job));
@@ -115,7 +115,7 @@ impl Repository {
     /// Writes the files of unwritten pins, and then removes obsolete pin files. Files that are not
     /// handled within the time limit are left to the next call.
     pub(crate) async fn sync_pin_files(&self, job: Job) -> Result<(), BackupError> {
-        let _turn = self.turns.lock(Turn::ChangePinFiles).await;
+        let _guard = self.locks.lock(LockKey::ChangePinFiles).await;
         let catalog = self.update_pins();
         let Some(installation) = catalog.installation() else {
             return Ok(());
@@ -192,7 +192,10 @@ impl Repository {
         file: PinFile,
         change: Change,
     ) -> Result<(), BackupError> {
-        let _turn = self.turns.lock(Turn::ChangeBackup(backup.id.clone())).await;
+        let _guard = self
+            .locks
+            .lock(LockKey::ChangeBackup(backup.id.clone()))
+            .await;
         let edit = match change {
             Change::Write => {
                 // The backup may have been deleted, together with its pins, while this call waited
@@ -212,15 +215,15 @@ impl Repository {
         Ok(())
     }
 
-    /// Removes this installation's pins for which `is_meant` returns `true`, including their files.
+    /// Removes this installation's pins for which `should_remove` returns `true`, including their files.
     pub(crate) async fn remove_pins(
         &self,
-        is_meant: impl Fn(&BackupPin) -> bool,
+        should_remove: impl Fn(&BackupPin) -> bool,
     ) -> Result<(), BackupError> {
-        let _turn = self.turns.lock(Turn::ChangePinFiles).await;
-        self.held_pins().remove(&is_meant);
+        let _guard = self.locks.lock(LockKey::ChangePinFiles).await;
+        self.held_pins().remove(&should_remove);
         let catalog = self.catalog();
-        let files = pins::own_files(&catalog).filter(|file| is_meant(&file.pin));
+        let files = pins::own_files(&catalog).filter(|file| should_remove(&file.pin));
         self.change_pin_files(
             files.cloned().collect(),
             Change::Remove,
@@ -275,7 +278,7 @@ impl Repository {
     /// requires are kept, because they would be recreated at once.
     pub(crate) async fn unpin(self: &Arc<Self>, id: &str) -> Result<Backup, BackupError> {
         let (store, manifest) = self.find_listed(id).await?;
-        let needed = pins::needed_now(&self.catalog(), &self.pin_facts());
+        let needed = pins::required_pins(&self.catalog(), &self.pin_facts());
         self.remove_pins(|pin| pin.backup == manifest.id && !needed.contains(pin))
             .await?;
         self.env.persist().await;

@@ -13,18 +13,18 @@ use etcd_backup::{Manifest, Store, StoreError};
 use tokio::time::Instant;
 
 use super::fetching::is_stored;
-use super::{Repository, Turn};
+use super::{LockKey, Repository};
 use crate::error::BackupError;
 use crate::jobs::Job;
 use crate::state::inventory::{Edit, Input, SegmentChange};
-use crate::state::sandboxes::{SandboxStore, Source};
+use crate::state::sandboxes::{SandboxFetch, SandboxStore};
 
 /// How many times a file is downloaded before it counts as damaged. A single checksum mismatch may
 /// be caused by the network.
 const ATTEMPTS_PER_FILE: usize = 2;
 /// The total time that failed transfers may take before new backups and restores stop waiting for
 /// the copy from a sandbox. The copy itself continues.
-pub(super) const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const MAX_FAILED_TRANSFER_TIME: Duration = Duration::from_secs(30);
 
 /// The files that could not be copied from a sandbox in one attempt.
 #[derive(Default)]
@@ -71,7 +71,7 @@ pub(super) struct SandboxCopy<'a> {
 }
 
 impl SandboxCopy<'_> {
-    fn change_source(&self, change: impl FnOnce(&mut Source)) {
+    fn change_source(&self, change: impl FnOnce(&mut SandboxFetch)) {
         self.repository.change_sandboxes(|sandboxes| {
             if let Some(source) = sandboxes.get_mut(&self.sandbox.url()) {
                 change(source);
@@ -90,7 +90,7 @@ impl SandboxCopy<'_> {
         let Err(error) = result else { return };
         self.failed.add(file, &error);
         self.time_lost += started.elapsed();
-        if self.time_lost >= FAILURE_PATIENCE
+        if self.time_lost >= MAX_FAILED_TRANSFER_TIME
             && let Some(failure) = self.failed.describe()
         {
             self.change_source(|source| {
@@ -162,11 +162,11 @@ impl SandboxCopy<'_> {
         let why = format!(
             "their manifests are missing or damaged. Until Mesos deletes it, {directory} on agent {host} has the rest"
         );
-        self.write_off(lost, &why);
+        self.mark_lost(lost, &why);
     }
 
-    fn write_off(&self, ids: Vec<String>, why: &str) {
-        self.change_source(|source| ids.iter().for_each(|id| source.write_off(id)));
+    fn mark_lost(&self, ids: Vec<String>, why: &str) {
+        self.change_source(|source| ids.iter().for_each(|id| source.mark_lost(id)));
         self.repository.announce_loss(ids, why);
     }
 
@@ -176,9 +176,9 @@ impl SandboxCopy<'_> {
         pins: &BTreeSet<PinFile>,
     ) -> Result<(), BackupError> {
         let repository = self.repository;
-        let _turn = repository
-            .turns
-            .lock(Turn::ChangeBackup(backup.id.clone()))
+        let _guard = repository
+            .locks
+            .lock(LockKey::ChangeBackup(backup.id.clone()))
             .await;
         if repository.sandboxes().is_excluded(&backup.id) {
             return Ok(());
@@ -208,7 +208,7 @@ impl SandboxCopy<'_> {
             Err(StoreError::Damaged(why)) => {
                 let why =
                     format!("its copy on agent {} is damaged: {why}", self.sandbox.host);
-                self.write_off(vec![backup.id.clone()], &why);
+                self.mark_lost(vec![backup.id.clone()], &why);
             }
             Err(error) => return Err(error.into()),
         }
@@ -222,7 +222,7 @@ impl SandboxCopy<'_> {
     ) -> Result<(), BackupError> {
         let url = self.sandbox.url();
         let is_copied =
-            |source: &mut Source| source.with_copied_pins.contains(&backup.id);
+            |source: &mut SandboxFetch| source.with_copied_pins.contains(&backup.id);
         let is_done = self
             .repository
             .sandboxes()
@@ -308,7 +308,7 @@ impl SandboxCopy<'_> {
         match retry_if_damaged(|| self.to.copy_segment(&self.from, cluster_id, segment))
             .await
         {
-            Ok(copied) => self.repository.note_segment(
+            Ok(copied) => self.repository.record_segment_change(
                 url,
                 cluster_id,
                 SegmentChange::Stored(copied),

@@ -15,7 +15,7 @@ use crate::error::BackupError;
 use crate::state::inventory::{Edit, Input, SegmentChange};
 
 impl Repository {
-    pub(super) fn note_segment(
+    pub(super) fn record_segment_change(
         &self,
         url: &str,
         cluster_id: &str,
@@ -50,7 +50,7 @@ impl Repository {
                 .await?;
         }
         store.put_segment(cluster_id, packed).await?;
-        self.note_segment(
+        self.record_segment_change(
             &config.url,
             cluster_id,
             SegmentChange::Stored(packed.segment),
@@ -71,7 +71,7 @@ impl Repository {
             .read_segments(cluster_id, segments)
             .map(move |(segment, content)| {
                 let mark = |is_damaged| {
-                    self.note_segment(
+                    self.record_segment_change(
                         &url,
                         cluster_id,
                         SegmentChange::Read {

@@ -45,7 +45,7 @@ async fn during_listing<T>(
     stale: Vec<Manifest>,
     edit: impl Future<Output = T>,
 ) -> T {
-    let _turn = repository.turns.lock(Turn::ListBackups).await;
+    let _guard = repository.locks.lock(LockKey::ListBackups).await;
     let began = repository.apply(Input::ListingBegan(Scope::Backups));
     let output = timeout(Duration::from_secs(5), edit)
         .await
@@ -70,10 +70,10 @@ async fn a_backup_that_ends_during_a_look_is_listed() {
         .reserve("alice", &Job::default())
         .unwrap()
         .backup;
-    let look = backups.repository.turns.lock(Turn::ListBackups).await;
+    let listing_lock = backups.repository.locks.lock(LockKey::ListBackups).await;
     let ends = async {
         backups.full.forget(&begun.id);
-        drop(look);
+        drop(listing_lock);
     };
     let (list, ()) = tokio::join!(biased; backups.backup_list(), ends);
     assert_eq!(list.unwrap().backups, [begun]);
@@ -163,16 +163,16 @@ async fn manifests_are_read_once() {
     for second in 0..3 {
         write(&store, second, Manifest::default()).await;
     }
-    let looks_at = async |backups: &BackupService| {
+    let count_store_reads = async |backups: &BackupService| {
         let before = backups.repository.manifests.heard();
         assert_eq!(backups.repository.manifests().await.len(), 3);
         backups.repository.manifests.heard() - before
     };
     // Each of the three backups has two files to list, and only the first listing reads the three
     // manifests.
-    assert_eq!(looks_at(&first).await, 3 * 2 + 3);
-    assert_eq!(looks_at(&first).await, 3 * 2);
-    assert_eq!(looks_at(&backups(state.path(), view)).await, 3 * 2);
+    assert_eq!(count_store_reads(&first).await, 3 * 2 + 3);
+    assert_eq!(count_store_reads(&first).await, 3 * 2);
+    assert_eq!(count_store_reads(&backups(state.path(), view)).await, 3 * 2);
 }
 
 /// With thousands of backups in the store, listing it takes most of the time of a restore check.

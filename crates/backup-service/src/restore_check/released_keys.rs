@@ -22,7 +22,7 @@ use crate::keyspace::spawn_thread;
 
 /// The most released keys that the refusal of a restore lists. The search stops once it has found
 /// more.
-const NAMED_KEYS: usize = 10;
+const MAX_LISTED_KEYS: usize = 10;
 
 /// The most keys in one comparison request. Together with `BATCH_BYTES`, this keeps the request
 /// within the lowest allowed `etcd.max_txn_ops` and `etcd.max_request_bytes`.
@@ -161,7 +161,7 @@ async fn find_released(
             if member.granted_ttl(*lease).await?.is_some() {
                 released.push(text::written(key));
             }
-            if released.len() > NAMED_KEYS {
+            if released.len() > MAX_LISTED_KEYS {
                 return Ok(released);
             }
         }
@@ -170,8 +170,8 @@ async fn find_released(
 }
 
 fn describe(released: &[String]) -> String {
-    if released.len() > NAMED_KEYS {
-        format!("{}, and more", released[..NAMED_KEYS].join(", "))
+    if released.len() > MAX_LISTED_KEYS {
+        format!("{}, and more", released[..MAX_LISTED_KEYS].join(", "))
     } else {
         released.join(", ")
     }

@@ -27,13 +27,13 @@ use crate::snapshots::Snapshots;
 
 /// How long to wait for the cluster to serve again, so that a leader election is not mistaken for a
 /// loss of quorum.
-const ELECTS_WITHIN: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a migration counts as running after the last heartbeat of the `migrate` command. This
 /// is three heartbeat intervals.
-const MIGRATION_RUNS_FOR_MS: u64 = 15_000;
+const MIGRATION_HEARTBEAT_TIMEOUT_MS: u64 = 15_000;
 
 pub(crate) struct RestoredUsers {
     env: Arc<Environment>,
@@ -57,7 +57,7 @@ pub(super) async fn serves_after_election(env: &Environment) -> bool {
         return false;
     }
     let serves = env.wait_for_view(|view| view.members.is_any_serving);
-    timeout(ELECTS_WITHIN, serves).await.is_ok()
+    timeout(ELECTION_TIMEOUT, serves).await.is_ok()
 }
 
 impl RestoredUsers {
@@ -69,14 +69,14 @@ impl RestoredUsers {
     }
 
     pub(crate) fn set_migration_running(&self, is_running: bool) {
-        self.env.state().restore.migration_heard_at_ms =
+        self.env.state().restore.migration_heartbeat_at_ms =
             is_running.then(|| self.env.now_ms());
     }
 
     pub(crate) fn is_migration_running(&self) -> bool {
-        let heard_at_ms = self.env.state().restore.migration_heard_at_ms;
-        heard_at_ms.is_some_and(|at_ms| {
-            self.env.now_ms().abs_diff(at_ms) < MIGRATION_RUNS_FOR_MS
+        let heartbeat_at_ms = self.env.state().restore.migration_heartbeat_at_ms;
+        heartbeat_at_ms.is_some_and(|at_ms| {
+            self.env.now_ms().abs_diff(at_ms) < MIGRATION_HEARTBEAT_TIMEOUT_MS
         })
     }
 
@@ -319,7 +319,7 @@ impl RestoredUsers {
     /// Announces the users of each cluster that starts from a snapshot which the scheduler has not
     /// read: `backup.restore_from`, or a backup that was streamed directly to the executors. Never
     /// returns.
-    pub(crate) async fn watch_unread_sources(&self) {
+    pub(crate) async fn announce_users_after_restores(&self) {
         let starts_unread = |view: &ClusterView| {
             !view.is_formed
                 && (view.etcd.bootstraps_from_snapshot
@@ -338,7 +338,7 @@ impl RestoredUsers {
                     self.announce(users.into_iter().map(|(name, _)| name).collect());
                     break;
                 }
-                sleep(ASK_AGAIN_AFTER).await;
+                sleep(RETRY_INTERVAL).await;
             }
         }
     }

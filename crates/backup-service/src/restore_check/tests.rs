@@ -164,11 +164,11 @@ fn data_that_the_service_cannot_use() {
         ..EtcdSettings::default()
     };
     let check = |data: Vec<u8>, etcd: &EtcdSettings, expected: &[&str]| {
-        let told = validate_contents(&contents(data), etcd)
+        let error = validate_contents(&contents(data), etcd)
             .err()
             .unwrap_or_default();
-        assert_eq!(told.is_empty(), expected.is_empty(), "{told}");
-        assert!(expected.iter().all(|it| told.contains(it)), "{told}");
+        assert_eq!(error.is_empty(), expected.is_empty(), "{error}");
+        assert!(expected.iter().all(|it| error.contains(it)), "{error}");
     };
     let both = ["200 MB", "100 MB", "Set etcd.quota to more than 200"];
     check(database(large, 0, false), &with_quota(100), &both);
@@ -236,7 +236,7 @@ async fn write_good_backups(backups: &Arc<BackupService>, count: u64) -> Vec<Man
 
 /// Checks, with or without encryption, that a restore marks each damaged backup. Only `latest`
 /// falls back to an older backup; an explicit ID is refused.
-async fn damaged_ones_give_way(credentials: &str) {
+async fn check_fallback_from_damaged_backups(credentials: &str) {
     let state = tempfile::tempdir().unwrap();
     let backups = samples::backups(state.path(), without_data());
     if !credentials.is_empty() {
@@ -266,14 +266,14 @@ async fn damaged_ones_give_way(credentials: &str) {
     let begins = What::RestoreBegins {
         id: all[0].id.clone(),
     };
-    let is_told = || backups.host.events().contains(&begins);
-    assert!(!is_told());
+    let is_announced = || backups.host.events().contains(&begins);
+    assert!(!is_announced());
     let source = backups
         .prepare_restore(LATEST, false, false, &|_| {})
         .await
         .unwrap();
     assert_eq!(source.id, all[0].id);
-    assert!(is_told());
+    assert!(is_announced());
     // A warning shows the damage to operators.
     let warnings = backups.warnings().join("; ");
     assert!(warnings.contains("cannot be restored"), "{warnings}");
@@ -300,14 +300,14 @@ async fn damaged_ones_give_way(credentials: &str) {
 
 #[tokio::test]
 async fn a_damaged_archive_gives_way_to_the_one_before() {
-    damaged_ones_give_way("").await;
+    check_fallback_from_damaged_backups("").await;
 }
 
 #[tokio::test]
 async fn an_encrypted_one_does_so_too() {
     let key =
         "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
-    damaged_ones_give_way(&format!("AGE_SECRET_KEY={key}")).await;
+    check_fallback_from_damaged_backups(&format!("AGE_SECRET_KEY={key}")).await;
 }
 
 /// If the safety backup cannot be written, the old data stays on the members' volumes. That is

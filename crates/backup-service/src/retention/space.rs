@@ -33,7 +33,7 @@ impl Retention {
         };
 
         let url = self.repository.config().url.clone();
-        let _turn = job.wait_for(self.runs.lock(url.clone())).await;
+        let _guard = job.wait_for(self.runs.lock(url.clone())).await;
         // List the store again, because the backups that are meant to be kept may have been deleted
         // manually since the last listing.
         job.wait_for(self.repository.list()).await?;

@@ -203,7 +203,7 @@ impl BackupService {
     /// Whether the checksum of the snapshot inside this archive has already been checked, so that a
     /// reader need only check the archive's checksum.
     pub fn is_snapshot_checked(&self, manifest: &Manifest) -> bool {
-        self.repository.is_proven(manifest)
+        self.repository.is_snapshot_checked(manifest)
     }
 
     /// Opens the current backup store, in which the scheduler also keeps copies of its own state.

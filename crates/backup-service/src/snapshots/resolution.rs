@@ -14,7 +14,7 @@ use crate::recorder::FLUSHED_WITHIN;
 
 /// How long a new installation reuses a listing of the segments. The time is short, because another
 /// installation may still be writing the segments that are about to be restored.
-const FOREIGN_FRESH_FOR: Duration = Duration::from_secs(2);
+const MAX_FOREIGN_LISTING_AGE: Duration = Duration::from_secs(2);
 
 pub(crate) struct Resolved {
     pub(crate) point: RecoveryPoint,
@@ -135,7 +135,9 @@ impl Snapshots {
         }
         self.repository.wait_for_segments().await?;
         if self.repository.catalog().is_new() {
-            self.repository.list_segments(FOREIGN_FRESH_FOR).await?;
+            self.repository
+                .list_segments(MAX_FOREIGN_LISTING_AGE)
+                .await?;
         }
         self.repository.know_segments().await?;
         if target

@@ -103,7 +103,7 @@ impl State {
             keys: Vec::new(),
             last_listing: None,
             segments_listed_at: None,
-            halves: Vec::new(),
+            unfinished_uploads: Vec::new(),
             expected: ExpectedBackups::resume(saved.newest_backup),
             forwarded: BTreeSet::new(),
             moved: None,

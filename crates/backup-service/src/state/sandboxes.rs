@@ -23,7 +23,7 @@ const GONE_AFTER_MS: u64 = 30_000;
 
 /// How many backup IDs are persisted for each sandbox. The state store limits the size of an entry,
 /// and a message lists no more IDs than this anyway.
-const REMEMBERED_IDS: usize = NAMED_USERS;
+const MAX_PERSISTED_IDS: usize = NAMED_USERS;
 
 /// The location and contents of a default backup store in a scheduler's sandbox. It is persisted in
 /// the state store's entry `backup-state`.
@@ -59,7 +59,7 @@ impl SandboxStore {
         unfinished: Option<String>,
     ) -> Self {
         backups.extend(unfinished.clone());
-        backups.drain(..backups.len().saturating_sub(REMEMBERED_IDS));
+        backups.drain(..backups.len().saturating_sub(MAX_PERSISTED_IDS));
         SandboxStore {
             host,
             directory,
@@ -76,7 +76,7 @@ impl SandboxStore {
 }
 
 /// The sandbox of an earlier scheduler, with the progress of fetching its backups.
-pub(crate) struct Source {
+pub(crate) struct SandboxFetch {
     pub(crate) store: SandboxStore,
     /// The files in the sandbox, or `None` while the agent has not listed them.
     pub(crate) files: Option<SandboxFiles>,
@@ -101,7 +101,7 @@ pub(crate) enum Phase {
     AwaitingRetry,
 }
 
-impl Source {
+impl SandboxFetch {
     pub(crate) fn begin_fetch(&mut self, mut files: SandboxFiles) {
         for id in &self.store.deleted {
             files.remove_backup(id);
@@ -118,11 +118,11 @@ impl Source {
     }
 
     /// Stops trying to fetch a backup whose loss has been reported in an event.
-    pub(crate) fn write_off(&mut self, id: &str) {
+    pub(crate) fn mark_lost(&mut self, id: &str) {
         self.store.deleted.insert(id.to_owned());
     }
 
-    pub(crate) fn is_hopeless(&self, now_ms: u64) -> bool {
+    pub(crate) fn should_give_up(&self, now_ms: u64) -> bool {
         let is_gone = self
             .absent_since_ms
             .is_some_and(|since_ms| now_ms >= since_ms + GONE_AFTER_MS);
@@ -138,7 +138,7 @@ impl Source {
 /// latest pins and verification results.
 #[derive(Default)]
 pub(crate) struct Sandboxes {
-    pub(crate) sources: Vec<Source>,
+    pub(crate) sources: Vec<SandboxFetch>,
     /// The IDs of the backups that restores are waiting for. These backups are fetched first.
     pub(crate) wanted: BTreeSet<String>,
     /// The IDs of the backups that this scheduler has deleted while sandboxes were still to be
@@ -154,7 +154,7 @@ impl Sandboxes {
     pub(crate) fn resume(stores: Vec<SandboxStore>, now_ms: u64) -> Self {
         let sources = stores.into_iter().map(|mut store| {
             store.left_at_ms.get_or_insert(now_ms);
-            Source {
+            SandboxFetch {
                 store,
                 files: None,
                 phase: Phase::Untried,
@@ -177,7 +177,7 @@ impl Sandboxes {
             .collect()
     }
 
-    pub(crate) fn get_mut(&mut self, url: &str) -> Option<&mut Source> {
+    pub(crate) fn get_mut(&mut self, url: &str) -> Option<&mut SandboxFetch> {
         self.sources
             .iter_mut()
             .find(|source| source.store.url() == url)
@@ -280,7 +280,7 @@ impl Sandboxes {
         let mut ids = BTreeSet::new();
         let mut failures: Vec<&str> = Vec::new();
         let mut left_at_ms = None;
-        for Source { store, failure, .. } in &self.sources {
+        for SandboxFetch { store, failure, .. } in &self.sources {
             let Some(failure) = failure else { continue };
             ids.extend(Self::unfetched(store, &is_stored));
             left_at_ms = left_at_ms.max(store.left_at_ms);
@@ -334,7 +334,7 @@ mod tests {
                 sandboxes.fail_to_open(&store.url(), String::new(), is_absent, now_ms);
             }
             assert_eq!(
-                sandboxes.sources[0].is_hopeless(last_ms),
+                sandboxes.sources[0].should_give_up(last_ms),
                 expected,
                 "{absences:?} at {last_ms}"
             );

@@ -25,15 +25,15 @@ const FORMAT_1: &str = r#"{"format": 1, "value": {
         "damaged": ["c1/0000000000000000005-6-90-200-71.gz"]}}}"#;
 
 /// A test fixture with one state store, which schedulers on several hosts share.
-struct Site {
+struct Fixture {
     root: TempDir,
     state: Arc<StandInStateStore>,
 }
 
-impl Site {
+impl Fixture {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
-        Site {
+        Fixture {
             root,
             state: Arc::default(),
         }
@@ -81,9 +81,9 @@ async fn upload(backups: &BackupService, id: &str) -> Manifest {
 
 #[test]
 fn format_1_is_read_whole() {
-    let site = Site::new();
-    let sample = site.put_sample(&FORMAT_1.replace("URL", &site.url("a")));
-    let backups = site.scheduler("a");
+    let fixture = Fixture::new();
+    let sample = fixture.put_sample(&FORMAT_1.replace("URL", &fixture.url("a")));
+    let backups = fixture.scheduler("a");
     assert_eq!(
         backups.warnings(),
         [
@@ -97,23 +97,23 @@ fn format_1_is_read_whole() {
         assert_eq!(rewritten[field], sample[field]);
     }
     assert_eq!(
-        site.scheduler("b").env.state().verification.comparison,
+        fixture.scheduler("b").env.state().verification.comparison,
         None
     );
 }
 
 #[test]
 fn the_time_of_the_last_id_is_read() {
-    let site = Site::new();
+    let fixture = Fixture::new();
     let sample = r#"{"format": 1, "value": {"last_begun_at_ms": 7}}"#;
-    site.put_sample(sample);
-    assert_eq!(site.scheduler("a").env.state().attempt.begun_at_ms, 7);
+    fixture.put_sample(sample);
+    assert_eq!(fixture.scheduler("a").env.state().attempt.begun_at_ms, 7);
 }
 
 #[tokio::test]
 async fn another_host_lists_the_earlier_store() {
-    let site = Site::new();
-    let first = site.scheduler("a");
+    let fixture = Fixture::new();
+    let first = fixture.scheduler("a");
     let backup = first.full.reserve("alice", &Job::default()).unwrap();
     first
         .full
@@ -123,14 +123,14 @@ async fn another_host_lists_the_earlier_store() {
         .await
         .unwrap();
     first.persist().await;
-    let listed = site.scheduler("b").backup_list().await.unwrap().backups;
-    assert_eq!(listed[0].earlier_store, Some(site.url("a")));
+    let listed = fixture.scheduler("b").backup_list().await.unwrap().backups;
+    assert_eq!(listed[0].earlier_store, Some(fixture.url("a")));
 }
 
 #[tokio::test]
 async fn no_id_is_given_again_before_the_first_listing() {
-    let site = Site::new();
-    let first = site.scheduler("a");
+    let fixture = Fixture::new();
+    let first = fixture.scheduler("a");
     // Each backup ID is at least a second after the previous ID, so the last ID is ahead of the
     // clock.
     let mut last_id = String::new();
@@ -141,7 +141,7 @@ async fn no_id_is_given_again_before_the_first_listing() {
     }
     first.persist().await;
 
-    let second = site.scheduler("a");
+    let second = fixture.scheduler("a");
     let reservation = second.full.reserve("alice", &Job::default()).unwrap();
     assert!(reservation.backup.id > last_id, "{reservation:?}");
 }
@@ -149,8 +149,8 @@ async fn no_id_is_given_again_before_the_first_listing() {
 #[tokio::test]
 async fn an_interrupted_backup_has_failed_unless_the_store_has_it() {
     for expected in [BackupState::Failed, BackupState::Complete] {
-        let site = Site::new();
-        let first = site.scheduler("a");
+        let fixture = Fixture::new();
+        let first = fixture.scheduler("a");
         let id = first
             .full
             .reserve("alice", &Job::default())
@@ -161,7 +161,7 @@ async fn an_interrupted_backup_has_failed_unless_the_store_has_it() {
         if expected == BackupState::Complete {
             upload(&first, &id).await;
         }
-        let second = site.scheduler("a");
+        let second = fixture.scheduler("a");
         assert_eq!(
             second.backup_list().await.unwrap().backups[0].state,
             expected
@@ -173,8 +173,8 @@ async fn an_interrupted_backup_has_failed_unless_the_store_has_it() {
 
 #[tokio::test]
 async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
-    let site = Site::new();
-    let first = site.scheduler("a");
+    let fixture = Fixture::new();
+    let first = fixture.scheduler("a");
     let store = first.repository.store().await.unwrap();
     let mut content = Vec::new();
     Batch {
@@ -201,7 +201,7 @@ async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
         .await;
     first.persist().await;
 
-    let second = site.scheduler("a");
+    let second = fixture.scheduler("a");
     let is_damaged = || {
         second
             .repository
@@ -219,8 +219,8 @@ async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
 
 #[tokio::test]
 async fn nothing_is_written_or_deleted_without_the_lock() {
-    let site = Site::new();
-    let backups = samples::backups(site.root.path(), samples::healthy_view());
+    let fixture = Fixture::new();
+    let backups = samples::backups(fixture.root.path(), samples::healthy_view());
     let manifest = upload(&backups, "20261229-080000").await;
     let store = backups.repository.store().await.unwrap();
     let packed = store.pack_segment(Segment::default(), &[]).await.unwrap();
@@ -240,14 +240,14 @@ async fn nothing_is_written_or_deleted_without_the_lock() {
 
 #[tokio::test]
 async fn a_save_is_awaited_also_after_a_restart_of_its_task() {
-    let site = Site::new();
-    let backups = site.scheduler("a");
+    let fixture = Fixture::new();
+    let backups = fixture.scheduler("a");
     for source in ["20261229-070000", "20261229-080000"] {
         let task = tokio::spawn(Arc::clone(&backups).run(BackgroundTask::State));
         tokio::task::yield_now().await;
         backups.repository.pin_restore_source(source);
         backups.env.persist().await;
-        assert_eq!(site.state.saved().pins, *backups.repository.held_pins());
+        assert_eq!(fixture.state.saved().pins, *backups.repository.held_pins());
         task.abort();
         task.await.unwrap_err();
     }

@@ -10,7 +10,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// A test fixture with a cluster that has lost all keys, one backup from before the loss (`good`),
 /// and one from after it.
-struct Site {
+struct Fixture {
     etcd: Etcd,
     store: TempDir,
     state: Arc<StandInStateStore>,
@@ -42,7 +42,7 @@ async fn back_up(service: &Service) -> String {
     running.await.unwrap().result().await.unwrap().manifest.id
 }
 
-impl Site {
+impl Fixture {
     async fn new() -> Self {
         let etcd = Etcd::start("ours").await;
         let store = tempfile::tempdir().unwrap();
@@ -55,7 +55,7 @@ impl Site {
         let good = back_up(&service).await;
         etcdctl(&etcd, &["del", "--prefix", "/"]);
         back_up(&service).await;
-        let site = Site {
+        let fixture = Fixture {
             etcd,
             store,
             state,
@@ -63,8 +63,8 @@ impl Site {
             persisting,
             good,
         };
-        assert!(site.warns_of_loss());
-        site
+        assert!(fixture.warns_of_loss());
+        fixture
     }
 
     async fn restart_scheduler(&mut self, age: Duration) {
@@ -109,23 +109,23 @@ impl Site {
 
 #[tokio::test]
 async fn the_warning_and_the_source_outlast_the_restore_of_one_prefix() {
-    let site = Site::new().await;
-    site.restore("/shop/").await;
-    assert!(site.has_source());
-    assert!(site.warns_of_loss());
-    site.restore("/billing/").await;
-    assert!(etcdctl(&site.etcd, &["get", "/billing/a"]).contains("value"));
+    let fixture = Fixture::new().await;
+    fixture.restore("/shop/").await;
+    assert!(fixture.has_source());
+    assert!(fixture.warns_of_loss());
+    fixture.restore("/billing/").await;
+    assert!(etcdctl(&fixture.etcd, &["get", "/billing/a"]).contains("value"));
 }
 
 #[tokio::test]
 async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
-    let site = Site::new().await;
+    let fixture = Fixture::new().await;
     // Take two more backups, with keys and without, so that the store has backups besides the
     // restore's source that any retention run would delete.
     for key in ["/new/a", "/new/b", "/new/c"] {
-        etcdctl(&site.etcd, &["put", key, "value"]);
+        etcdctl(&fixture.etcd, &["put", key, "value"]);
     }
-    let full = &site.service.backups.full;
+    let full = &fixture.service.backups.full;
     let request = BackupRequest {
         retention: RetentionMode::WhenFull,
         verify: false,
@@ -136,14 +136,14 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
         .result()
         .await
         .unwrap();
-    etcdctl(&site.etcd, &["del", "--prefix", "/"]);
+    etcdctl(&fixture.etcd, &["del", "--prefix", "/"]);
     full.submit(request).unwrap().result().await.unwrap();
-    assert!(site.warns_of_loss());
+    assert!(fixture.warns_of_loss());
 
-    let before = site.service.ids();
-    site.restore("").await;
-    assert!(!site.warns_of_loss());
-    let after = site.service.ids();
+    let before = fixture.service.ids();
+    fixture.restore("").await;
+    assert!(!fixture.warns_of_loss());
+    let after = fixture.service.ids();
     assert!(
         before.iter().all(|id| after.contains(id)),
         "{before:?} {after:?}"
@@ -152,36 +152,37 @@ async fn a_restore_of_all_keys_ends_the_warning_and_deletes_nothing() {
 
 #[tokio::test]
 async fn retention_keeps_the_source_for_a_day_across_restarts() {
-    let mut site = Site::new().await;
+    let mut fixture = Fixture::new().await;
     // Accept the backup from after the key loss. Otherwise the source would stay pinned for longer,
     // as the last backup before the loss.
-    let doubted = site.service.ids().pop().unwrap();
-    site.service
+    let doubted = fixture.service.ids().pop().unwrap();
+    fixture
+        .service
         .backups
         .repository
         .accept(&doubted)
         .await
         .unwrap();
-    site.restore("/shop/").await;
+    fixture.restore("/shop/").await;
     for (age, is_kept) in [(23 * HOUR, true), (25 * HOUR, false)] {
-        site.restart_scheduler(age).await;
-        let deleted_next = site
+        fixture.restart_scheduler(age).await;
+        let deleted_next = fixture
             .service
             .backups
             .backup_list()
             .await
             .unwrap()
             .deleted_next;
-        back_up(&site.service).await;
-        assert_eq!(site.has_source(), is_kept, "{age:?}");
-        assert_eq!(deleted_next.contains(&site.good), !is_kept, "{age:?}");
+        back_up(&fixture.service).await;
+        assert_eq!(fixture.has_source(), is_kept, "{age:?}");
+        assert_eq!(deleted_next.contains(&fixture.good), !is_kept, "{age:?}");
     }
 }
 
 #[tokio::test]
 async fn an_operator_can_delete_the_source() {
-    let site = Site::new().await;
-    site.restore("/shop/").await;
-    site.service.backups.delete(&site.good).await.unwrap();
-    assert!(!site.has_source());
+    let fixture = Fixture::new().await;
+    fixture.restore("/shop/").await;
+    fixture.service.backups.delete(&fixture.good).await.unwrap();
+    assert!(!fixture.has_source());
 }

@@ -14,7 +14,7 @@ use super::stand_ins::{AgentFaults, files_below};
 use super::*;
 use crate::SandboxError;
 
-struct Site {
+struct Fixture {
     root: TempDir,
     state: Arc<StandInStateStore>,
     options: Options,
@@ -26,9 +26,9 @@ fn refusal(why: &str) -> Option<SandboxError> {
     Some(SandboxError::Unavailable(why.to_owned()))
 }
 
-impl Site {
+impl Fixture {
     fn new() -> Self {
-        Site {
+        Fixture {
             root: tempfile::tempdir().unwrap(),
             state: Arc::default(),
             options: Options::default(),
@@ -122,23 +122,23 @@ fn fetched(manifests: &[Manifest]) -> Vec<(String, bool)> {
 
 #[tokio::test]
 async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store() {
-    let mut site = Site::new();
-    let manifests = site.fill(2).await;
-    let second = site.next_scheduler().await;
+    let mut fixture = Fixture::new();
+    let manifests = fixture.fill(2).await;
+    let second = fixture.next_scheduler().await;
     assert_eq!(readable(&second).await, fetched(&manifests));
     let users = second.repository.store().await.unwrap().read_users(7).await;
     assert_eq!(users.unwrap(), b"users");
 
     let (store, credentials) = (
-        site.root.path().join("store"),
-        site.root.path().join("credentials"),
+        fixture.root.path().join("store"),
+        fixture.root.path().join("credentials"),
     );
     fs::create_dir(&store).unwrap();
     let (name, key) = etcd_backup::generate_key();
     fs::write(&credentials, format!("{name}={key}")).unwrap();
-    site.options.backup.store = Some(format!("file://{}", store.display()));
-    site.options.backup.credentials = Some(credentials.display().to_string());
-    let backups = site.next_scheduler().await;
+    fixture.options.backup.store = Some(format!("file://{}", store.display()));
+    fixture.options.backup.credentials = Some(credentials.display().to_string());
+    let backups = fixture.next_scheduler().await;
     assert_eq!(readable(&backups).await, fetched(&manifests));
     assert_eq!(backups.env.to_persisted().sandboxes, []);
     let pins = backups.repository.pins().of(&manifests[0]);
@@ -160,14 +160,14 @@ async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store()
 #[tokio::test]
 async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_deleted_backup_back()
  {
-    let site = Site::new();
-    let manifests = site.fill(3).await;
+    let fixture = Fixture::new();
+    let manifests = fixture.fill(3).await;
     let broken_download = Some(format!("{}/etcd_snapshot", manifests[1].id));
-    site.set_faults(AgentFaults {
+    fixture.set_faults(AgentFaults {
         broken_download,
         ..AgentFaults::default()
     });
-    let second = site.next_scheduler().await;
+    let second = fixture.next_scheduler().await;
     let expected = [
         (manifests[0].id.clone(), false),
         (manifests[2].id.clone(), false),
@@ -179,34 +179,34 @@ async fn an_interrupted_fetch_is_finished_by_the_next_scheduler_and_brings_no_de
     }
     second.persist().await;
 
-    site.set_faults(AgentFaults::default());
-    let third = site.next_scheduler().await;
+    fixture.set_faults(AgentFaults::default());
+    let third = fixture.next_scheduler().await;
     assert_eq!(readable(&third).await, fetched(&manifests[1..2]));
     assert_eq!(third.warnings(), [""; 0]);
 }
 
 #[tokio::test]
 async fn a_failed_listing_of_the_sandbox_does_not_make_it_count_as_empty() {
-    let site = Site::new();
-    let manifests = site.fill(1).await;
-    site.set_faults(AgentFaults {
-        hiccups: Arc::new(1.into()),
+    let fixture = Fixture::new();
+    let manifests = fixture.fill(1).await;
+    fixture.set_faults(AgentFaults {
+        failing_downloads: Arc::new(1.into()),
         ..AgentFaults::default()
     });
     assert_eq!(
-        readable(&site.next_scheduler().await).await,
+        readable(&fixture.next_scheduler().await).await,
         fetched(&manifests)
     );
 }
 
 #[tokio::test]
 async fn retention_waits_for_the_fetch() {
-    let mut site = Site::new();
-    let store = site.root.path().join("store");
-    site.fill(1).await;
+    let mut fixture = Fixture::new();
+    let store = fixture.root.path().join("store");
+    fixture.fill(1).await;
     fs::create_dir(&store).unwrap();
-    site.options.backup.store = Some(format!("file://{}", store.display()));
-    let backups = site.scheduler();
+    fixture.options.backup.store = Some(format!("file://{}", store.display()));
+    let backups = fixture.scheduler();
     backups.repository.edit_config(|config| {
         config.keep = etcd_backup::Keep {
             last: 1,
@@ -251,30 +251,30 @@ async fn retention_waits_for_the_fetch() {
 
 #[tokio::test]
 async fn a_damaged_backup_is_named_and_does_not_hold_up_the_others() {
-    let site = Site::new();
-    let manifests = site.fill(2).await;
+    let fixture = Fixture::new();
+    let manifests = fixture.fill(2).await;
     let is_archive = |file: &PathBuf| {
         file.ends_with(format!("{}/etcd_snapshot.tar.gz", manifests[1].id))
     };
-    let archive = files_below(site.root.path())
+    let archive = files_below(fixture.root.path())
         .into_iter()
         .find(is_archive)
         .unwrap();
     fs::write(archive, vec![0; manifests[1].archive_bytes as usize]).unwrap();
-    let backups = site.next_scheduler().await;
+    let backups = fixture.next_scheduler().await;
     assert_eq!(readable(&backups).await, fetched(&manifests[..1]));
     assert_eq!(backups.host.losses(), [[manifests[1].id.as_str()]]);
 }
 
 #[tokio::test]
 async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_two_days() {
-    let mut site = Site::new();
-    let manifests = site.fill(1).await;
-    site.set_faults(AgentFaults {
+    let mut fixture = Fixture::new();
+    let manifests = fixture.fill(1).await;
+    fixture.set_faults(AgentFaults {
         refusal: refusal("is not connected to Mesos"),
         ..AgentFaults::default()
     });
-    let second = site.next_scheduler().await;
+    let second = fixture.next_scheduler().await;
     let [Warning::NotFetched(warning)] = &second.facts().warnings()[..] else {
         panic!("{:?}", second.warnings());
     };
@@ -290,8 +290,8 @@ async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_tw
     );
     assert_eq!(second.host.losses().len(), 0);
 
-    site.now_ms += 49 * 3600 * 1000;
-    let third = site.next_scheduler().await;
+    fixture.now_ms += 49 * 3600 * 1000;
+    let third = fixture.next_scheduler().await;
     assert_eq!(third.host.losses(), [[manifests[0].id.as_str()]]);
     assert_eq!(third.env.to_persisted().sandboxes, []);
 }
@@ -299,15 +299,15 @@ async fn an_agent_that_is_away_is_named_causes_a_backup_and_is_given_up_after_tw
 #[tokio::test]
 async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer() {
     for file in ["etcd_snapshot.tar.gz", "manifest.json"] {
-        let site = Site::new();
-        let manifests = site.fill(4).await;
+        let fixture = Fixture::new();
+        let manifests = fixture.fill(4).await;
         let broken = format!("{}/{file}", manifests[3].id);
         let faults = AgentFaults {
             broken_download: Some(broken.clone()),
             ..AgentFaults::default()
         };
-        site.set_faults(faults.clone());
-        let backups = site.next_scheduler().await;
+        fixture.set_faults(faults.clone());
+        let backups = fixture.next_scheduler().await;
         assert_eq!(readable(&backups).await, fetched(&manifests[..3]), "{file}");
         let segments = backups.repository.store().await.unwrap().segments().await;
         assert_eq!(segments.unwrap().len(), 1, "{file}");
@@ -330,18 +330,18 @@ async fn a_file_that_cannot_be_downloaded_is_named_and_stops_no_other_transfer()
 #[tokio::test]
 async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
     for does_recover in [true, false] {
-        let site = Site::new();
-        let manifests = site.fill(2).await;
-        site.set_faults(AgentFaults {
+        let fixture = Fixture::new();
+        let manifests = fixture.fill(2).await;
+        fixture.set_faults(AgentFaults {
             unlisted: Some(manifests[0].id.clone()),
             ..AgentFaults::default()
         });
-        let backups = site.next_scheduler().await;
+        let backups = fixture.next_scheduler().await;
         assert_eq!(readable(&backups).await, fetched(&manifests[1..]));
         assert_eq!(backups.host.losses().len(), 0);
 
         if does_recover {
-            site.set_faults(AgentFaults::default());
+            fixture.set_faults(AgentFaults::default());
         }
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(31)).await;
@@ -365,11 +365,11 @@ async fn a_short_listing_is_tried_again_and_then_announced_as_a_loss() {
 #[tokio::test]
 async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that_is_allowed()
  {
-    let mut site = Site::new();
-    let manifests = site.fill(1).await;
+    let mut fixture = Fixture::new();
+    let manifests = fixture.fill(1).await;
     let (store, credentials) = (
-        site.root.path().join("store"),
-        site.root.path().join("credentials"),
+        fixture.root.path().join("store"),
+        fixture.root.path().join("credentials"),
     );
     fs::create_dir(&store).unwrap();
     let url = format!("file://{}", store.display());
@@ -385,8 +385,8 @@ async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that
     writing.finish(encrypted).await.unwrap();
     let before = files_below(&store);
 
-    site.options.backup.store = Some(url);
-    let backups = site.next_scheduler().await;
+    fixture.options.backup.store = Some(url);
+    let backups = fixture.next_scheduler().await;
     assert_eq!(files_below(&store), before);
     let warning = backups
         .repository
@@ -395,29 +395,29 @@ async fn no_plaintext_is_fetched_into_a_store_with_encrypted_backups_unless_that
     assert!(warning.contains("ALLOW_UNENCRYPTED_BACKUPS"), "{warning}");
 
     fs::write(&credentials, "ALLOW_UNENCRYPTED_BACKUPS=true").unwrap();
-    site.options.backup.credentials = Some(credentials.display().to_string());
+    fixture.options.backup.credentials = Some(credentials.display().to_string());
     assert_eq!(
-        readable(&site.next_scheduler().await).await,
+        readable(&fixture.next_scheduler().await).await,
         fetched(&manifests)
     );
 }
 
 #[tokio::test]
 async fn sandboxes_that_fail_alike_have_one_warning() {
-    let site = Site::new();
-    let manifests = site.fill(2).await;
-    site.set_faults(AgentFaults {
+    let fixture = Fixture::new();
+    let manifests = fixture.fill(2).await;
+    fixture.set_faults(AgentFaults {
         broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
         ..AgentFaults::default()
     });
-    site.next_scheduler().await;
-    site.set_faults(AgentFaults {
+    fixture.next_scheduler().await;
+    fixture.set_faults(AgentFaults {
         refusal: refusal(
             "does not let the scheduler read sandboxes. Grant the service account `read`",
         ),
         ..AgentFaults::default()
     });
-    let third = site.next_scheduler().await;
+    let third = fixture.next_scheduler().await;
     assert_eq!(third.env.to_persisted().sandboxes.len(), 2);
     let [warning] = &third.warnings()[..] else {
         panic!("{:?}", third.warnings());
@@ -433,13 +433,13 @@ async fn sandboxes_that_fail_alike_have_one_warning() {
 
 #[tokio::test]
 async fn a_further_attempt_brings_back_no_pin_that_an_operator_has_ended() {
-    let site = Site::new();
-    let manifests = site.fill(2).await;
-    site.set_faults(AgentFaults {
+    let fixture = Fixture::new();
+    let manifests = fixture.fill(2).await;
+    fixture.set_faults(AgentFaults {
         broken_download: Some(format!("{}/etcd_snapshot", manifests[1].id)),
         ..AgentFaults::default()
     });
-    let backups = site.next_scheduler().await;
+    let backups = fixture.next_scheduler().await;
     let is_pinned = || backups.repository.pins().has_backup(&manifests[0].id);
     assert!(is_pinned());
     backups.unpin(&manifests[0].id).await.unwrap();

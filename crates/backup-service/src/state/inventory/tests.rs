@@ -52,7 +52,7 @@ enum WriteTarget {
     SegmentDeletion(i64),
 }
 
-struct World {
+struct Simulation {
     random: fastrand::Rng,
     inventory: Inventory,
     url: String,
@@ -73,10 +73,10 @@ fn segment(first: i64) -> Segment {
     }
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let url = "s3://first".to_owned();
-        World {
+        Simulation {
             random: fastrand::Rng::with_seed(seed),
             inventory: Inventory::new(url.clone(), BTreeSet::new()),
             url,
@@ -338,15 +338,19 @@ fn segments_result(files: Files) -> ListingResult {
 #[test]
 fn no_listing_undoes_an_edit() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
+        let mut simulation = Simulation::new(seed);
         // With a small weight, listings rarely begin or end, so each listing overlaps many edits.
-        let listing_weight = world.random.u32(1..20);
+        let listing_weight = simulation.random.u32(1..20);
         for step in 0..STEPS {
-            world.step(listing_weight);
-            assert_eq!(world.known(), world.model, "seed {seed}, step {step}");
+            simulation.step(listing_weight);
             assert_eq!(
-                world.inventory.listing().error.is_some(),
-                world.is_unreadable,
+                simulation.known(),
+                simulation.model,
+                "seed {seed}, step {step}"
+            );
+            assert_eq!(
+                simulation.inventory.listing().error.is_some(),
+                simulation.is_unreadable,
                 "seed {seed}, step {step}"
             );
         }
@@ -357,26 +361,30 @@ fn no_listing_undoes_an_edit() {
 #[test]
 fn a_listing_that_began_after_all_writes_is_taken_as_it_is() {
     for seed in 0..SEEDS / 10 {
-        let mut world = World::new(seed);
+        let mut simulation = Simulation::new(seed);
         for _ in 0..STEPS {
-            world.step(10);
+            simulation.step(10);
         }
-        while world.advance_write().is_some() {}
+        while simulation.advance_write().is_some() {}
         for (scope, result) in [
             (Scope::Backups, backups_result(Files::default())),
             (Scope::Segments, segments_result(Files::default())),
         ] {
-            let began = world.apply(Input::ListingBegan(scope));
-            world.apply(Input::ListingEnded(began, result));
+            let began = simulation.apply(Input::ListingBegan(scope));
+            simulation.apply(Input::ListingEnded(began, result));
         }
-        assert_eq!(world.known(), Files::default(), "seed {seed}");
-        assert_eq!(world.inventory.damaged_segments().len(), 0, "seed {seed}");
+        assert_eq!(simulation.known(), Files::default(), "seed {seed}");
+        assert_eq!(
+            simulation.inventory.damaged_segments().len(),
+            0,
+            "seed {seed}"
+        );
         let is_refused_mark = |entry: &JournalEntry| {
-            matches!(&entry.edit, Edit::Verified { id, .. } if world.model.backups.contains_key(id))
+            matches!(&entry.edit, Edit::Verified { id, .. } if simulation.model.backups.contains_key(id))
                 && entry.ended.is_none()
         };
         assert!(
-            world.inventory.journal.iter().all(is_refused_mark),
+            simulation.inventory.journal.iter().all(is_refused_mark),
             "seed {seed}"
         );
     }

@@ -80,7 +80,7 @@ pub(crate) struct AgentFaults {
     /// Downloads whose paths contain this text fail with a connection reset.
     pub(crate) broken_download: Option<String>,
     /// How many of the next downloads fail with a connection reset.
-    pub(crate) hiccups: Arc<AtomicUsize>,
+    pub(crate) failing_downloads: Arc<AtomicUsize>,
     /// The agent's listings omit the files whose paths contain this text.
     pub(crate) unlisted: Option<String>,
     /// The paths of all downloads so far.
@@ -92,8 +92,8 @@ pub(crate) struct FileSecrets;
 
 #[async_trait]
 impl SecretSource for FileSecrets {
-    async fn read_text(&self, place: &str) -> Result<String, String> {
-        let bytes = tokio::fs::read(place)
+    async fn read_text(&self, location: &str) -> Result<String, String> {
+        let bytes = tokio::fs::read(location)
             .await
             .map_err(|error| error.to_string())?;
         text_file::decode(&bytes).map_err(|error| error.to_string())
@@ -253,14 +253,15 @@ impl Host for StandInHost {
         }
         let download = move |file: &str| {
             faults.downloads.lock().push(file.to_owned());
-            let hiccup =
-                faults
-                    .hiccups
-                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-                        left.checked_sub(1)
-                    });
+            let injected_failure = faults.failing_downloads.try_update(
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+                |left| left.checked_sub(1),
+            );
             let content = match &faults.broken_download {
-                _ if hiccup.is_ok() => Err(io::ErrorKind::ConnectionReset.into()),
+                _ if injected_failure.is_ok() => {
+                    Err(io::ErrorKind::ConnectionReset.into())
+                }
                 Some(part) if file.contains(part) => {
                     Err(io::ErrorKind::ConnectionReset.into())
                 }
