@@ -28,14 +28,14 @@ use crate::state::VerificationState;
 use parking_lot::MappedMutexGuard;
 
 /// How long a required verification waits for an agent with enough free resources.
-const BEGUN_WITHIN: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the verification of a backup from the default schedule waits for an agent. It is short
 /// because full agents are not a fault, and operators' commands have to wait for the verification.
-const OPTIONAL_BEGUN_WITHIN: Duration = Duration::from_secs(60);
+const OPTIONAL_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Determines what happens if no agent has the capacity for a verification.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum Necessity {
     /// The service raises a warning, and tries again later.
     Required,
     /// The backup stays unverified, without a warning.
@@ -81,7 +81,7 @@ impl Verifier {
     ) -> Result<Backup, BackupError> {
         let store = self.repository.store().await?;
         let manifest = self.repository.find_full(&store, id).await?;
-        self.start(&manifest, Need::Required)?;
+        self.start(&manifest, Necessity::Required)?;
         Ok(Backup {
             is_being_verified: true,
             ..self.repository.describe(manifest, &store)
@@ -100,15 +100,15 @@ impl Verifier {
             .as_ref()
             .is_some_and(|(id, _)| *id == manifest.id);
         if Trigger::of(manifest) == Trigger::DefaultSchedule && !is_retry {
-            return self.start(manifest, Need::Optional);
+            return self.start(manifest, Necessity::Optional);
         }
-        self.start(manifest, Need::Required)
+        self.start(manifest, Necessity::Required)
     }
 
     fn start(
         self: &Arc<Self>,
         manifest: &Manifest,
-        need: Need,
+        necessity: Necessity,
     ) -> Result<(), BackupError> {
         let retry = {
             let mut state = self.state();
@@ -126,14 +126,16 @@ impl Verifier {
         self.env.jobs.spawn(async move {
             let id = manifest.id.clone();
             let (this, manifest) = (&this, &manifest);
-            let followed = |job: Job| {
+            let verify_in_job = |job: Job| {
                 catch_panic(async move {
-                    let outcome = this.follow(manifest.clone(), need, &job).await;
+                    let outcome = this
+                        .run_test_restore(manifest.clone(), necessity, &job)
+                        .await;
                     // Comparing the continuous backup with the cluster makes a member send a
                     // snapshot, so a retry that has failed again skips the comparison.
                     if outcome.is_ok() || is_first_attempt {
                         this.repository.reread_damaged_segments().await;
-                        this.verify_moment(manifest, job).await;
+                        this.verify_continuous_backup(manifest, job).await;
                     }
                     Ok(outcome)
                 })
@@ -142,7 +144,7 @@ impl Verifier {
             let outcome = this
                 .env
                 .jobs
-                .run(job, &Job::default(), followed)
+                .run(job, &Job::default(), verify_in_job)
                 .await
                 .flatten();
             if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
@@ -206,16 +208,16 @@ impl Verifier {
 
     /// Runs the verification task, waits for its result, and records the result in the manifest.
     /// Returns an error with the reason if the verification ended without a result.
-    async fn follow(
+    async fn run_test_restore(
         &self,
         manifest: Manifest,
 
-        need: Need,
+        necessity: Necessity,
         job: &Job,
     ) -> Result<(), String> {
-        let within = match need {
-            Need::Required => BEGUN_WITHIN,
-            Need::Optional => OPTIONAL_BEGUN_WITHIN,
+        let within = match necessity {
+            Necessity::Required => START_TIMEOUT,
+            Necessity::Optional => OPTIONAL_START_TIMEOUT,
         };
         let found = job
             .wait_for(self.env.cluster.verify(VerificationRequest {
@@ -235,7 +237,9 @@ impl Verifier {
             {
                 return Ok(());
             }
-            Err(VerificationError::NotStarted(why)) if need == Need::Optional => {
+            Err(VerificationError::NotStarted(why))
+                if necessity == Necessity::Optional =>
+            {
                 info!(id = manifest.id, why, "the backup stays unverified");
                 return Ok(());
             }
@@ -267,20 +271,25 @@ fn compare(manifest: &Manifest, seen: &DataSeen) -> Result<(), String> {
     Ok(())
 }
 
-const FLUSHED_FOR_VERIFICATION_WITHIN: Duration = Duration::from_secs(60);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Verifier {
-    /// Verifies the continuous backup as part of the verification of the full backup `with`: builds
+    /// Verifies the continuous backup as part of the verification of the full backup `backup_manifest`: builds
     /// the current recovery point, and compares it with the live cluster. Does nothing unless the
-    /// continuous backup is on and `with` is a backup of the current cluster.
-    pub(crate) async fn verify_moment(self: &Arc<Self>, with: &Manifest, job: Job) {
+    /// continuous backup is on and `backup_manifest` is a backup of the current cluster.
+    pub(crate) async fn verify_continuous_backup(
+        self: &Arc<Self>,
+        backup_manifest: &Manifest,
+        job: Job,
+    ) {
         if !self.repository.config().options.continuous
             || !self.env.view().supports_continuous_backup()
-            || with.cluster_id != self.env.cluster_id()
+            || backup_manifest.cluster_id != self.env.cluster_id()
         {
             return;
         }
-        let compared = Box::pin(self.compare_moment(&with.cluster_id, job)).await;
+        let compared =
+            Box::pin(self.compare_with_cluster(&backup_manifest.cluster_id, job)).await;
         let (revision, error) = match compared {
             Ok((revision, difference)) => (Some(revision), difference),
             Err(why) => (None, Some(why.to_string())),
@@ -290,13 +299,13 @@ impl Verifier {
             revision,
             error,
         };
-        self.state().comparison = Some((with.id.clone(), verified));
+        self.state().comparison = Some((backup_manifest.id.clone(), verified));
     }
 
     /// Builds the recovery point for the cluster's current revision, and compares its keys and
     /// lease TTLs with the cluster's. Returns that revision, and a description of the difference if
     /// there is one.
-    async fn compare_moment(
+    async fn compare_with_cluster(
         self: &Arc<Self>,
         cluster_id: &str,
         job: Job,
@@ -306,9 +315,7 @@ impl Verifier {
         let revision = live.revision.max(1);
         let (expected, leases) =
             spawn_thread(move || Ok((live.digest(live.revision)?, live.leases))).await?;
-        self.recorder
-            .flush_changes(FLUSHED_FOR_VERIFICATION_WITHIN)
-            .await;
+        self.recorder.flush_changes(FLUSH_TIMEOUT).await;
         // Build from the second newest full backup if possible, so that every segment is read by
         // some verification.
         let catalog = self.repository.catalog();
@@ -363,8 +370,8 @@ mod tests {
                 revision,
                 content: Some(content(has)),
             };
-            let told = compare(&manifest, &seen).err().unwrap_or_default();
-            assert_eq!(told, expected);
+            let difference = compare(&manifest, &seen).err().unwrap_or_default();
+            assert_eq!(difference, expected);
         };
         check((3, 9, 1), 8, "");
         check((3, 8, 2), 7, "");

@@ -28,24 +28,24 @@ const STORE_LATENCY: Duration = Duration::from_secs(12);
 
 /// A TCP relay to etcd. While it is set to slow, large responses are forwarded one chunk at a time,
 /// each after a call of `release_piece`.
-pub(super) struct Line {
+pub(super) struct SlowRelay {
     pub(super) port: u16,
-    gate: Arc<Gate>,
+    throttle: Arc<Throttle>,
     _relay: JoinSet<()>,
 }
 
 #[derive(Default)]
-struct Gate {
+struct Throttle {
     is_slow: AtomicBool,
     next_piece: Notify,
 }
 
-impl Line {
+impl SlowRelay {
     pub(super) async fn to(etcd_port: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let gate = Arc::<Gate>::default();
-        let (mut relay, shared) = (JoinSet::new(), Arc::clone(&gate));
+        let throttle = Arc::<Throttle>::default();
+        let (mut relay, shared) = (JoinSet::new(), Arc::clone(&throttle));
         relay.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
@@ -53,30 +53,30 @@ impl Line {
                 connections.spawn(forward(client, etcd_port, Arc::clone(&shared)));
             }
         });
-        Line {
+        SlowRelay {
             port,
-            gate,
+            throttle,
             _relay: relay,
         }
     }
 
     pub(super) fn set_slow(&self, is_slow: bool) {
-        self.gate.is_slow.store(is_slow, Ordering::Relaxed);
+        self.throttle.is_slow.store(is_slow, Ordering::Relaxed);
     }
 
     pub(super) fn is_slow(&self) -> bool {
-        self.gate.is_slow.load(Ordering::Relaxed)
+        self.throttle.is_slow.load(Ordering::Relaxed)
     }
 
     pub(super) fn release_piece(&self) {
-        self.gate.next_piece.notify_waiters();
+        self.throttle.next_piece.notify_waiters();
     }
 }
 
 async fn forward(
     mut client: TcpStream,
     etcd_port: u16,
-    gate: Arc<Gate>,
+    throttle: Arc<Throttle>,
 ) -> io::Result<()> {
     let mut member = TcpStream::connect(("127.0.0.1", etcd_port)).await?;
     client.set_nodelay(true)?;
@@ -86,8 +86,8 @@ async fn forward(
     let answers = async {
         let mut piece = vec![0; PIECE_BYTES];
         while let length @ 1.. = from_member.read(&mut piece).await? {
-            if length == PIECE_BYTES && gate.is_slow.load(Ordering::Relaxed) {
-                gate.next_piece.notified().await;
+            if length == PIECE_BYTES && throttle.is_slow.load(Ordering::Relaxed) {
+                throttle.next_piece.notified().await;
             }
             to_client.write_all(&piece[..length]).await?;
         }
@@ -116,7 +116,7 @@ impl FaultyStore {
         store: etcd_backup::Store,
     ) -> etcd_backup::Store {
         store.with_layer(|inner| {
-            Arc::new(Layer {
+            Arc::new(FaultLayer {
                 inner,
                 faults: Arc::clone(self),
             })
@@ -157,12 +157,12 @@ impl FaultyStore {
 }
 
 #[derive(Debug)]
-struct Layer {
+struct FaultLayer {
     inner: Arc<dyn ObjectStore>,
     faults: Arc<FaultyStore>,
 }
 
-impl Layer {
+impl FaultLayer {
     fn delay(&self) -> impl Future<Output = ()> + use<> {
         Arc::clone(&self.faults).delay()
     }
@@ -186,14 +186,14 @@ impl Layer {
     }
 }
 
-impl fmt::Display for Layer {
+impl fmt::Display for FaultLayer {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt(formatter)
     }
 }
 
 #[async_trait]
-impl ObjectStore for Layer {
+impl ObjectStore for FaultLayer {
     async fn put_opts(
         &self,
         path: &Path,

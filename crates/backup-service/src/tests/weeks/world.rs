@@ -17,7 +17,7 @@ use etcd_client::{DeleteOptions, GetOptions, KvClient};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::faults::{FaultyStore, Line};
+use super::faults::{FaultyStore, SlowRelay};
 use super::*;
 use crate::ClusterOrigin;
 use crate::tests::stand_ins::AgentFaults;
@@ -31,11 +31,11 @@ const TICK: Duration = Duration::from_millis(4);
 /// 30 s after which a snapshot from a silent member fails.
 const PIECE_TIME: Duration = Duration::from_secs(20);
 /// How long, in real time, the test waits for a future or a condition before it fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const REAL_TIME_LIMIT: Duration = Duration::from_secs(120);
 /// The most unpinned backups that retention may leave. With the test's options it keeps one backup
 /// of each kind, trigger and quality, the newest verified backup, and one base backup for
 /// `backup.continuous_window`.
-const MOST_UNPINNED_BACKUPS: usize = 12;
+const MAX_UNPINNED_BACKUPS: usize = 12;
 
 /// Which store the simulated service writes its backups to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(super) enum StoreKind {
 
 pub(super) struct World {
     pub(super) random: fastrand::Rng,
-    pub(super) line: Line,
+    pub(super) line: SlowRelay,
     pub(super) store: Arc<FaultyStore>,
     /// Whether the simulated agent reports every backup that it verifies as damaged.
     pub(super) are_uploads_damaged: bool,
@@ -57,9 +57,9 @@ pub(super) struct World {
     pub(super) upgrade_archive: Option<String>,
     /// `None` only while etcd is being restarted or restored.
     etcd: Option<Etcd>,
-    site: Site,
+    durable: DurableParts,
     scheduler: Scheduler,
-    promises: Vec<Promise>,
+    expectations: Vec<Expectation>,
     copied_bytes: Cell<u64>,
     /// Keeps a blocking task alive. While a blocking task runs, tokio does not auto-advance the
     /// paused clock, which would make requests to etcd time out at once.
@@ -67,7 +67,7 @@ pub(super) struct World {
 }
 
 /// The part of the simulated environment that survives a restart of the scheduler.
-struct Site {
+struct DurableParts {
     clock: Clock,
     options: Options,
     view: watch::Sender<Arc<ClusterView>>,
@@ -89,13 +89,13 @@ struct Scheduler {
 
 /// The expectation that a backup or recovery point stays restorable until `until_ms`.
 #[derive(Debug)]
-struct Promise {
+struct Expectation {
     id: String,
     until_ms: u64,
     why: &'static str,
 }
 
-impl Site {
+impl DurableParts {
     fn start_scheduler(&self, store: &Arc<FaultyStore>) -> Scheduler {
         let mut host = StandInHost::new(self.clock, &self.state);
         host.sandbox_machine.clone_from(&self.sandbox_machine);
@@ -117,7 +117,7 @@ impl World {
     pub(super) async fn start(seed: u64, store: StoreKind) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let etcd = Etcd::start("ours").await;
-        let line = Line::to(etcd.port).await;
+        let line = SlowRelay::to(etcd.port).await;
         let view = samples::view_on(&etcd, line.port, samples::NOW_MS).await;
         // This value makes a snapshot large enough that, on the slow connection, it takes longer
         // than a job's deadline.
@@ -149,7 +149,7 @@ impl World {
         options.backup.verify = true;
         options.backup.continuous = true;
         options.backup.continuous_window = "1h".to_owned();
-        let site = Site {
+        let durable = DurableParts {
             clock: Clock::starting_at(samples::NOW_MS),
             options,
             view: watch::Sender::new(Arc::new(view)),
@@ -162,13 +162,13 @@ impl World {
         World {
             random,
             line,
-            scheduler: site.start_scheduler(&store),
+            scheduler: durable.start_scheduler(&store),
             store,
             are_uploads_damaged: false,
             upgrade_archive: None,
             etcd: Some(etcd),
-            site,
-            promises: Vec::new(),
+            durable,
+            expectations: Vec::new(),
             copied_bytes: Cell::default(),
             _no_auto_advance: no_auto_advance,
         }
@@ -179,7 +179,7 @@ impl World {
     }
 
     pub(super) fn now_ms(&self) -> u64 {
-        self.site.clock.now_ms()
+        self.durable.clock.now_ms()
     }
 
     pub(super) fn etcd(&self) -> &Etcd {
@@ -192,7 +192,7 @@ impl World {
 
     /// Gives the next scheduler an empty state directory and an empty state store.
     pub(super) fn discard_state(&mut self) {
-        self.site.state = Arc::default();
+        self.durable.state = Arc::default();
         self.leave_state_directory();
     }
 
@@ -200,14 +200,14 @@ impl World {
     /// directory.
     pub(super) fn leave_state_directory(&mut self) -> PathBuf {
         let directory = tempfile::tempdir().unwrap();
-        let state_dir = &mut self.site.options.scheduler.state_dir;
+        let state_dir = &mut self.durable.options.scheduler.state_dir;
         let former = std::mem::replace(state_dir, directory.path().to_owned());
-        self.site.directories.push(directory);
+        self.durable.directories.push(directory);
         former
     }
 
     pub(super) fn set_agent_faults(&self, faults: AgentFaults) {
-        *self.site.agent_faults.lock() = faults;
+        *self.durable.agent_faults.lock() = faults;
     }
 
     /// Returns a copy of the persisted state, as a backup of the state store would contain it now.
@@ -215,15 +215,15 @@ impl World {
         self.settle().await;
         self.run(self.backups().persist()).await;
         StateCopy {
-            backup_state: self.site.state.backup_state.read().unwrap(),
-            volume_backups: self.site.view.borrow().volume_backups.clone(),
+            backup_state: self.durable.state.backup_state.read().unwrap(),
+            volume_backups: self.durable.view.borrow().volume_backups.clone(),
         }
     }
 
     pub(super) async fn return_to_state(&mut self, copy: StateCopy) {
         self.settle().await;
         self.kill_scheduler().await;
-        self.site.state.backup_state.write(&copy.backup_state);
+        self.durable.state.backup_state.write(&copy.backup_state);
         self.edit_view(|view| view.volume_backups = copy.volume_backups);
         self.restart_scheduler().await;
     }
@@ -245,7 +245,7 @@ impl World {
     /// listing of the backups.
     pub(super) async fn restart_scheduler(&mut self) {
         self.kill_scheduler().await;
-        self.scheduler = self.site.start_scheduler(&self.store);
+        self.scheduler = self.durable.start_scheduler(&self.store);
         let repository = Arc::clone(&self.scheduler.backups.repository);
         self.run_until("the first listing", || repository.listing_age().is_some())
             .await;
@@ -333,7 +333,7 @@ impl World {
         let (started, mut work) = (std::time::Instant::now(), Box::pin(work));
         loop {
             assert!(
-                started.elapsed() < PATIENCE,
+                started.elapsed() < REAL_TIME_LIMIT,
                 "it does not end: {:?}",
                 self.scheduler.backups.warnings()
             );
@@ -350,7 +350,7 @@ impl World {
         let started = std::time::Instant::now();
         while !holds() {
             assert!(
-                started.elapsed() < PATIENCE,
+                started.elapsed() < REAL_TIME_LIMIT,
                 "timed out waiting for {what}: {:?}",
                 self.scheduler.backups.warnings()
             );
@@ -382,7 +382,7 @@ impl World {
         self.settle().await;
         advance(time).await;
         self.settle().await;
-        self.check_promises().await;
+        self.check_expectations().await;
     }
 
     /// Runs until all background jobs are idle. Simulates the agent for each verification, which
@@ -438,7 +438,7 @@ impl World {
 
     pub(super) fn expect_kept(&mut self, id: &str, time: Duration, why: &'static str) {
         let until_ms = self.now_ms() + milliseconds(time);
-        self.promises.push(Promise {
+        self.expectations.push(Expectation {
             id: id.to_owned(),
             until_ms,
             why,
@@ -448,17 +448,18 @@ impl World {
     /// Stops expecting a backup and its recovery points to be kept, for example because the
     /// operator has deleted the backup or its volume.
     pub(super) fn forget(&mut self, backup: &str) {
-        self.promises
-            .retain(|promise| backup_id::split(&promise.id).0 != backup);
+        self.expectations
+            .retain(|expectation| backup_id::split(&expectation.id).0 != backup);
     }
 
     pub(super) fn forget_promise(&mut self, why: &str) {
-        self.promises.retain(|promise| promise.why != why);
+        self.expectations
+            .retain(|expectation| expectation.why != why);
     }
 
     /// Checks that every backup and recovery point that is expected to be kept is still restorable.
     /// First adds expectations for the current pins and for the restore that `status` advises.
-    async fn check_promises(&mut self) {
+    async fn check_expectations(&mut self) {
         let backups = self.backups();
         let overview = self
             .retry("backup list", async || backups.list().await)
@@ -477,7 +478,7 @@ impl World {
                 Point::Revision(revision).id(&pin.backup)
             });
             let until_ms = pin.ends_at_ms.unwrap_or(now_ms + 1);
-            self.promises.push(Promise {
+            self.expectations.push(Expectation {
                 id,
                 until_ms,
                 why: "`backup list` shows its pin",
@@ -487,19 +488,23 @@ impl World {
             self.expect_kept(&advised, 12 * HOUR, "`status` has advised it");
         }
 
-        self.promises.retain(|promise| promise.until_ms > now_ms);
-        for promise in &self.promises {
-            let (backup, point, _) = backup_id::parse(&promise.id).unwrap();
+        self.expectations
+            .retain(|expectation| expectation.until_ms > now_ms);
+        for expectation in &self.expectations {
+            let (backup, point, _) = backup_id::parse(&expectation.id).unwrap();
             let base = catalog.get(backup).unwrap_or_else(|| {
-                panic!("{} is deleted, although {}", promise.id, promise.why)
+                panic!(
+                    "{} is deleted, although {}",
+                    expectation.id, expectation.why
+                )
             });
-            assert_eq!(catalog.defect(&base.manifest), None, "{promise:?}");
+            assert_eq!(catalog.defect(&base.manifest), None, "{expectation:?}");
             if let Some(Point::Revision(revision)) = point {
                 let timeline =
                     catalog.timeline(&base.manifest.cluster_id, View::Restorable);
                 assert!(
                     timeline.chain(base.manifest.revision, revision).is_some(),
-                    "segments are deleted: {promise:?}"
+                    "segments are deleted: {expectation:?}"
                 );
             }
         }
@@ -517,7 +522,7 @@ impl World {
             .backups
             .iter()
             .filter(|backup| !pins.has_backup(&backup.id));
-        assert!(unpinned.count() <= MOST_UNPINNED_BACKUPS, "{overview:#?}");
+        assert!(unpinned.count() <= MAX_UNPINNED_BACKUPS, "{overview:#?}");
     }
 }
 
