@@ -157,7 +157,7 @@ pub struct Catalog {
     service: Service,
     policy: Policy,
     now_ms: u64,
-    timelines: BTreeMap<TimelineId, ancestry::Span>,
+    timelines: BTreeMap<TimelineId, ancestry::TimelineSpan>,
     /// The segments that a configured key can decrypt. Only timelines that also have undecryptable
     /// segments have an entry.
     decryptable: Segments,

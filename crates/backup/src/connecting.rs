@@ -25,7 +25,7 @@ use crate::store::Folders;
 use crate::{StoreError, ca_bundle};
 
 /// How long to wait for the next chunk of a response. The response as a whole has no time limit.
-pub(crate) const SILENT_FOR: Duration = Duration::from_secs(30);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A DNS resolver that shuffles the addresses to spread the load, as the default resolver of
 /// `object_store` does.
@@ -45,12 +45,12 @@ impl DnsResolver for Resolver {
 
 /// Builds the client for a cloud store from an `object_store` builder type, a URL, the operator's
 /// settings and an HTTP connector.
-macro_rules! built {
+macro_rules! build_cloud_store {
     ($builder:ty, $url:expr, $settings:expr, $connector:expr) => {{
         let options = ClientOptions::new()
             .with_dns_resolver(Arc::new(Resolver))
             .with_timeout_disabled()
-            .with_read_timeout(SILENT_FOR);
+            .with_read_timeout(READ_TIMEOUT);
         let mut builder = <$builder>::new()
             .with_url($url.as_str())
             .with_client_options(options)
@@ -73,23 +73,23 @@ pub(crate) fn connect(
         let store = Rclone::new(folder, settings::for_rclone(settings)?)?;
         return Ok((Arc::new(store.clone()), Folders::Rclone(store)));
     }
-    let wrong = |why: object_store::Error| StoreError::Url(why.to_string());
+    let url_error = |why: object_store::Error| StoreError::Url(why.to_string());
     let url = Url::parse(url).map_err(|why| StoreError::Url(why.to_string()))?;
     if url.password().is_some() {
         let why = "the URL of a store must not contain a password";
         return Err(StoreError::Url(why.to_owned()));
     }
     let (kind, folder) =
-        ObjectStoreScheme::parse(&url).map_err(|why| wrong(why.into()))?;
+        ObjectStoreScheme::parse(&url).map_err(|why| url_error(why.into()))?;
     let tls = match kind {
         ObjectStoreScheme::AmazonS3 => ca_bundle::client_config(&settings)?,
         _ => None,
     };
     let mut settings = settings::for_store(&kind, &url, settings)?;
-    let is_plain = |(name, value): &(String, String)| {
+    let is_http_endpoint = |(name, value): &(String, String)| {
         name.to_ascii_lowercase().contains("endpoint") && value.starts_with("http://")
     };
-    if settings.iter().any(is_plain) {
+    if settings.iter().any(is_http_endpoint) {
         settings.push(("allow_http".to_owned(), true.to_string()));
     }
     let directory = url.to_file_path().ok().filter(|_| url.scheme() == "file");
@@ -102,12 +102,14 @@ pub(crate) fn connect(
             // override it.
             settings.insert(0, ("aws_disable_bulk_delete".to_owned(), true.to_string()));
             let checksum = connector.checksum.clone();
-            let s3 = built!(AmazonS3Builder, url, settings, connector).map_err(wrong)?;
+            let s3 = build_cloud_store!(AmazonS3Builder, url, settings, connector)
+                .map_err(url_error)?;
             checksum.sign_with(s3.credentials());
             Arc::new(s3)
         }
         ObjectStoreScheme::MicrosoftAzure => Arc::new(
-            built!(MicrosoftAzureBuilder, url, settings, connector).map_err(wrong)?,
+            build_cloud_store!(MicrosoftAzureBuilder, url, settings, connector)
+                .map_err(url_error)?,
         ),
         ObjectStoreScheme::GoogleCloudStorage => {
             // Disable bulk deletion: GCS-compatible servers may lack the batch API, and
@@ -117,8 +119,8 @@ pub(crate) fn connect(
                 ("google_disable_bulk_delete".to_owned(), true.to_string()),
             );
             Arc::new(
-                built!(GoogleCloudStorageBuilder, url, settings, connector)
-                    .map_err(wrong)?,
+                build_cloud_store!(GoogleCloudStorageBuilder, url, settings, connector)
+                    .map_err(url_error)?,
             )
         }
         _ => {

@@ -14,10 +14,10 @@ const BLOCK_BYTES: usize = u16::MAX as usize;
 /// A block counts as incompressible if deflating leaves more than this percentage of its size.
 /// Incompressible values that span a few database pages leave up to a fifth of those pages empty,
 /// and saving only that is not worth the CPU.
-const WORTHWHILE_PERCENT: usize = 75;
+const MAX_COMPRESSED_PERCENT: usize = 75;
 /// After at most this many uncompressed blocks, one block is deflated again, to notice when the
 /// data becomes compressible.
-const MOST_STORED_IN_A_ROW: u32 = 64;
+const MAX_CONSECUTIVE_STORED_BLOCKS: u32 = 64;
 
 pub(crate) struct Encoder {
     deflate: Compress,
@@ -101,12 +101,13 @@ impl Encoder {
         {
             return Err(io::Error::other("a block was not deflated completely"));
         }
-        if (self.output.len() - start) * 100 > BLOCK_BYTES * WORTHWHILE_PERCENT {
+        if (self.output.len() - start) * 100 > BLOCK_BYTES * MAX_COMPRESSED_PERCENT {
             // The next blocks bypass the compressor. Reset it, or its later back-references would
             // have wrong distances.
             self.deflate.reset();
             self.to_store = self.to_store_next;
-            self.to_store_next = (2 * self.to_store_next).min(MOST_STORED_IN_A_ROW);
+            self.to_store_next =
+                (2 * self.to_store_next).min(MAX_CONSECUTIVE_STORED_BLOCKS);
         } else {
             self.to_store_next = 1;
         }

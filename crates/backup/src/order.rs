@@ -3,12 +3,12 @@
 use crate::Manifest;
 
 /// The largest difference between the clocks of hosts that is considered normal.
-const AHEAD_MS: u64 = 10 * 60 * 1000;
+const MAX_CLOCK_SKEW_MS: u64 = 10 * 60 * 1000;
 
 /// Whether `at_ms` lies so far in the future that the clock that recorded it must have been ahead.
 #[must_use]
 pub fn is_ahead(at_ms: u64, now_ms: u64) -> bool {
-    at_ms > now_ms.saturating_add(AHEAD_MS)
+    at_ms > now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
 }
 
 /// Sorts backups from oldest to newest. The time of a backup that is dated in the future is

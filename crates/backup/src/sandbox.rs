@@ -56,15 +56,15 @@ impl SandboxFiles {
 
     /// Hides each backup whose manifest cannot be downloaded, because one such manifest would fail
     /// the listing of all backups. Returns the paths of those manifests with their errors. Once
-    /// `patience` has elapsed, the remaining manifests are not checked.
+    /// `time_limit` has elapsed, the remaining manifests are not checked.
     pub async fn remove_unreadable_backups(
         &mut self,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Vec<(String, io::Error)> {
         let started = Instant::now();
         let mut unreadable = Vec::new();
         for path in Arc::clone(&self.sizes).keys() {
-            if path.filename() != Some(MANIFEST) || started.elapsed() > patience {
+            if path.filename() != Some(MANIFEST) || started.elapsed() > time_limit {
                 continue;
             }
             let download = (self.download)(path.as_ref());

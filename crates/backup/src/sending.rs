@@ -26,10 +26,10 @@ use crate::s3_checksum::S3Checksum;
 /// How long an upload may go without the network accepting more data or the server responding. It
 /// is generous because the kernel still has a few megabytes to send after it has accepted the last
 /// chunk.
-const SILENT_FOR: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The connect timeout, which is the same as in the default client of `object_store`.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of the chunks in which a request body is passed to the HTTP client. Each accepted chunk
 /// counts as progress.
@@ -38,7 +38,7 @@ const PIECE_BYTES: usize = 16 << 10;
 /// Creates the HTTP clients through which `object_store` reaches a cloud store.
 #[derive(Debug)]
 pub(crate) struct Connector {
-    silent_for: Duration,
+    stall_timeout: Duration,
     pub(crate) checksum: S3Checksum,
     /// The TLS configuration with additional trusted certificates. With `None`, only the host's CAs
     /// are trusted.
@@ -48,7 +48,7 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) fn with_tls(tls: Option<ClientConfig>) -> Self {
         Connector {
-            silent_for: SILENT_FOR,
+            stall_timeout: STALL_TIMEOUT,
             checksum: S3Checksum::default(),
             tls,
         }
@@ -69,22 +69,22 @@ impl HttpConnector for Connector {
         let builder = || client(options, self.tls.as_ref());
         // The default client of `object_store` does not accept a custom TLS configuration, so build
         // an equivalent client if there is one.
-        let usual = match self.tls {
+        let default_client = match self.tls {
             Some(_) => {
-                let usual = builder().and_then(|builder| {
+                let default_client = builder().and_then(|builder| {
                     builder
-                        .connect_timeout(CONNECTED_WITHIN)
-                        .read_timeout(crate::connecting::SILENT_FOR)
+                        .connect_timeout(CONNECT_TIMEOUT)
+                        .read_timeout(crate::connecting::READ_TIMEOUT)
                         .build()
                 });
-                HttpClient::new(usual.map_err(unusable)?)
+                HttpClient::new(default_client.map_err(unusable)?)
             }
             None => ReqwestConnector::default().connect(options)?,
         };
-        Ok(HttpClient::new(Service {
-            sending: builder().and_then(ClientBuilder::build).map_err(unusable)?,
-            usual,
-            silent_for: self.silent_for,
+        Ok(HttpClient::new(UploadService {
+            upload_client: builder().and_then(ClientBuilder::build).map_err(unusable)?,
+            default_client,
+            stall_timeout: self.stall_timeout,
             checksum: self.checksum.clone(),
         }))
     }
@@ -120,20 +120,20 @@ fn client(
 }
 
 #[derive(Debug)]
-struct Service {
-    usual: HttpClient,
-    sending: Client,
-    silent_for: Duration,
+struct UploadService {
+    default_client: HttpClient,
+    upload_client: Client,
+    stall_timeout: Duration,
     checksum: S3Checksum,
 }
 
 #[async_trait]
-impl HttpService for Service {
+impl HttpService for UploadService {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         self.checksum.add_to(&mut request).await?;
         let length = request.body().content_length();
         if request.method() != Method::PUT || length <= PIECE_BYTES {
-            return self.usual.execute(request).await;
+            return self.default_client.execute(request).await;
         }
         let (head, body) = request.into_parts();
         let url: Result<Url, _> = head.uri.to_string().parse();
@@ -141,8 +141,8 @@ impl HttpService for Service {
         let mut request = Request::new(head.method, url);
         *request.headers_mut() = head.headers;
         request.headers_mut().insert(CONTENT_LENGTH, length.into());
-        let taken = Arc::new(AtomicU64::new(0));
-        let noted = Arc::clone(&taken);
+        let chunks_sent = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&chunks_sent);
         let pieces = body.into_data_stream().map_ok(|mut data| {
             let pieces = std::iter::from_fn(move || {
                 let piece = data.split_to(data.len().min(PIECE_BYTES));
@@ -151,22 +151,22 @@ impl HttpService for Service {
             stream::iter(pieces)
         });
         let pieces = pieces.try_flatten().inspect(move |_| {
-            noted.fetch_add(1, Ordering::Relaxed);
+            counter.fetch_add(1, Ordering::Relaxed);
         });
         *request.body_mut() = Some(reqwest::Body::wrap_stream(pieces));
-        let asked = async {
-            let answer = self.sending.execute(request).await?;
+        let response = async {
+            let answer = self.upload_client.execute(request).await?;
             let (status, headers) = (answer.status(), answer.headers().clone());
             let mut whole = HttpResponse::new(answer.bytes().await?.into());
             (*whole.status_mut(), *whole.headers_mut()) = (status, headers);
             Ok(whole)
         };
-        let mut asked = pin!(asked);
+        let mut response = pin!(response);
         loop {
-            let before = taken.load(Ordering::Relaxed);
-            match timeout(self.silent_for, &mut asked).await {
-                Ok(answer) => return answer.map_err(failed),
-                Err(_) if taken.load(Ordering::Relaxed) > before => {}
+            let before = chunks_sent.load(Ordering::Relaxed);
+            match timeout(self.stall_timeout, &mut response).await {
+                Ok(answer) => return answer.map_err(retryable_error),
+                Err(_) if chunks_sent.load(Ordering::Relaxed) > before => {}
                 Err(why) => return Err(HttpError::new(HttpErrorKind::Timeout, why)),
             }
         }
@@ -175,7 +175,7 @@ impl HttpService for Service {
 
 /// Converts a failed upload into an error that `object_store` retries. Sending a part twice is
 /// safe.
-fn failed(why: reqwest::Error) -> HttpError {
+fn retryable_error(why: reqwest::Error) -> HttpError {
     let kind = match why.is_connect() {
         true => HttpErrorKind::Connect,
         false => HttpErrorKind::Interrupted,
@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     const LENGTH: usize = 24 << 20;
-    const SILENT_FOR: Duration = Duration::from_secs(2);
+    const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Uploads a part of `LENGTH` bytes to a server that slowly reads `read` bytes of it. The
     /// server responds only if that is the whole part.
@@ -216,7 +216,7 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let connector = Connector {
-            silent_for: SILENT_FOR,
+            stall_timeout: STALL_TIMEOUT,
             ..Connector::with_tls(None)
         };
         let options = ClientOptions::new().with_allow_http(true);
@@ -247,7 +247,7 @@ mod tests {
         )
         .unwrap();
         tokio::spawn(async move { store.try_writing().await });
-        let (mut client, _) = timeout(10 * SILENT_FOR, listener.accept())
+        let (mut client, _) = timeout(10 * STALL_TIMEOUT, listener.accept())
             .await
             .unwrap()
             .unwrap();
@@ -267,7 +267,7 @@ mod tests {
     async fn only_silence_ends_an_upload() {
         let started = Instant::now();
         assert_eq!(send(LENGTH).await, Ok(200));
-        assert!(started.elapsed() > SILENT_FOR);
+        assert!(started.elapsed() > STALL_TIMEOUT);
         assert_eq!(send(1 << 20).await, Err(HttpErrorKind::Timeout));
     }
 }

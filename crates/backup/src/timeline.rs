@@ -10,7 +10,7 @@ use crate::store::Segment;
 
 /// The longest interval between full backups while the data changes. Regular full backups bound the
 /// time to build a recovery point, and allow old segments to expire.
-const FULL_EVERY_MS: u64 = 24 * 3600 * 1000;
+const FULL_BACKUP_INTERVAL_MS: u64 = 24 * 3600 * 1000;
 
 /// How far the continuous backup's watch on the cluster has recorded changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,7 +213,7 @@ impl<'a> Timeline<'a> {
         if auth.is_some_and(|it| it != saved && it.revision >= saved.revision) {
             return Some(Due::AuthChanged);
         }
-        let is_old = now_ms.saturating_sub(newest.begun_at_ms) >= FULL_EVERY_MS;
+        let is_old = now_ms.saturating_sub(newest.begun_at_ms) >= FULL_BACKUP_INTERVAL_MS;
         (is_old && head.revision > newest.revision).then_some(Due::Old)
     }
 
@@ -248,7 +248,9 @@ impl<'a> Timeline<'a> {
         bases.retain(|it| (range.first..=range.last).contains(&it.revision));
         let before = bases.iter().rposition(|it| it.begun_at_ms <= since_ms);
         bases.drain(..before.unwrap_or_default());
-        bases.dedup_by_key(|it| (it.auth, it.key_id, it.begun_at_ms / FULL_EVERY_MS));
+        bases.dedup_by_key(|it| {
+            (it.auth, it.key_id, it.begun_at_ms / FULL_BACKUP_INTERVAL_MS)
+        });
         bases
     }
 }

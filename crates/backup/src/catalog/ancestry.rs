@@ -51,7 +51,7 @@ pub struct TimelineInfo {
 
 /// A timeline, with the period in which its backups and segments show it running.
 #[derive(Clone, Debug)]
-pub(super) struct Span {
+pub(super) struct TimelineSpan {
     pub(super) id: TimelineId,
     /// The timeline's history entry. `None` if only releases before 1.2.0 have run the timeline.
     pub(super) info: Option<TimelineInfo>,
@@ -60,7 +60,7 @@ pub(super) struct Span {
     continues_data: bool,
 }
 
-impl Span {
+impl TimelineSpan {
     fn installation(&self) -> &TimelineId {
         self.info
             .as_ref()
@@ -95,10 +95,10 @@ impl Span {
 }
 
 fn span_of<'a>(
-    spans: &'a mut BTreeMap<TimelineId, Span>,
+    spans: &'a mut BTreeMap<TimelineId, TimelineSpan>,
     id: &TimelineId,
-) -> &'a mut Span {
-    spans.entry(id.clone()).or_insert_with(|| Span {
+) -> &'a mut TimelineSpan {
+    spans.entry(id.clone()).or_insert_with(|| TimelineSpan {
         id: id.clone(),
         info: None,
         first_ms: u64::MAX,
@@ -111,7 +111,7 @@ pub(super) fn spans(
     listing: &Listing,
     service: &Service,
     now_ms: u64,
-) -> BTreeMap<TimelineId, Span> {
+) -> BTreeMap<TimelineId, TimelineSpan> {
     let mut spans = BTreeMap::new();
     let stored = listing
         .backups
@@ -171,7 +171,7 @@ pub(super) enum Relation {
 }
 
 pub(super) struct Ancestor<'a> {
-    pub(super) span: &'a Span,
+    pub(super) span: &'a TimelineSpan,
     pub(super) relation: Relation,
     /// The time at which the timeline stops being part of this installation's past, for example
     /// because its data was restored into a new cluster. `u64::MAX` if there is no such time.
@@ -180,10 +180,10 @@ pub(super) struct Ancestor<'a> {
 
 /// The presumably lost cluster whose data a new, empty installation would restore.
 pub(super) struct Predecessor<'a> {
-    pub(super) span: &'a Span,
+    pub(super) span: &'a TimelineSpan,
     /// The last timeline of each other installation that ran at the same time as the predecessor's
     /// installation.
-    pub(super) concurrent: Vec<&'a Span>,
+    pub(super) concurrent: Vec<&'a TimelineSpan>,
 }
 
 impl Predecessor<'_> {
@@ -268,7 +268,7 @@ impl Catalog {
 
     /// Whether another installation would look like the successor of this one: it has restored a
     /// backup, and nothing in the store shows that our cluster has run since then.
-    pub(super) fn looks_succeeded(&self) -> bool {
+    pub(super) fn has_apparent_successor(&self) -> bool {
         let current = self.current().and_then(|info| self.timelines.get(&info.id));
         current.is_some_and(|current| {
             self.timelines.values().any(|other| {
@@ -301,7 +301,7 @@ impl Catalog {
             .collect();
         // If all backups of the installation's last cluster are damaged, an earlier cluster of that
         // installation has the newest usable data.
-        let has_data = |other: &&Span| {
+        let has_data = |other: &&TimelineSpan| {
             other.installation() == span.installation()
                 && self
                     .backups_of(&other.id)
@@ -365,7 +365,7 @@ impl Catalog {
         lineage: &mut Vec<Ancestor<'a>>,
         relation: Relation,
         until_ms: u64,
-        selects: &dyn Fn(&Span) -> bool,
+        selects: &dyn Fn(&TimelineSpan) -> bool,
     ) {
         let mut spans: Vec<_> = self
             .timelines

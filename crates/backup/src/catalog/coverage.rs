@@ -15,7 +15,7 @@ use crate::timeline::{Due, Gap, Range, Timeline};
 
 /// The lag above which the continuous backup is reported as behind. Normally the lag is at most 10
 /// s.
-pub(super) const BEHIND_AFTER_MS: u64 = 60_000;
+pub(super) const MAX_LAG_MS: u64 = 60_000;
 
 /// Formats milliseconds since 1970 as an RFC 3339 time in UTC.
 #[must_use]
@@ -127,7 +127,7 @@ impl Catalog {
         let mut ranges = Vec::new();
         for span in spans {
             let timeline = self.timeline(&span.id, View::Restorable);
-            let gaps = self.gaps_of(&span.id);
+            let gaps = self.timeline_for_gaps(&span.id);
             // A range that consists of a single full backup is shown only if segments should follow
             // it: the backup was taken within the window, while the continuous backup was on.
             let lacks_segments = |range: &Range| {
@@ -157,7 +157,7 @@ impl Catalog {
 
     /// Returns the timeline to pass to [`describe_gap`]. It includes the segments whose encryption
     /// key is missing, so that the description can name them as the cause of a gap.
-    pub(super) fn gaps_of(&self, id: &str) -> Timeline<'_> {
+    pub(super) fn timeline_for_gaps(&self, id: &str) -> Timeline<'_> {
         Timeline {
             segments: self.listing.segments.get(id).map_or(&[], Vec::as_slice),
             ..self.timeline(id, View::Restorable)
@@ -178,7 +178,7 @@ impl Catalog {
     #[must_use]
     pub fn excessive_lag(&self, recording_for: Duration) -> Option<Duration> {
         let lag = self.lag(recording_for);
-        (lag.min(recording_for) > Duration::from_millis(BEHIND_AFTER_MS)).then_some(lag)
+        (lag.min(recording_for) > Duration::from_millis(MAX_LAG_MS)).then_some(lag)
     }
 
     /// Returns the time up to which all writes can be restored, or `None` if that is unknown or the
@@ -211,11 +211,12 @@ impl Catalog {
     fn newest_where(&self, accepts: fn(&Entry) -> bool) -> Option<&Manifest> {
         let needs_own_backup = self.is_restored() || self.service.is_adopted;
         let newest = self.lineage_backups().into_iter().rfind(|entry| {
-            let is_locked = entry.is_intact() && !self.includes(View::Restorable, entry);
+            let needs_other_key_or_etcd =
+                entry.is_intact() && !self.includes(View::Restorable, entry);
             entry.is_base()
                 && accepts(entry)
                 && (!needs_own_backup || self.is_current(&entry.manifest.cluster_id))
-                && !is_locked
+                && !needs_other_key_or_etcd
                 && !is_ahead(entry.manifest.begun_at_ms, self.now_ms)
         });
         Some(&newest?.manifest)
@@ -259,7 +260,7 @@ impl Catalog {
             if timeline.bases.last()?.key_id != self.service.keys.last().copied() {
                 return Some(Due::KeyChanged);
             }
-            self.looks_succeeded().then_some(Due::Forked)
+            self.has_apparent_successor().then_some(Due::Forked)
         })
     }
 

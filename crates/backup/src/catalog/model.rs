@@ -29,7 +29,7 @@ struct Data {
 }
 
 #[derive(Clone, Default)]
-struct Run {
+struct ClusterHistory {
     installation: u32,
     data: BTreeMap<i64, Data>,
 }
@@ -45,7 +45,7 @@ struct World {
     /// is the number that identifies it.
     service: Service,
     installation: u32,
-    runs: BTreeMap<TimelineId, Run>,
+    runs: BTreeMap<TimelineId, ClusterHistory>,
     /// How often each check was exercised, by the name of the check.
     checked: BTreeMap<&'static str, u32>,
 }
@@ -122,7 +122,7 @@ impl World {
         let id = TimelineId::new(self.rng.u32(..));
         self.runs.insert(
             id.clone(),
-            Run {
+            ClusterHistory {
                 installation: self.installation,
                 data: [(revision, data)].into(),
             },

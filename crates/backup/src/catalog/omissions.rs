@@ -191,8 +191,7 @@ impl Catalog {
             last.max(timeline.head.map(|head| (head.revision, head.until_ms)))?;
         let cause = if !self.policy.is_continuous {
             "backup.continuous is off"
-        } else if self.now_ms.saturating_sub(until_ms) > super::coverage::BEHIND_AFTER_MS
-        {
+        } else if self.now_ms.saturating_sub(until_ms) > super::coverage::MAX_LAG_MS {
             "the continuous backup is behind. See `status`"
         } else {
             return None;

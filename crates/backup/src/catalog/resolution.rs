@@ -249,10 +249,10 @@ impl Catalog {
         // Safety backups count only for the current cluster. Those of an earlier cluster have data
         // that an operator chose to replace.
         let counts = |entry: &Entry| self.is_current(id) || entry.continues_data();
-        let stored = self.furthest(id, View::Stored, i64::MAX, &|entry| {
+        let stored = self.highest_point(id, View::Stored, i64::MAX, &|entry| {
             counts(entry) && self.may_be_intact(entry)
         })?;
-        let restorable = self.furthest(id, View::Restorable, i64::MAX, &|entry| {
+        let restorable = self.highest_point(id, View::Restorable, i64::MAX, &|entry| {
             counts(entry) && self.includes(View::Restorable, entry)
         });
         let point = restorable.unwrap_or_else(|| stored.clone());
@@ -271,9 +271,9 @@ impl Catalog {
             .ranges()
             .pop()
             .filter(|range| range.last == point.revision);
-        notes.extend(
-            last.and_then(|range| Some(describe_gap(&self.gaps_of(id), &range)? + ".")),
-        );
+        notes.extend(last.and_then(|range| {
+            Some(describe_gap(&self.timeline_for_gaps(id), &range)? + ".")
+        }));
         notes.extend(
             point
                 .base
@@ -300,7 +300,7 @@ impl Catalog {
         timeline: &str,
         revision: i64,
     ) -> Option<RecoveryPoint> {
-        self.furthest(timeline, View::Restorable, revision, &|entry| {
+        self.highest_point(timeline, View::Restorable, revision, &|entry| {
             self.includes(View::Restorable, entry)
         })
     }
@@ -325,9 +325,10 @@ impl Catalog {
             .filter_map(|entry| entry.timeline.as_ref())
             .collect();
         let best_of = |cluster: &TimelineId| {
-            let point = self.furthest(cluster, View::Stored, i64::MAX, &|entry| {
-                self.may_be_intact(entry)
-            })?;
+            let point =
+                self.highest_point(cluster, View::Stored, i64::MAX, &|entry| {
+                    self.may_be_intact(entry)
+                })?;
             let regular = self
                 .backups_of(cluster)
                 .filter(|entry| entry.kind == BackupKind::Regular);
@@ -344,7 +345,7 @@ impl Catalog {
         best
     }
 
-    fn furthest(
+    fn highest_point(
         &self,
         id: &str,
         view: View,
@@ -480,7 +481,7 @@ impl Catalog {
                 .ranges()
                 .into_iter()
                 .rfind(|range| starts_by(range, point))?;
-            let gap = describe_gap(&self.gaps_of(id), &range)
+            let gap = describe_gap(&self.timeline_for_gaps(id), &range)
                 .map(|gap| gap + ". ")
                 .unwrap_or_default();
             let target = if self.is_current(id) {

@@ -293,10 +293,10 @@ impl Catalog {
                     id: entry.id.clone(),
                 })
             }),
-            newest.and_then(|entry| self.worse(entry)),
-            self.ahead(&bases),
+            newest.and_then(|entry| self.data_loss_warning(entry)),
+            self.future_backup_warning(&bases),
             self.placeholder_warning(),
-            self.encryption_ended(&bases),
+            self.missing_key_warning(&bases),
         ];
         warnings
             .into_iter()
@@ -334,7 +334,7 @@ impl Catalog {
 
     /// Warns if there are encrypted backups but no key is configured. The key is in the same file
     /// as the store's credentials, so it is easily lost when the credentials are rewritten.
-    fn encryption_ended(&self, bases: &[&Entry]) -> Option<Warning> {
+    fn missing_key_warning(&self, bases: &[&Entry]) -> Option<Warning> {
         let encrypted = bases
             .iter()
             .filter(|entry| entry.manifest.is_encrypted)
@@ -405,7 +405,7 @@ impl Catalog {
         })
     }
 
-    fn worse(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
+    fn data_loss_warning(&self, Entry { id, manifest, .. }: &Entry) -> Option<Warning> {
         let Loss {
             doubt,
             better,
@@ -437,7 +437,7 @@ impl Catalog {
 
     /// Warns about a backup that is dated in the future and can be deleted without losing data.
     /// Once its date is reached, that backup would wrongly count as the newest.
-    fn ahead(&self, bases: &[&Entry]) -> Option<Warning> {
+    fn future_backup_warning(&self, bases: &[&Entry]) -> Option<Warning> {
         let (mut ahead, others): (Vec<&Entry>, Vec<&Entry>) = bases
             .iter()
             .partition(|entry| is_ahead(entry.manifest.begun_at_ms, self.now_ms));

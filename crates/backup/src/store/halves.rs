@@ -11,7 +11,7 @@ use object_store::path::Path;
 use super::{ARCHIVE, DELETED_AT_ONCE, MANIFEST, Store, StoreError, placeholders};
 
 /// How long an unfinished upload must have been without a manifest before it counts as abandoned.
-const HALF_FOR: Duration = Duration::from_secs(24 * 3600);
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// An unfinished upload of an archive, under a temporary name. An archive that has its final name
 /// may be intact, so it never counts as unfinished, even without a manifest.
@@ -59,7 +59,7 @@ impl Store {
         now_ms: u64,
         seen: &mut BTreeMap<String, u64>,
     ) -> Vec<Result<(), StoreError>> {
-        let old = now_ms.saturating_sub(HALF_FOR.as_millis() as u64);
+        let old = now_ms.saturating_sub(ABANDONED_AFTER.as_millis() as u64);
         // The key includes the file's size, so the wait starts over while an upload is still
         // growing.
         let halves = halves.iter();
@@ -70,7 +70,11 @@ impl Store {
             (*seen.entry(half).or_insert(now_ms) <= old).then(|| path.clone())
         });
         let old_ones: Vec<Path> = old_ones.collect();
-        let parts = self.directory.iter().map(|it| delete_parts(it, old)).sum();
+        let parts = self
+            .directory
+            .iter()
+            .map(|it| delete_temporary_files(it, old))
+            .sum();
         let deleting = stream::iter(old_ones).map(|path| self.remove(path));
         let deleted = deleting.buffer_unordered(self.concurrency(DELETED_AT_ONCE));
         let of_parts = std::iter::repeat_with(|| Ok(())).take(parts);
@@ -81,7 +85,7 @@ impl Store {
 /// Deletes the temporary archive files that `object_store` leaves on a local disk when the process
 /// is killed, if they were last written before `before_ms`. Its listings omit such files. Returns
 /// how many were deleted.
-fn delete_parts(service: &std::path::Path, before_ms: u64) -> usize {
+fn delete_temporary_files(service: &std::path::Path, before_ms: u64) -> usize {
     let below = |directory: PathBuf| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         entries.map(|entry| entry.path())

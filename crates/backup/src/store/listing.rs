@@ -21,12 +21,12 @@ use crate::place::is_archived;
 use crate::{Doubt, Manifest};
 
 /// How many manifests are read concurrently.
-const READ_AT_ONCE: usize = 8;
+const MAX_CONCURRENT_READS: usize = 8;
 /// How long to wait for a response from a store before the request fails.
 pub const SILENT_FOR: Duration = Duration::from_secs(20);
 /// The shorter response timeout for an earlier store, which may be gone permanently and must not
 /// delay the listing of the current store.
-const EARLIER_SILENT_FOR: Duration = Duration::from_secs(5);
+const EARLIER_STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of listing the current store and the earlier stores.
 #[derive(Debug, Default)]
@@ -44,10 +44,10 @@ pub struct Listed {
 /// A cache of the manifests that have been read. It can be saved and loaded, so that it survives a
 /// restart of the scheduler.
 #[derive(Debug, Default)]
-pub struct Known(Mutex<Read>);
+pub struct Known(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
-struct Read {
+struct CacheState {
     stores: Stores,
     /// The placeholders for unusable manifests that the last listing produced, by store URL.
     placeholders: BTreeMap<String, Vec<Manifest>>,
@@ -58,12 +58,12 @@ struct Read {
 }
 
 /// The cached manifests, by store URL and then by file path.
-type Stores = BTreeMap<String, BTreeMap<String, File>>;
+type Stores = BTreeMap<String, BTreeMap<String, CachedManifest>>;
 
 /// A cached manifest, with the file metadata that shows whether the file has changed since it was
 /// read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct File {
+struct CachedManifest {
     bytes: u64,
     modified_ms: i64,
     e_tag: Option<String>,
@@ -74,9 +74,9 @@ struct File {
     archive_fault: Option<Verified>,
 }
 
-impl File {
+impl CachedManifest {
     fn new(found: &ObjectMeta, manifest: Option<Manifest>) -> Self {
-        File {
+        CachedManifest {
             bytes: found.size,
             modified_ms: found.last_modified.timestamp_millis(),
             e_tag: found.e_tag.clone(),
@@ -85,7 +85,7 @@ impl File {
         }
     }
 
-    fn is(&self, found: &ObjectMeta) -> bool {
+    fn is_unchanged(&self, found: &ObjectMeta) -> bool {
         let (bytes, e_tag) = (found.size, &found.e_tag);
         let modified_ms = found.last_modified.timestamp_millis();
         (self.bytes, self.modified_ms, &self.e_tag) == (bytes, modified_ms, e_tag)
@@ -131,9 +131,9 @@ impl Known {
     /// cache, so that all manifests are read again.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
-        Known(Mutex::new(Read {
+        Known(Mutex::new(CacheState {
             stores: serde_json::from_slice(text).unwrap_or_default(),
-            ..Read::default()
+            ..CacheState::default()
         }))
     }
 
@@ -151,12 +151,12 @@ impl Known {
         self.lock().heard
     }
 
-    fn lock(&self) -> MutexGuard<'_, Read> {
+    fn lock(&self) -> MutexGuard<'_, CacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Updates the cache entry of a manifest file. `None` removes the entry.
-    fn note(&self, url: &str, path: &Path, file: Option<File>) {
+    fn note(&self, url: &str, path: &Path, file: Option<CachedManifest>) {
         let mut read = self.lock();
         read.heard += 1;
         read.has_changed = true;
@@ -173,7 +173,11 @@ impl Known {
 
     /// Returns the listed manifest files that are new or changed, and so have to be read. Also
     /// drops the cache entries of files that the store no longer has.
-    fn unread<'a>(&self, url: &str, found: &[&'a ObjectMeta]) -> Vec<&'a ObjectMeta> {
+    fn files_to_read<'a>(
+        &self,
+        url: &str,
+        found: &[&'a ObjectMeta],
+    ) -> Vec<&'a ObjectMeta> {
         let mut read = self.lock();
         let files = read.stores.entry(url.to_owned()).or_default();
         let there: HashSet<&str> = found.iter().map(|it| it.location.as_ref()).collect();
@@ -182,7 +186,7 @@ impl Known {
         let has_fewer = files.len() < before;
         let is_unread = |it: &&&ObjectMeta| {
             let known = files.get(it.location.as_ref());
-            !known.is_some_and(|known| known.is(it))
+            !known.is_some_and(|known| known.is_unchanged(it))
         };
         let unread = found.iter().filter(is_unread).copied().collect();
         read.has_changed |= has_fewer;
@@ -312,24 +316,29 @@ impl Store {
     }
 
     async fn read_earlier(&self) -> Result<Vec<ObjectMeta>, StoreError> {
-        self.look_for_directory(true, EARLIER_SILENT_FOR).await?;
-        self.read_new(EARLIER_SILENT_FOR).await
+        self.look_for_directory(true, EARLIER_STORE_TIMEOUT).await?;
+        self.read_new(EARLIER_STORE_TIMEOUT).await
     }
 
     /// Lists the service's files, reads the new and changed manifests into the cache, and returns
     /// all listed files.
     pub(super) async fn read_new(
         &self,
-        silent_for: Duration,
+        response_timeout: Duration,
     ) -> Result<Vec<ObjectMeta>, StoreError> {
-        let files = self.files(silent_for).await?;
+        let files = self.files(response_timeout).await?;
         let is_manifest = |it: &&ObjectMeta| it.location.filename() == Some(MANIFEST);
         let manifests: Vec<&ObjectMeta> = files.iter().filter(is_manifest).collect();
         let url = &self.place.url;
-        let unread = self.known.unread(url, &manifests).into_iter().cloned();
+        let unread = self
+            .known
+            .files_to_read(url, &manifests)
+            .into_iter()
+            .cloned();
         let unread: Vec<ObjectMeta> = unread.collect();
-        let reading = stream::iter(unread).map(|found| self.read_file(found, silent_for));
-        let reading = reading.buffer_unordered(self.concurrency(READ_AT_ONCE));
+        let reading =
+            stream::iter(unread).map(|found| self.read_file(found, response_timeout));
+        let reading = reading.buffer_unordered(self.concurrency(MAX_CONCURRENT_READS));
         let archived: HashSet<Option<Path>> = reading.try_collect().await?;
         self.known.check_archives(url, &files);
         let mut read = self.known.lock();
@@ -353,26 +362,29 @@ impl Store {
     async fn read_file(
         &self,
         found: ObjectMeta,
-        silent_for: Duration,
+        response_timeout: Duration,
     ) -> Result<Option<Path>, StoreError> {
-        let manifest = match self.read_manifest(&found.location, silent_for).await {
+        let manifest = match self.read_manifest(&found.location, response_timeout).await {
             Err(error) if is_archived(&error.to_string()) => {
                 self.known.note(&self.place.url, &found.location, None);
                 return Ok(Some(found.location));
             }
             read => read?,
         };
-        let file = manifest.map(|it| File::new(&found, it));
+        let file = manifest.map(|it| CachedManifest::new(&found, it));
         self.known.note(&self.place.url, &found.location, file);
         Ok(None)
     }
 
     /// Lists all files of the service. The timeout applies to each response separately, because a
     /// long listing takes many responses.
-    async fn files(&self, silent_for: Duration) -> Result<Vec<ObjectMeta>, StoreError> {
+    async fn files(
+        &self,
+        response_timeout: Duration,
+    ) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut found: BoxStream<'_, _> = self.store.list(Some(&self.service));
         let mut files = Vec::new();
-        while let Some(file) = self.answer(silent_for, found.try_next()).await? {
+        while let Some(file) = self.answer(response_timeout, found.try_next()).await? {
             self.known.lock().heard += 1;
             files.push(file);
         }
@@ -397,7 +409,7 @@ impl Store {
     async fn read_manifest(
         &self,
         path: &Path,
-        silent_for: Duration,
+        response_timeout: Duration,
     ) -> Result<Option<Option<Manifest>>, StoreError> {
         let reading = async {
             match self.store.get(path).await {
@@ -411,16 +423,16 @@ impl Store {
                 read => read,
             }
         };
-        let text = self.answer(silent_for, reading).await?;
+        let text = self.answer(response_timeout, reading).await?;
         Ok(text.map(|text| serde_json::from_slice(&text).ok()))
     }
 
     /// Updates the cache after a manifest has been written, or deleted if `manifest` is `None`. The
     /// entry has no file metadata, so the next listing reads the file again.
     pub(super) fn note(&self, path: &Path, manifest: Option<&Manifest>) {
-        let file = manifest.map(|it| File {
+        let file = manifest.map(|it| CachedManifest {
             manifest: Some(it.clone()),
-            ..File::default()
+            ..CachedManifest::default()
         });
         self.known.note(&self.place.url, path, file);
     }

@@ -26,9 +26,9 @@ use crate::encryption::{self, Encrypting};
 /// so the folder cannot clash with that of another service.
 const SUFFIX: &str = "@segments";
 /// The timeout for uploading or downloading one segment. It is enough for 8 MB at 30 kB/s.
-const TRANSFERRED_WITHIN: Duration = Duration::from_secs(300);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const READ_AHEAD_BYTES: u64 = 8 << 20;
-const READ_AT_ONCE: u64 = 32;
+const MAX_CONCURRENT_READS: u64 = 32;
 
 /// The metadata of a segment, a file with the changes of consecutive revisions. It is encoded in
 /// the file's name. Times are milliseconds since 1970.
@@ -195,7 +195,7 @@ impl Store {
         (self.fence)()?;
         let path = self.segment_path(cluster_id, &packed.segment);
         let put = self.store.put(&path, packed.file.clone());
-        self.answer(TRANSFERRED_WITHIN, put).await.map(drop)
+        self.answer(TRANSFER_TIMEOUT, put).await.map(drop)
     }
 
     /// Streams the decrypted and decompressed content of `segments`, in the given order. A segment
@@ -206,7 +206,7 @@ impl Store {
         segments: Vec<Segment>,
     ) -> impl Stream<Item = (Segment, Result<Vec<u8>, StoreError>)> + 'a {
         let largest = segments.iter().map(|it| it.bytes).max().unwrap_or_default();
-        let at_once = (READ_AHEAD_BYTES / largest.max(1)).clamp(1, READ_AT_ONCE);
+        let at_once = (READ_AHEAD_BYTES / largest.max(1)).clamp(1, MAX_CONCURRENT_READS);
         let fetching = stream::iter(segments)
             .map(move |it| async move { (it, self.fetch_segment(cluster_id, it).await) });
         fetching
@@ -239,8 +239,8 @@ impl Store {
             }
             pieces.map_ok(Vec::from).try_concat().await
         };
-        let silent = |_| StoreError::Silent(self.place.url.clone(), TRANSFERRED_WITHIN);
-        tokio::time::timeout(TRANSFERRED_WITHIN, read)
+        let silent = |_| StoreError::Silent(self.place.url.clone(), TRANSFER_TIMEOUT);
+        tokio::time::timeout(TRANSFER_TIMEOUT, read)
             .await
             .map_err(silent)?
     }

@@ -5,14 +5,14 @@ const AUTH: Auth = Auth {
     revision: 4,
 };
 
-/// Builds a timeline, and calls `look` with it. `bases` are the revisions of the full backups,
+/// Builds a timeline, and calls `inspect` with it. `bases` are the revisions of the full backups,
 /// which also serve as their IDs. Each segment is `(first, last)`, and a negative `first` marks it
 /// as damaged. Revision N was written at 10 × N ms.
-fn with<T>(
+fn with_timeline<T>(
     bases: &[i64],
     segments: &[(i64, i64)],
     head: Option<(i64, u64)>,
-    look: impl FnOnce(Timeline<'_>) -> T,
+    inspect: impl FnOnce(Timeline<'_>) -> T,
 ) -> T {
     let base = |revision: &i64| Manifest {
         id: revision.to_string(),
@@ -30,27 +30,27 @@ fn with<T>(
         ..Segment::default()
     };
     let bases: Vec<_> = bases.iter().map(base).collect();
-    look(Timeline {
+    inspect(Timeline {
         bases: bases.iter().collect(),
         segments: &segments.iter().map(segment).collect::<Vec<_>>(),
         head: head.map(|(revision, until_ms)| Head { revision, until_ms }),
     })
 }
 
-fn shown(it: &Range) -> String {
+fn format_range(it: &Range) -> String {
     format!("{}-{} at {}-{}", it.first, it.last, it.from_ms, it.until_ms)
 }
 
 #[test]
 fn what_is_covered() {
     let check = |bases: &[i64], segments: &[(i64, i64)], head, expected: &str| {
-        let found = with(bases, segments, head, |timeline| {
+        let found = with_timeline(bases, segments, head, |timeline| {
             let ranges = timeline.ranges().into_iter().map(|range| {
                 let gap = timeline.gap_after(&range).map(|gap| {
                     let cause = gap.damaged.map_or("missing", |_| "damaged");
-                    format!(", {cause} {}", shown(&gap.cost))
+                    format!(", {cause} {}", format_range(&gap.cost))
                 });
-                shown(&range) + &gap.unwrap_or_default()
+                format_range(&range) + &gap.unwrap_or_default()
             });
             ranges.collect::<Vec<_>>().join(", ")
         });
@@ -73,7 +73,7 @@ fn what_is_covered() {
 #[test]
 fn how_a_moment_is_built() {
     let segments = [(2, 5), (4, 5), (6, 9), (12, 15), (16, 20)];
-    with(&[3, 7, 14], &segments, None, |timeline| {
+    with_timeline(&[3, 7, 14], &segments, None, |timeline| {
         for (revision, expected) in [
             (2, None),
             (3, Some((3, vec![]))),
@@ -107,7 +107,7 @@ fn when_a_full_backup_is_due() {
             is_enabled,
             revision,
         });
-        with(bases, &[(4, 5)], Some((head, 0)), |it| it.due(auth, now_ms))
+        with_timeline(bases, &[(4, 5)], Some((head, 0)), |it| it.due(auth, now_ms))
     };
     assert_eq!(due(&[3], 5, (false, 4), 99), None);
     assert_eq!(due(&[], 5, (false, 4), 99), Some(Due::Uncovered));
@@ -117,14 +117,18 @@ fn when_a_full_backup_is_due() {
     assert_eq!(due(&[3], 5, (false, 5), 99), Some(Due::AuthChanged));
     assert_eq!(due(&[3], 5, (true, 4), 99), Some(Due::AuthChanged));
     assert_eq!(due(&[3], 5, (false, 3), 99), None);
-    assert_eq!(due(&[3], 5, (false, 4), FULL_EVERY_MS + 30), Some(Due::Old));
-    assert_eq!(due(&[5], 5, (false, 4), 9 * FULL_EVERY_MS), None);
+    assert_eq!(
+        due(&[3], 5, (false, 4), FULL_BACKUP_INTERVAL_MS + 30),
+        Some(Due::Old)
+    );
+    assert_eq!(due(&[5], 5, (false, 4), 9 * FULL_BACKUP_INTERVAL_MS), None);
 }
 
 #[test]
 fn what_would_be_lost() {
-    let point =
-        |bases: &[i64], head| with(bases, &[(4, 5)], head, |it| it.recovery_point_ms());
+    let point = |bases: &[i64], head| {
+        with_timeline(bases, &[(4, 5)], head, |it| it.recovery_point_ms())
+    };
     assert_eq!(point(&[3], Some((5, 700))), Some(700));
     assert_eq!(point(&[3], Some((5, 35))), Some(35));
     assert_eq!(point(&[3, 9], Some((5, 35))), Some(90));
@@ -137,7 +141,7 @@ fn what_would_be_lost() {
 fn what_the_window_needs() {
     let segments = [(2, 5), (6, 9), (12, 15), (16, 20)];
     let check = |bases: &[i64], since_ms, backups: &[&str], after| {
-        with(bases, &segments, None, |timeline| {
+        with_timeline(bases, &segments, None, |timeline| {
             let backups = backups.to_vec();
             assert_eq!(timeline.needed(since_ms), Needed { backups, after });
         });
@@ -155,7 +159,7 @@ fn what_the_window_needs() {
 
 #[test]
 fn a_moment_has_the_users_of_its_time() {
-    with(&[3, 5, 5, 9], &[(4, 9)], None, |timeline| {
+    with_timeline(&[3, 5, 5, 9], &[(4, 9)], None, |timeline| {
         let mut bases: Vec<Manifest> = timeline.bases.into_iter().cloned().collect();
         (bases[2].id, bases[2].begun_at_ms) = ("new users".to_owned(), 55);
         for base in &mut bases[2..] {
@@ -179,18 +183,18 @@ fn a_moment_has_the_users_of_its_time() {
 
 #[test]
 fn the_window_moves_on_if_only_the_newest_backup_is_kept_otherwise() {
-    let day = i64::try_from(FULL_EVERY_MS / 10).unwrap();
+    let day = i64::try_from(FULL_BACKUP_INTERVAL_MS / 10).unwrap();
     let (mut bases, mut segments) = (vec![0], Vec::new());
     for now in (1..=4 * 30).map(|it| it * day / 4) {
         segments.push((now - day / 4 + 1, now));
         bases.push(now);
         let since = (now - 7 * day).max(0);
-        with(&bases.clone(), &segments.clone(), None, |timeline| {
+        with_timeline(&bases.clone(), &segments.clone(), None, |timeline| {
             let needed = timeline.needed(10 * since.unsigned_abs());
             bases.retain(|it| *it == now || needed.backups.contains(&&*it.to_string()));
             segments.retain(|it| it.1 > needed.after);
         });
-        let ranges = with(&bases, &segments, None, |it| it.ranges());
+        let ranges = with_timeline(&bases, &segments, None, |it| it.ranges());
         assert!(
             ranges[0].first <= since && ranges[0].last == now,
             "{ranges:?}"

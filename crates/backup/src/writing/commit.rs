@@ -21,8 +21,8 @@ use crate::store::{
 
 /// How many times the store is listed to confirm a new backup. Some stores show new files only
 /// after a delay.
-const LOOKS: u32 = 5;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CONFIRMATION_ATTEMPTS: u32 = 5;
+const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The store and the folder that one backup is written to.
 pub(crate) struct Destination {
@@ -56,16 +56,16 @@ impl Destination {
             let completed = upload.shutdown().await;
             drop(upload);
             if report.is_closed() {
-                self.withdraw(&archive).await;
+                self.roll_back(&archive).await;
             } else if let Err(error) = completed {
                 let _ = report.send(Err(self.place.explain_writing(error)));
             } else if let Err(error) =
                 self.publish(&manifest, &archive, stored_bytes).await
             {
-                self.withdraw(&archive).await;
+                self.roll_back(&archive).await;
                 let _ = report.send(Err(error));
             } else if report.send(Ok(manifest)).is_err() || acknowledged.await.is_err() {
-                self.withdraw(&archive).await;
+                self.roll_back(&archive).await;
             }
         });
         let outcome = outcome.await.map_err(io::Error::other)?;
@@ -82,7 +82,7 @@ impl Destination {
         let put = put_manifest(&*self.store, &self.folder, manifest).await;
         put.map_err(|why| self.place.explain(why))?;
         // Confirm the backup with a listing, because that is how a restore would find it.
-        for _ in 0..LOOKS {
+        for _ in 0..CONFIRMATION_ATTEMPTS {
             let found = self.store.list(Some(&self.folder)).try_collect();
             let found: Vec<_> = found.await.map_err(|why| self.place.explain(why))?;
             let size = |name| {
@@ -93,7 +93,7 @@ impl Destination {
             if size(archive) == Some(stored_bytes) && size(MANIFEST).is_some() {
                 return Ok(());
             }
-            sleep(LOOK_EVERY).await;
+            sleep(CONFIRMATION_INTERVAL).await;
         }
         Err(StoreError::NotFoundAgain(self.place.url_of(&self.folder)))
     }
@@ -103,7 +103,7 @@ impl Destination {
     /// If the manifest cannot be deleted, the archive is kept too, so that no listing shows a
     /// backup without data. Nothing is deleted once this scheduler is fenced off, because the next
     /// scheduler may rely on the backup.
-    async fn withdraw(&self, archive: &str) {
+    async fn roll_back(&self, archive: &str) {
         for name in [MANIFEST, archive] {
             if (self.fence)().is_err() {
                 return;

@@ -14,7 +14,7 @@ impl World {
         key.is_none_or(|key| self.service.keys.contains(&key))
     }
 
-    fn opens(&self, backup: &Manifest) -> bool {
+    fn can_restore(&self, backup: &Manifest) -> bool {
         backup.verified.is_none()
             && self.decrypts(backup.key_id)
             && backup.etcd_version <= self.service.etcd_version
@@ -34,7 +34,7 @@ impl World {
     pub(super) fn build(&self, point: &RecoveryPoint) -> Option<Data> {
         let timeline = &*point.base.cluster_id;
         let mut needed = point.base.revision + 1..=point.revision;
-        let is_whole = self.opens(&point.base)
+        let is_whole = self.can_restore(&point.base)
             && point
                 .segments
                 .iter()
@@ -52,7 +52,7 @@ impl World {
         let bases = self.listing.backups.iter().filter(|entry| {
             entry.manifest.cluster_id == timeline
                 && is_base(entry)
-                && self.opens(&entry.manifest)
+                && self.can_restore(&entry.manifest)
         });
         bases
             .flat_map(|entry| {
@@ -266,7 +266,7 @@ impl World {
             .collect();
         let safety = before.listing.backups.iter().rfind(|entry| {
             entry.kind == BackupKind::Safety
-                && self.opens(&entry.manifest)
+                && self.can_restore(&entry.manifest)
                 && !entry.timeline.iter().any(is_foreign)
         });
         for entry in &deleted {

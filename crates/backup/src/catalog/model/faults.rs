@@ -146,7 +146,7 @@ impl World {
         );
         self.runs.insert(
             id.clone(),
-            Run {
+            ClusterHistory {
                 installation: self.installation,
                 data: [(1 << 40, data)].into(),
             },
