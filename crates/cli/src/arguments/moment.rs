@@ -88,7 +88,7 @@ pub(crate) fn add_to_id(
 
 /// Returns the arguments with `latest` inserted as the backup, if they give a time or revision but
 /// name no backup. Otherwise returns `None`.
-pub(crate) fn with_backup(
+pub(crate) fn with_implied_latest(
     grammar: &Command,
     arguments: &[OsString],
 ) -> Option<Vec<OsString>> {
@@ -108,7 +108,7 @@ pub(crate) fn with_backup(
         return None;
     }
     let mut arguments = arguments.to_vec();
-    let place = arguments.iter().position(|it| it == last_word)?;
-    arguments.insert(place + 1, LATEST.into());
+    let position = arguments.iter().position(|it| it == last_word)?;
+    arguments.insert(position + 1, LATEST.into());
     Some(arguments)
 }

@@ -17,7 +17,7 @@ use crate::output::one_line;
 
 /// The timeout for requests to Marathon and Cosmos. It is short, because their answers only
 /// supplement what the scheduler reports.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After a single crash, Marathon launches the next task within seconds. A scheduler that is still
 /// down after this time is failing repeatedly.
@@ -259,7 +259,7 @@ impl Client {
     pub(crate) async fn deployment(&self) -> Option<Deployment> {
         let mut path = vec!["service", "marathon", "v2", "apps"];
         path.extend(self.dcos_service()?.split('/'));
-        let answer = self.ask_cluster(&Request::get(&path)).await?;
+        let answer = self.send_to_dcos(&Request::get(&path)).await?;
         Some(answer.parse::<AppResponse>().ok()?.app.deployment())
     }
 
@@ -267,14 +267,14 @@ impl Client {
     /// read Marathon.
     pub(super) async fn is_installed(&self) -> bool {
         let body = serde_json::json!({"appId": self.dcos_service()}).to_string();
-        self.ask_cluster(&Request::cosmos("describe", body))
+        self.send_to_dcos(&Request::cosmos("describe", body))
             .await
             .is_some()
     }
 
-    async fn ask_cluster(&self, request: &Request) -> Option<Answer> {
+    async fn send_to_dcos(&self, request: &Request) -> Option<Answer> {
         let mut cluster = self.at_cluster();
-        cluster.answer_within = cluster.answer_within.min(ANSWER_WITHIN);
+        cluster.answer_within = cluster.answer_within.min(REQUEST_TIMEOUT);
         cluster.ask_once(request).await.ok()
     }
 }

@@ -131,14 +131,14 @@ pub(crate) async fn gone(
 ) -> Result<crate::client::Answer, Failure> {
     let host = &request.host;
     if !yes.is_set {
-        let means = client
+        let preview = client
             .call(&MarkAgentGone {
                 dry_run: true,
                 ..request.clone()
             })
             .await?;
         confirm(
-            &means.message,
+            &preview.message,
             &format!("Is the host {host} permanently gone?"),
         )?;
     }
@@ -147,7 +147,7 @@ pub(crate) async fn gone(
 
 /// How long to wait before repeating a drain request that was deferred because another host is
 /// being drained. Each request adds an entry to the scheduler's event log.
-const DRAIN_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs `agent drain --wait`: requests the drain, and waits until the host may be deleted. If other
 /// hosts are being drained, it waits for those first.
@@ -159,19 +159,19 @@ pub(crate) async fn drain(
 ) -> Result<(), Failure> {
     let host = &request.host;
     let question = Request::of(&MayDeleteAgent { host: host.clone() });
-    let late = format!("{host} is not empty. Do not delete it yet");
+    let timeout_message = format!("{host} is not empty. Do not delete it yet");
     // The outcome of the drain request: `None` until the scheduler has accepted it or refused it
     // with a conflict.
-    let mut taken: Option<Result<(), Refusal>> = None;
-    let mut comes_later: Option<(Instant, Row)> = None;
-    let emptied = wait::until(waiting, &late, async || {
-        if let Some((since, why)) = &comes_later
-            && since.elapsed() < DRAIN_AGAIN_AFTER
+    let mut drain_outcome: Option<Result<(), Refusal>> = None;
+    let mut deferred: Option<(Instant, Row)> = None;
+    let emptied = wait::until(waiting, &timeout_message, async || {
+        if let Some((since, why)) = &deferred
+            && since.elapsed() < DRAIN_RETRY_INTERVAL
         {
             return Ok(Look::Waits(vec![why.clone()]));
         }
-        if taken.is_none() {
-            taken = Some(match client.ask(&Request::of(request)).await {
+        if drain_outcome.is_none() {
+            drain_outcome = Some(match client.ask(&Request::of(request)).await {
                 Ok(answer) => {
                     if let Ok(AgentCommandResult { message, .. }) = answer.parse()
                         && !output.json
@@ -180,9 +180,9 @@ pub(crate) async fn drain(
                     }
                     Ok(())
                 }
-                Err(Failure::Refused(why)) if may_pass(&why) => {
+                Err(Failure::Refused(why)) if is_temporary(&why) => {
                     let why = Row::working(host, "waiting for its turn", &why.text);
-                    comes_later = Some((Instant::now(), why.clone()));
+                    deferred = Some((Instant::now(), why.clone()));
                     return Ok(Look::Waits(vec![why]));
                 }
                 // A conflict is not a failure yet, because the host may already be empty. The
@@ -190,11 +190,11 @@ pub(crate) async fn drain(
                 Err(Failure::Refused(why)) if why.status == CONFLICT => Err(why),
                 Err(failure) => return Err(failure),
             });
-            comes_later = None;
+            deferred = None;
         }
         Ok(match client.ask(&question).await {
             Ok(yes) => Look::Done(yes),
-            Err(Failure::Refused(why)) if may_pass(&why) => {
+            Err(Failure::Refused(why)) if is_temporary(&why) => {
                 let mut rows = vec![Row::working(host, "draining", &why.text)];
                 rows.extend(phases::rows(
                     &client.read(&status_request()).await?,
@@ -203,7 +203,7 @@ pub(crate) async fn drain(
                 Look::Waits(rows)
             }
             Err(Failure::Refused(mut why)) if why.status == CONFLICT => {
-                if let Some(Err(refusal)) = &taken {
+                if let Some(Err(refusal)) = &drain_outcome {
                     why.text = format!("{}\n- {}", why.text, refusal.text);
                 }
                 Look::Failed(Failure::Refused(why))
@@ -218,7 +218,7 @@ pub(crate) async fn drain(
 /// state.
 const CONFLICT: u16 = 409;
 
-fn may_pass(refusal: &Refusal) -> bool {
+fn is_temporary(refusal: &Refusal) -> bool {
     refusal.code.as_deref() == Some(MAY_PASS)
 }
 

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The names of the plans that roll out new options. The DC/OS SDK's tools know the update plan as
 /// `deploy`.
-const ROLLOUTS: [&str; 2] = ["update", "deploy"];
+const ROLLOUT_PLANS: [&str; 2] = ["update", "deploy"];
 
 /// How `--wait` detects that Marathon has replaced the old scheduler with a scheduler that has the
 /// updated options.
@@ -87,7 +87,7 @@ pub(super) async fn wait_until_replaceable(
     timeout: Option<Duration>,
     is_silent: bool,
 ) -> Result<Option<Deployment>, Failure> {
-    let (started, mut has_told) = (Instant::now(), is_silent);
+    let (started, mut has_announced) = (Instant::now(), is_silent);
     let mut watch = DeploymentWatch::default();
     while let Some(deployment) = client.deployment().await {
         let deployment = watch.observe(deployment);
@@ -110,7 +110,7 @@ pub(super) async fn wait_until_replaceable(
             let why = "nothing was changed: the scheduler has not passed Marathon's health check within --timeout";
             return Err(Failure::GaveUp(why.to_owned()));
         }
-        if !std::mem::replace(&mut has_told, true) {
+        if !std::mem::replace(&mut has_announced, true) {
             eprintln!(
                 "Waiting up to {} s for the scheduler to pass Marathon's health check, since Marathon would not replace it before",
                 limit.as_secs()
@@ -136,7 +136,10 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
         plan: name.to_owned(),
     });
     let answer = client.ask(request).await?;
-    let Some(service) = client.dcos_service().filter(|_| ROLLOUTS.contains(&name)) else {
+    let Some(service) = client
+        .dcos_service()
+        .filter(|_| ROLLOUT_PLANS.contains(&name))
+    else {
         return Ok(answer);
     };
     let mut plan: PlanInfo = answer.parse()?;

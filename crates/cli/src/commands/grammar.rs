@@ -11,7 +11,7 @@ use super::Command;
 use crate::arguments::{Common, moment};
 use crate::called_as::Call;
 
-const WHERE_TO_FIND_IT: &str = "\
+const HELP_FOOTER: &str = "\
 Environment: ETCDFW_URL, ETCDFW_TOKEN, ETCDFW_CA_FILE and ETCDFW_CERT_FILE, or SCHEDULER_URL and SCHEDULER_TOKEN. The dcos \
 command line sets its own variables.
 Exit codes: 0 done, 1 refused or not healthy, 64 wrong arguments, 69 scheduler not reached, \
@@ -20,15 +20,15 @@ Through the dcos command line, every error exits with 1.";
 
 /// Returns the clap definition of all commands and options.
 pub(crate) fn grammar() -> clap::Command {
-    let program =
+    let root =
         clap::Command::new("dcos-etcd").next_help_heading("Options of all commands");
-    let program = Command::augment_subcommands(Common::augment_args(program))
+    let root = Command::augment_subcommands(Common::augment_args(root))
         .subcommand_required(true)
         .arg_required_else_help(true);
-    help::with_groups(help::with_examples(program, ""))
+    help::with_groups(help::with_examples(root, ""))
         .about("Operates an etcd service on Mesos: plans, pods, members, events")
         .version(env!("CARGO_PKG_VERSION"))
-        .after_help(WHERE_TO_FIND_IT)
+        .after_help(HELP_FOOTER)
 }
 
 /// Returns the completion script for a shell.
@@ -63,7 +63,7 @@ const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
 /// Returns clap's error for invalid arguments. A request for help is returned as an error too.
 pub(crate) fn understand(call: &Call) -> Result<(Common, Command), clap::Error> {
     let grammar = grammar().no_binary_name(true).bin_name(call.typed());
-    let implied = moment::with_backup(&grammar, &call.arguments);
+    let implied = moment::with_implied_latest(&grammar, &call.arguments);
     let all =
         grammar.try_get_matches_from(implied.as_ref().unwrap_or(&call.arguments))?;
     let mut command = Command::from_arg_matches(&all)?;

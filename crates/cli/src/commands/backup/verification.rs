@@ -11,7 +11,7 @@ use crate::output::terminal::progress;
 
 /// How many times the CLI requests a verification again after a restart of the scheduler has
 /// interrupted it.
-const RESTARTS: u32 = 10;
+const MAX_RESTARTS: u32 = 10;
 
 /// Starts the verification of a backup, and waits for its result.
 pub(super) async fn verify(
@@ -52,7 +52,7 @@ async fn wait_for_end(client: &Client, begun: &Backup) -> Result<Backup, Failure
         id: begun.id.clone(),
         dry_run: false,
     };
-    let (mut starts, mut refusals) = (0..RESTARTS, 1..START_ATTEMPTS);
+    let (mut starts, mut refusals) = (0..MAX_RESTARTS, 1..START_ATTEMPTS);
     loop {
         let backup = poll(client, &begun.id).await?;
         if backup.is_being_verified {
@@ -84,13 +84,13 @@ async fn wait_for_verification(
 ) -> Result<Backup, Failure> {
     let backup = wait_for_end(client, begun).await?;
     progress("");
-    let moment = backup
+    let continuous_error = backup
         .verified_moment
         .as_ref()
         .and_then(|it| it.error.as_ref());
     let why = match &backup.verified {
         Some(now) if has_result(&backup, begun) => match &now.error {
-            None => match moment {
+            None => match continuous_error {
                 None => return Ok(backup),
                 Some(why) => {
                     format!("is good, but the continuous backup is not verified: {why}")
