@@ -1,4 +1,5 @@
-//! Gives a model observations that have not waited for the event loop.
+//! A test helper that applies an observation to a model as if it had arrived without any delay in
+//! the event loop's queue.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A running service is taken over without its state, whatever was under way.
+//! Tests of adoption: a scheduler that has lost its state takes over a running service, whichever
+//! procedure was in progress.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -23,7 +24,8 @@ use super::lost_hosts::facts;
 use super::{NOW, Parallel, member_id, pod, service, target, turn_at};
 use crate::observing::ObserveAt;
 
-/// Three members at rest.
+/// Returns what the scheduler finds in a healthy three-member cluster with no procedure in
+/// progress.
 fn found() -> Found {
     let model = service(Parallel, 3);
     let mut found = Found {
@@ -40,7 +42,8 @@ fn found() -> Found {
     found
 }
 
-/// A place of a pod on the agent with this number.
+/// Adds a reservation of pod `of_pod` on agent number `agent`, with a running task if `has_task` is
+/// set.
 fn add_place(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
     let placement = pod(agent).placement().cloned().unwrap();
     if has_task {
@@ -60,7 +63,7 @@ fn add_place(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
     });
 }
 
-/// A member of a pod on the agent with this number.
+/// Adds a member of pod `of_pod` on agent number `agent` to the member list in every probe answer.
 fn add_member(found: &mut Found, of_pod: u16, agent: u16, is_learner: bool) {
     let member = MemberSeen {
         member_id: member_id(agent),
@@ -140,7 +143,7 @@ fn whatever_was_under_way() {
         etcd-1: voter 2 at 10.0.0.1 is down
         etcd-2: voter 3 at 10.0.0.2 runs",
     );
-    // A replacement has reserved a place.
+    // A replacement has reserved resources for the new member.
     check(
         |found| add_place(found, 1, 7, false),
         "etcd-0: voter 1 at 10.0.0.0 runs
@@ -148,7 +151,7 @@ fn whatever_was_under_way() {
         etcd-2: voter 3 at 10.0.0.2 runs
         etcd-1 has left 10.0.0.7",
     );
-    // The new member learns, or votes already.
+    // The new member of the replacement is a learner, or already a voter.
     for (is_learner, role) in [(true, "learner"), (false, "voter")] {
         check(
             |found| {
@@ -189,7 +192,8 @@ fn whatever_was_under_way() {
     );
 }
 
-/// Two of three volumes have all that was ever confirmed.
+/// A majority of the volumes, here two of three, together contains every write that was ever
+/// committed.
 #[test]
 fn most_volumes_are_enough() {
     check(
@@ -204,7 +208,8 @@ fn most_volumes_are_enough() {
     );
 }
 
-/// No member has a quorum, and etcd-2 has not answered yet. So its volume is compared.
+/// Returns the model after an adoption without a quorum, in which the scheduler has to compare the
+/// data on the volumes. The etcd of etcd-2 has not answered yet.
 fn model_that_compares() -> Model {
     let mut model = service(Parallel, 3);
     let mut found = found();
@@ -214,8 +219,9 @@ fn model_that_compares() -> Model {
     model
 }
 
-/// An etcd that has not answered yet may found a new cluster with restored data. The scheduler has no
-/// record of that cluster. An etcd that has answered may serve clients, so it runs on.
+/// An etcd that has not answered yet may be bootstrapping a new cluster from restored data, which
+/// the scheduler would know nothing about, so it is stopped. An etcd that has answered may be
+/// serving clients, so it keeps running.
 #[test]
 fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
     let model = model_that_compares();
@@ -225,7 +231,8 @@ fn an_etcd_that_just_starts_is_stopped_to_compare_volumes() {
     assert!(kills[0].contains("kill etcd-2"), "{decision}");
 }
 
-/// Release 1.7.0 has read the volumes with paused launches.
+/// Release 1.7.0 read volumes with paused tasks. Such a task is killed, so that a reader task can
+/// inspect the volume.
 #[test]
 fn a_paused_task_on_a_compared_volume_gives_way_to_a_reader() {
     let mut model = model_that_compares();
@@ -235,13 +242,16 @@ fn a_paused_task_on_a_compared_volume_gives_way_to_a_reader() {
     assert!(decision.to_string().contains("kill etcd-2"), "{decision}");
 }
 
-/// Its pod, its cluster, when etcd was started there, and how many members there were.
+/// Describes a volume: its pod, its cluster ID, when etcd was started on it (in ms), and how many
+/// members the cluster had.
 type Volume = (u16, u64, u64, usize);
 
 /// A volume of etcd-0 whose host does not come back.
 const SILENT: Volume = (0, 0, 0, 0);
 
-/// Returns the agents whose members are started. A later cluster of several members has had no leader.
+/// Adopts a service with these volumes, and returns the numbers of the agents on which members are
+/// started. A cluster with an ID above 1 and several members is modelled as never having had a
+/// leader.
 fn compare(volumes: &[Volume]) -> Vec<u16> {
     let host = |&(pod, cluster, started_ms, members): &Volume| Host {
         started_ms,
@@ -278,20 +288,21 @@ fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
         );
     };
     let (old, older) = ((0, 1, 10, 3), (0, 1, 5, 3));
-    // A backup was restored with one member.
+    // A backup was restored into a new cluster with a single member.
     let restored = (0, 2, 20, 1);
     check(&[old, older, restored], &[4]);
     check(&[restored, old, older], &[2]);
     check(&[old, older, older, restored], &[5]);
     // Two earlier members of the pod have been removed.
     check(&[older, (0, 1, 4, 3), old], &[0, 1, 2, 4]);
-    // Newer clusters have not formed, so the old one gets its slot back.
+    // The newer clusters never formed, so the volume of the old cluster gets the pod's slot back.
     check(&[old, (0, 2, 20, 3), (0, 3, 30, 3)], &[0, 1, 2]);
     // Both members of the pod may be needed for a quorum.
     check(&[old, older, SILENT], &[0, 1, 2, 3]);
 }
 
-/// The newer one goes on, since its data may be newer, too.
+/// If the members run different etcd versions, the scheduler needs the newer version, because a
+/// member's data may already be in the newer format.
 #[test]
 fn of_two_versions_the_newer_one_counts() {
     let mut found = found();
@@ -332,7 +343,7 @@ fn what_is_not_taken_over() {
          If they are permanently lost, have the remaining volumes compared with the backups, which starts no member: \
          `plan start recovery`. To delete those volumes instead, with any writes that no backup has, run `debug reservations --release`",
     );
-    // Its task would be killed.
+    // A member's task is not matched to a volume, so an adoption would kill that task.
     check(
         |found| drop(found.tasks.remove(1)),
         "the Mesos master does not show which volume each member uses",
@@ -357,7 +368,7 @@ fn what_is_not_taken_over() {
     );
 }
 
-/// Nothing is done to the members, and the next command works.
+/// The adoption leaves the members untouched, and the scheduler accepts commands afterwards.
 #[test]
 fn a_service_that_was_taken_over_goes_on() {
     let mut model = service(Parallel, 3);
@@ -383,7 +394,7 @@ fn a_service_that_was_taken_over_goes_on() {
         ReplaceCause::Operator,
     );
     assert!(replaced.is_ok(), "{replaced:?}");
-    // A record that has begun is never exchanged.
+    // An adoption never overwrites a persisted state that is already in use.
     let begun = model.state.clone();
     let other = PersistedState::new(TargetId("t".into()));
     model.apply(Event::Adopted(Box::new(other)), NOW);
@@ -391,7 +402,7 @@ fn a_service_that_was_taken_over_goes_on() {
     learns_the_volume_of_a_lost_agent(model);
 }
 
-/// All tasks have ended: the framework was torn down, or the power was gone.
+/// All tasks have ended, because the framework was torn down or the power failed.
 #[test]
 fn members_start_again_on_their_volumes() {
     let mut model = service(Parallel, 3);
@@ -426,7 +437,8 @@ fn members_start_again_on_their_volumes() {
     assert!(!decision.contains("kill"), "{decision}");
 }
 
-/// Mesos tells nothing of the volume as long as it does not reach the agent.
+/// Checks that the scheduler learns a volume's ID from a later offer. Mesos reports nothing about a
+/// volume while its agent is unreachable.
 fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     let place = |model: &mut Model| {
         let pod = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
@@ -460,7 +472,9 @@ fn learns_the_volume_of_a_lost_agent(mut model: Model) {
     assert_eq!(place(&mut model), known);
 }
 
-/// A new cluster frees what operators were shown, so the reason waits for the list of agents.
+/// `service.new_cluster` releases the leftover reservations that operators were shown. So the
+/// reason for a failed adoption is only reported once the list of agents has arrived and those
+/// reservations are recorded.
 #[test]
 fn what_is_left_is_listed_before_it_is_told() {
     let (id, target) = (TargetId("one".into()), target(Parallel));

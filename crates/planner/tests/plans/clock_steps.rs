@@ -1,4 +1,5 @@
-//! The clock of the scheduler's host steps, while it runs or while it is down.
+//! Tests in which the wall clock of the scheduler's host jumps, while the scheduler is running or
+//! while it is down.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ fn down(sources: &mut Sources) {
     sources.serves_executor = Some(false);
 }
 
-/// etcd-1 has been down for 30 of its 60 s.
+/// Returns a service in which etcd-1 has been down for 30 s, and is replaced automatically after 60
+/// s.
 fn half_way_to_a_replacement() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(60_000);
@@ -26,7 +28,7 @@ fn half_way_to_a_replacement() -> Service {
     service
 }
 
-/// A new scheduler on the stored state, whose calendar shows `now`.
+/// Starts a new scheduler from the persisted state, with its wall clock at `now`.
 fn restart(service: &mut Service, now: Timestamp) {
     let old = &service.model;
     let stored = old.in_calendar_time(&old.state).into_owned();
@@ -78,7 +80,8 @@ fn the_skew_check_and_stored_times_follow_the_calendar() {
         stored.down_since(),
         slot.down_since().map(|since| since.plus(DAY))
     );
-    // An earlier scheduler has stored it by the calendar.
+    // The launch time is not shifted, because an earlier scheduler has already stored it as
+    // wall-clock time.
     assert_eq!(stored.launch(), slot.launch());
 
     service.clock_step_ms = 0;

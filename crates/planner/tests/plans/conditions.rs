@@ -1,4 +1,4 @@
-//! Conditions that the simulation does not trigger.
+//! Tests of the status conditions that the simulation does not trigger.
 
 use std::time::Duration;
 
@@ -230,7 +230,8 @@ fn report_phase(run: &mut Run, pod: SlotName, phase: Phase) {
     run.model.apply(Event::TaskStatus(status), run.now);
 }
 
-/// The first executor reports an answer, which forms the cluster, before the scheduler asks again.
+/// The cluster counts as formed as soon as one executor reports that its etcd answers. That report
+/// can arrive before the scheduler has probed the members again.
 #[test]
 fn a_slow_bootstrap_is_no_fault() {
     let mut run = Run::new(|_| {});

@@ -1,4 +1,5 @@
-//! A wait becomes a fault at its deadline, and so does a call that etcd keeps refusing.
+//! Tests that a wait is reported as a fault once it passes its deadline, as is a call that etcd
+//! keeps refusing.
 
 use etcd_conditions::Code;
 use etcd_planner::Outcome;
@@ -40,7 +41,7 @@ fn only_the_head_of_a_queue_is_overdue_and_nothing_is_aborted() {
     assert_eq!(service.faults(), []);
 }
 
-/// The learner's promotion is confirmed, and never shows in the member list.
+/// In this test, etcd confirms the learner's promotion, but the member list never shows it.
 #[test]
 fn a_deadline_grows_with_the_database_and_restarts_with_progress() {
     for (gibibytes, lag, is_overdue) in [(0, 0, true), (4, 0, false), (0, 100_000, false)]

@@ -1,4 +1,5 @@
-//! No pod waits for the filter of an offer that was declined before the pod needed it.
+//! Tests that offers are revived when a pod newly needs resources, so that it does not wait for the
+//! filter of an earlier declined offer to expire.
 
 use etcd_planner::Effect;
 
@@ -8,7 +9,7 @@ use super::*;
 #[test]
 fn offers_are_revived_once_for_a_new_need() {
     let revives = |run: &mut Run| run.decides().effects.contains(&Effect::Revive);
-    // Its agents can never provide this, so offers keep flowing.
+    // No agent can ever provide 8 CPUs, so the scheduler keeps receiving offers.
     let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
     for _ in 0..3 {
         run.offers(0, bundle(1), bundle(0), false);

@@ -1,4 +1,5 @@
-//! The drain before a rolling restart: when it begins, and that load balancers keep a majority of the voters.
+//! Tests of draining a member from the load balancers before a rolling restart: when the drain
+//! begins, and that a majority of the voters stays in the load balancers.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use etcd_planner::model::command::Command;
 use super::changes::{taken_by_all, untried};
 use super::*;
 
-/// Lets `seconds` pass in which all members answer, and returns the drains and kills of the next pass.
+/// Lets `seconds` pass in which all members answer, and returns the drains and kills of the next
+/// planner pass as text.
 fn after(seconds: u64, model: &mut Model) -> String {
     let now = model.clock.plus(Duration::from_secs(seconds));
     model.clock = now;
@@ -26,7 +28,8 @@ fn after(seconds: u64, model: &mut Model) -> String {
     acts.join(", ")
 }
 
-/// An update whose first member, etcd-1, is drained while its trial runs.
+/// Returns a model with an update in progress. The first member to restart, etcd-1, is being
+/// drained while the trial of the new options runs.
 fn trying(members: u16) -> Model {
     let mut model = service(Parallel, members);
     model.target.members = members;

@@ -1,5 +1,5 @@
-//! Hosts that operators empty and then delete: one after the other, and only when nothing on them is
-//! needed any more.
+//! Tests of draining hosts and then deleting them. Hosts are drained one at a time, and may be
+//! deleted only when nothing on them is needed any more.
 
 use etcd_planner::changes::agents::{
     AgentRefusal, HostNeeded, judge_deletion, judge_drain,
@@ -29,7 +29,7 @@ fn host(agent: u16) -> Hostname {
     Hostname(format!("10.0.0.{agent}"))
 }
 
-/// Three healthy members on six agents. Nothing is reserved on the last three.
+/// Returns three healthy members on six agents. Nothing is reserved on the last three agents.
 fn on_six_agents() -> Run {
     let mut run = Run::new(|_| {});
     let known = (0..6).map(|agent| match agent {
@@ -40,7 +40,7 @@ fn on_six_agents() -> Run {
     run
 }
 
-/// What is not reserved is listed, too.
+/// Returns the facts of an agent with only unreserved resources, which the master lists too.
 fn without_reservations(agent: u16) -> AgentFacts {
     let mut facts = facts(agent);
     let (mut of, ports) = facts.reservations.pop_first().unwrap();
@@ -56,7 +56,8 @@ fn drain(run: &mut Run, agent: u16) {
     take_turn(run);
 }
 
-/// A script that deletes each host after its drain would delete the whole cluster.
+/// If several drains were accepted at once, a script that deletes each host after its drain command
+/// would delete the whole cluster.
 #[test]
 fn one_host_is_drained_after_the_other() {
     let mut run = on_six_agents();
@@ -66,9 +67,10 @@ fn one_host_is_drained_after_the_other() {
     for other in [1, 2] {
         assert_eq!(judge_drain(&run.model, &host(other)), Err(first.clone()));
     }
-    // The same command again is no other wish.
+    // Repeating the drain of the same host does not count as a second drain.
     assert!(judge_drain(&run.model, &host(0)).is_ok());
-    // The new member votes, and the old data is still needed.
+    // The first replacement is not finished: its new member is a voter, but the old volume is still
+    // needed.
     let mut run = on_six_agents();
     run.model.state.edit_left_volumes().push(old_place(3, ZERO));
     let second = judge_drain(&run.model, &host(1));
@@ -78,7 +80,8 @@ fn one_host_is_drained_after_the_other() {
     );
 }
 
-/// The member would come back to the host.
+/// The drain is refused, because the in-place replacement would put the new member on the same
+/// host.
 #[test]
 fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     let mut run = on_six_agents();
@@ -142,7 +145,7 @@ fn whether_a_host_may_be_deleted() {
     };
     check(0, stays, Err(not_moved));
 
-    // Its member has left.
+    // The member has left the host, but its volume is still there.
     let keep = |old| move |run: &mut Run| run.model.state.edit_left_volumes().push(old);
     check(
         4,
@@ -156,7 +159,8 @@ fn whether_a_host_may_be_deleted() {
     );
 }
 
-/// Neither a record that was lost once nor a master that has just begun proves anything.
+/// A host counts as empty only if the master reports its resources. The persisted state may have
+/// been lost at some point, and a newly elected master may not know the reservations yet.
 #[test]
 fn silence_does_not_prove_that_a_host_is_empty() {
     #[track_caller]
@@ -182,7 +186,8 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     };
     check(disconnect, HostNeeded::NothingReported);
 
-    // The host is empty, and the others may not do without the next one.
+    // The host is empty, but another member is unhealthy, so the cluster may not tolerate the loss
+    // of the next host.
     let silence = |run: &mut Run| run.model.see(TWO, |it| it.set_probe(None));
     let why = Cause::NotHealthy(TWO);
     check(silence, HostNeeded::OthersNotHealthy(why));
@@ -194,7 +199,8 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     check(young, HostNeeded::OthersNotHealthy(why));
 }
 
-/// etcd-2 has a new member, and its old one still votes.
+/// Returns a service in which etcd-2 is being replaced, and both its new and its old member are
+/// voters.
 fn with_new_voter() -> Run {
     let mut run = on_six_agents();
     let model = &mut run.model;
@@ -214,8 +220,8 @@ fn with_new_voter() -> Run {
     run
 }
 
-/// What a pod's etcd answers now. One that barely works gives no answer that a quorum has
-/// confirmed.
+/// Records a probe answer from the etcd of `pod`. Without `linearizable`, the answer is that of a
+/// barely working member, which no quorum has confirmed.
 fn answers(run: &mut Run, pod: SlotName, member: u16, linearizable: bool) {
     let answer = Ok(MemberAnswer {
         linearizable,
@@ -233,8 +239,9 @@ fn is_silent(run: &mut Run, pod: SlotName) {
     );
 }
 
-/// After how many seconds the old member is removed, if at all within two minutes. The new one gives
-/// no answer in some seconds.
+/// Returns after how many seconds the old member is removed, or `None` if it is not removed within
+/// two minutes. For each second, `is_good` returns whether the new member's answer is linearizable,
+/// or `None` for no answer.
 fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     let mut run = with_new_voter();
     (0..120).find(|second| {
@@ -253,20 +260,23 @@ fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     })
 }
 
-/// One good answer now and then is not enough to displace a healthy member.
+/// The new member must be healthy for some time without interruption. An occasional good answer is
+/// not enough to remove the healthy old member.
 #[test]
 fn a_new_member_proves_itself_before_the_old_one_leaves() {
     assert_eq!(removed_after(|_| Some(true)), Some(10));
     assert_eq!(removed_after(|second| Some(second >= 5)), Some(15));
     assert_eq!(removed_after(|second| Some(second % 7 != 3)), None);
-    // On a busy machine an answer may come too late. A long silence is something else.
+    // A single late answer, as on a busy machine, does not restart the wait for the new member. A
+    // long silence does.
     let is_late = |second: u64| (second != 4).then_some(true);
     assert_eq!(removed_after(is_late), Some(10));
     let is_away = |second: u64| (!(3..9).contains(&second)).then_some(true);
     assert_eq!(removed_after(is_away), Some(19));
 }
 
-/// Its host was deleted just when its successor was being added. etcd refuses that until it has left.
+/// The old member's host was deleted just as its successor was being added. etcd refuses to add the
+/// successor until the old member is removed.
 #[test]
 fn an_old_member_that_stays_down_makes_way() {
     let has_left = |down_for: u64| {
@@ -299,7 +309,8 @@ fn an_old_member_that_stays_down_makes_way() {
     assert_eq!([59, 60].map(has_left), [false, true]);
 }
 
-/// It may never do so, and then an operator keeps the old one.
+/// A new member may never become stably healthy. An operator can then cancel the replacement and
+/// keep the old member.
 #[test]
 fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     let mut run = with_new_voter();
@@ -317,14 +328,14 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
         effects.contains(&"remove etcd-2 (4)".to_owned()),
         "{effects:?}"
     );
-    // With one voter less, the cluster would have no quorum.
+    // The cancellation is refused if the cluster would have no quorum without the new voter.
     let mut run = with_new_voter();
     answers(&mut run, ONE, 1, false);
     let refused = replacement::validate_cancel(&assess(&run.model), TWO);
     assert_eq!(refused, Err(replacement::CancelRefusal::TooLate));
 }
 
-/// The data of the old member may be needed again.
+/// The old member's data may be needed again if the new member fails soon after joining.
 #[test]
 fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     for (healthy_for_ms, expected) in [(9_999, false), (10_000, true)] {
@@ -338,7 +349,7 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     }
 }
 
-/// Its host may be deleted at any moment.
+/// The scheduler avoids a drained agent, because operators may delete its host at any moment.
 #[test]
 fn another_agent_is_preferred_to_one_that_was_drained() {
     let mut run = on_six_agents();
@@ -351,7 +362,8 @@ fn another_agent_is_preferred_to_one_that_was_drained() {
     assert!(run.model.state.avoided().contains_key(&agent));
 }
 
-/// The offers of the others come a moment later. A host that was emptied is taken only if no other is left.
+/// The offers of other agents may arrive a little later than that of a drained host. So a drained
+/// host gets a new member only if no other host is left.
 #[test]
 fn a_drained_host_gets_no_member_while_others_may_have_room() {
     let is_taken_after = |seconds: u64, drained: &[u16]| {

@@ -1,4 +1,4 @@
-//! Faults that come and go.
+//! Tests of flapping: faults that come and go.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use etcd_planner::model::observation::Observation;
 use super::ticking::{ONE, Service, Sources, answer_of, no_leader, only, refused};
 use super::*;
 
-/// The verdict after so many gaps of so many seconds, each followed by five good ones.
+/// Applies `fault` `gaps` times, each time for `seconds` and followed by five healthy seconds.
+/// Returns the health verdict at the end.
 fn flap(
     service: &mut Service,
     gaps: usize,
@@ -69,7 +70,7 @@ fn slow_answers_are_gaps() {
 fn the_fourth_election_is_a_fault() {
     let mut service = Service::healthy(3);
     for elections in 1..=4 {
-        // Split votes skip terms.
+        // Each election raises the Raft term by several, as happens after split votes.
         let verdict = service.pass(10, |_, sources| {
             answer_of(sources).raft_term = 5 * elections
         });

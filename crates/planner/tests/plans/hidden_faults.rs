@@ -1,4 +1,5 @@
-//! What the simulation cannot show of faults that healthy client ports hide.
+//! Tests of faults that healthy client ports hide, such as broken peer links, as far as the
+//! simulation cannot cover them.
 
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks};
 use etcd_launch::{FORMAT, PodGeneration};

@@ -1,6 +1,7 @@
-//! A stand-in for Mesos and the executors on a few hosts, each with one volume of the service.
+//! A test double for Mesos and the executors on a few hosts, each with one volume of the service.
 //!
-//! No etcd runs here, so no member ever answers. Tests see which volumes etcd would be started on.
+//! No etcd runs here, so no member ever answers. Tests can check which volumes etcd would be
+//! started on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,18 +33,20 @@ use crate::conditions_with;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Host {
     pub(super) pod: u16,
-    /// 0 if the volume has no member's data in place. A higher number ran later, unless `started_ms` says otherwise.
+    /// The ID of the cluster whose data is on the volume, or 0 if it has no member data in use. A
+    /// cluster with a higher ID ran later, unless `started_ms` is overridden.
     pub(super) cluster: u64,
     pub(super) started_ms: u64,
     pub(super) members: usize,
-    /// The highest pod that its database lists.
+    /// The highest pod index in the member list that is stored on the volume.
     pub(super) last_pod: u16,
-    /// The last Raft index. With 0, the member has never seen a leader.
+    /// The last Raft index on the volume. 0 means that the member has never seen a leader.
     pub(super) index: u64,
     pub(super) is_up: bool,
-    /// Whether Mesos lists a task on it while it is off.
+    /// Whether Mesos still lists a task on this host while the host is off.
     pub(super) has_task: bool,
-    /// Whether that task has the label with its cluster, which release 1.5.0 did not set.
+    /// Whether the task that Mesos lists has the label with its cluster ID. Release 1.5.0 did not
+    /// set this label.
     pub(super) has_label: bool,
     /// The cluster whose data is set aside on the volume.
     pub(super) set_aside: Option<u64>,
@@ -65,7 +68,8 @@ impl Host {
         }
     }
 
-    /// The host was switched off under a running member.
+    /// Returns this host as switched off while its member was running, so that Mesos still lists
+    /// the task.
     pub(super) fn off(self) -> Self {
         Host {
             is_up: false,
@@ -96,7 +100,7 @@ impl Host {
         }
     }
 
-    /// What the master knows of the volume.
+    /// Returns the host's reservation and volume, as far as the Mesos master knows them.
     fn place(self, agent: u16) -> PlaceFound {
         let mut placement = pod(agent).placement().cloned().unwrap();
         if !self.is_up {
@@ -113,30 +117,32 @@ impl Host {
 
 pub(super) struct Hosts {
     pub(super) run: Run,
-    /// By the number of the agent.
+    /// The hosts, keyed by agent number.
     hosts: BTreeMap<u16, Host>,
     tasks: BTreeMap<u16, (TaskId, LaunchSpec)>,
     /// The agents on which etcd was started.
     pub(super) started: BTreeSet<u16>,
-    /// The agents whose executors were told to upload, each with the cluster.
+    /// The uploads that executors were asked for, as pairs of agent number and cluster ID.
     pub(super) exported: BTreeSet<(u16, u64)>,
     /// How many tasks were launched in a pod's second member slot.
     pub(super) second_slot_launches: usize,
     pub(super) makes_offers: bool,
     /// The agents whose volumes were destroyed.
     pub(super) destroyed: BTreeSet<u16>,
-    /// Why the backup store refuses uploads, if it does.
+    /// The error with which the backup store refuses uploads, or `None` if it accepts them.
     pub(super) store_error: Option<&'static str>,
-    /// What a listing shows of each backup. With `None`, no listing ends.
+    /// The result that a listing of the backup store gives for every backup. With `None`, listings
+    /// never finish.
     pub(super) listing: Option<BackupCheck>,
     pub(super) listing_duration: Duration,
-    /// The start of the listing that is in progress.
+    /// When the current listing of the backup store began, or `None` if none is in progress.
     listing_since: Option<Timestamp>,
     pub(super) conditions: Vec<Condition>,
 }
 
 impl Hosts {
-    /// A scheduler without its state has found these hosts, and has had time to read them.
+    /// Returns the situation 90 s after a scheduler without persisted state has adopted these
+    /// hosts, which is enough time to read their volumes.
     pub(super) fn adopted(hosts: &[Host]) -> Self {
         let numbered = || (0..).zip(hosts.iter().copied());
         let known = || numbered().filter(|(_, host)| host.is_up || host.has_task);
@@ -181,7 +187,8 @@ impl Hosts {
         adopted
     }
 
-    /// Adds stand-in hosts to a service that has its state. The caller drives the service's running members.
+    /// Adds simulated hosts to a service that still has its persisted state. The caller has to
+    /// drive the service's running members.
     pub(super) fn beside(run: Run, hosts: BTreeMap<u16, Host>) -> Self {
         Hosts {
             run,
@@ -211,7 +218,7 @@ impl Hosts {
         self.pass(2);
     }
 
-    /// Types a command that `status` has advised.
+    /// Runs a command that `status` has advised, as an operator would, and lets 15 s pass.
     #[track_caller]
     pub(super) fn follow(&mut self, action: &Action) {
         let command = command_for(action).unwrap();
@@ -243,7 +250,7 @@ impl Hosts {
         }
     }
 
-    /// Lists the backup store while the planner asks for that.
+    /// Simulates a listing of the backup store whenever the planner needs one.
     fn list_backups(&mut self) {
         let now = self.run.now;
         if self.run.model.needs_listing_after().is_some() {
@@ -388,7 +395,8 @@ impl Hosts {
         let set_aside = host
             .set_aside
             .and_then(|cluster| Host::new(host.pod, cluster, 1).data(agent));
-        // Only a reader lists the data that is in place.
+        // Only a reader task reports the data in the member's data directory. Other tasks report
+        // only data that is set aside.
         let kept = host.data(agent).filter(|_| spec.generation.is_reader());
         self.apply(Event::VolumeTold(Box::new(VolumeReport {
             format: FORMAT,
@@ -432,7 +440,8 @@ impl Hosts {
     }
 }
 
-/// A successful listing with this result for each backup on which the model relies.
+/// Returns the observation of a successful listing of the backup store, with the result `check` for
+/// each backup on which the model relies.
 #[expect(
     clippy::disallowed_methods,
     reason = "it stands in for the backup store"

@@ -1,4 +1,5 @@
-//! A volume without a member may have the last copy of the data, or the newest.
+//! Tests that a volume without a member is protected while it may hold the last or the newest copy
+//! of the data.
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SupersededIdentity;
@@ -18,7 +19,9 @@ use crate::observing::ObserveAt;
 const POD: SlotName = SlotName::of(1);
 const OLD_AGENT: u16 = 5;
 
-/// A healthy service beside a host that is off, and has a volume of etcd-1 with this last Raft index.
+/// Returns a healthy service plus a host that is off. That host has a former volume of etcd-1 whose
+/// last Raft index is `index`. With a `retention` of `None`, the persisted state does not know the
+/// volume.
 fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
     let mut run = Run::new(|_| {});
     if let Some(retention) = retention {
@@ -44,7 +47,7 @@ fn beside_volume(retention: Option<Retention>, index: u64) -> Hosts {
     hosts
 }
 
-/// These members' volumes are emptied, and the others answer without a quorum.
+/// Makes the members in `lost` lose their volumes. The other members answer, but without a quorum.
 fn lose_data(hosts: &mut Hosts, lost: &[u16]) {
     let (model, at) = (&mut hosts.run.model, hosts.run.now);
     for index in 0..3 {
@@ -167,7 +170,8 @@ fn a_restore_that_has_stopped_the_cluster_names_the_release_and_that_saves_the_v
     assert_eq!(hosts.destroyed, [OLD_AGENT].into());
 }
 
-/// The state may be older than the volume, so one that it has never had counts too.
+/// The persisted state may be older than a volume, so a volume that the state does not know must
+/// also be read before a reseed.
 #[test]
 fn no_reseed_is_advised_or_started_while_a_volume_is_unread() {
     for retention in [None, Some(Retention::UntilReleased)] {
@@ -210,7 +214,8 @@ fn a_read_that_has_failed_holds_back_no_advice() {
     assert_eq!(advised(&hosts), [Action::Reseed { pod }]);
 }
 
-/// Release 1.7.0 has not stored which copy a backup was made from.
+/// State that was converted from release 1.7.0 does not record which copy of the data a backup was
+/// made from.
 #[test]
 fn a_reading_in_an_outage_keeps_a_converted_save() {
     let mut hosts = beside_volume(Some(Retention::UntilReleased), 7);

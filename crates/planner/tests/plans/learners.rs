@@ -1,4 +1,4 @@
-//! When a learner is promoted, and when it is given up.
+//! Tests of when a learner is promoted, and when it is replaced instead.
 
 use etcd_launch::{FORMAT, Phase, PodGeneration, Report, RoomReport};
 use etcd_planner::Effect;
@@ -27,7 +27,7 @@ fn received(run: &mut Run, bytes: u64) {
     run.model.apply(Event::RoomTold(report), run.now);
 }
 
-/// Two voters, and a learner that has all.
+/// Returns a service with two voters and a learner, etcd-2, that has caught up.
 fn with_a_learner() -> Run {
     let mut run = Run::new(|_| {});
     let pod = run.model.state.edit_slots().get_mut(TWO).unwrap();
@@ -43,7 +43,8 @@ fn with_a_learner() -> Run {
     run
 }
 
-/// The kill may arrive when the others need its vote.
+/// If the learner were promoted, the pending kill could arrive when the other members need its vote
+/// for a quorum.
 #[test]
 fn a_learner_that_is_told_to_stop_is_not_promoted() {
     for stop in [None, Some(StopCause::Restart), Some(StopCause::Roll)] {
@@ -58,7 +59,8 @@ fn a_learner_that_is_told_to_stop_is_not_promoted() {
     }
 }
 
-/// It would come back as a voter that etcd does not know.
+/// A lost learner must not be reinstated, because it would come back as a voter that etcd does not
+/// know.
 #[test]
 fn only_a_voter_that_has_left_may_return() {
     for (mut run, is_voter) in [(Run::new(|_| {}), true), (with_a_learner(), false)] {
@@ -78,7 +80,8 @@ fn only_a_voter_that_has_left_may_return() {
     }
 }
 
-/// One that receives a large database applies nothing of the log until it has all of it.
+/// A learner that is receiving a large database applies no Raft entries until the transfer is
+/// complete, so the received bytes count as progress.
 #[test]
 fn only_a_learner_that_receives_nothing_is_replaced() {
     let mut run = with_a_learner();
@@ -149,7 +152,8 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
     }
 }
 
-/// etcd accepts one learner, so one that cannot start would keep the other pods out.
+/// etcd accepts only one learner at a time, so a learner that cannot start would keep the other
+/// pods from joining.
 #[test]
 fn no_learner_is_added_on_an_agent_that_is_away() {
     for (agents, is_added) in [(3, true), (2, false)] {

@@ -1,4 +1,4 @@
-//! Starts that need more memory than the member has.
+//! Tests of reserving extra memory for a member that needs more than it has to start.
 
 use etcd_launch::{Phase, PodGeneration, Refusal, Report};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
@@ -83,7 +83,8 @@ fn a_full_agent_lends_nothing() {
     assert!(notes(&run.model).is_empty());
 }
 
-/// None becomes healthy alone, so none may wait for the update of another.
+/// No member can become healthy without a quorum, so none may wait for another member's update
+/// before it gets more memory.
 #[test]
 fn the_command_helps_all_killed_members_at_once() {
     let mut run = Run::new(|_| {});

@@ -1,4 +1,4 @@
-//! Reservations of a place that are no longer in use, or no longer there.
+//! Tests of a pod's reserved resources that are no longer in use, or have been unreserved.
 
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::target::VirtualNetwork;
@@ -6,8 +6,8 @@ use etcd_planner::model::target::VirtualNetwork;
 use super::resizing::{Run, bundle, whole};
 use super::*;
 
-/// A task has ended, and its executor still holds the volume. Mesos repeats older statuses first,
-/// so the offer comes before the news.
+/// A task has ended, and its executor still holds the volume. Mesos resends older status updates
+/// first, so the task's resources are offered before the scheduler learns that it has ended.
 #[test]
 fn a_task_that_has_ended_keeps_its_reservation() {
     let of_task = Bundle {
@@ -42,7 +42,7 @@ fn a_task_that_has_ended_keeps_its_reservation() {
     run.turn(1, "");
 }
 
-/// Somebody has unreserved all but the volume.
+/// Somebody has unreserved all of the pod's resources except the volume.
 #[test]
 fn what_a_place_has_lost_is_reserved_again() {
     let waits =

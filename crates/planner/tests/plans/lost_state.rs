@@ -1,4 +1,5 @@
-//! Which data a scheduler without its state starts from, and what it advises if it cannot know.
+//! Tests of which volumes a scheduler that has lost its state starts members on, and what it
+//! advises if it cannot tell which data is the newest.
 
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::{ClusterId, SlotName};
@@ -18,7 +19,7 @@ fn started(hosts: &Hosts) -> Vec<u16> {
     hosts.started.iter().copied().collect()
 }
 
-/// The commands of the next step.
+/// Returns the commands that the `NoQuorum` condition advises.
 fn advised(hosts: &Hosts) -> Vec<Action> {
     let remedies = &hosts.condition(Code::NoQuorum).remedies;
     let actions = remedies.iter().flat_map(|remedy| remedy.actions.clone());
@@ -44,7 +45,8 @@ fn reseed(pod: u16) -> Action {
     }
 }
 
-/// A restore has fenced two hosts, which are back. The hosts of the restored cluster are off.
+/// Returns the hosts after a restore that fenced two hosts of the old cluster. The two fenced hosts
+/// are back, and the three hosts of the restored cluster are off.
 fn after_fenced_restore(has_label: bool) -> [Host; 5] {
     let new = |pod| Host {
         has_label,
@@ -69,7 +71,7 @@ fn a_majority_of_the_only_cluster_starts_also_with_a_host_off() {
     assert_eq!(started(&Hosts::adopted(&hosts)), [0, 1]);
 }
 
-/// The volume of a pod, whose etcd was last started in a cluster of five.
+/// Returns a host with the volume of `pod`, whose etcd was last started in a five-member cluster.
 fn of_five(pod: u16, last_pod: u16, index: u64) -> Host {
     Host {
         members: 5,
@@ -303,7 +305,8 @@ fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
         (started(&hosts), hosts.second_slot_launches),
         (vec![1, 2], 0)
     );
-    // The volume that has given way is still ranked with its data.
+    // The old cluster's volume, which has lost the slot, is still listed with its data among the
+    // recovery candidates.
     hosts.pass(120);
     let table = table(&hosts);
     assert!(
@@ -314,7 +317,7 @@ fn a_pods_volume_of_the_later_cluster_gets_its_first_slot() {
     );
 }
 
-/// The pod was being replaced, and either member may be needed for a quorum.
+/// The pod was being replaced, and either of its two members may be needed for a quorum.
 #[test]
 fn two_volumes_of_one_pod_and_cluster_both_start() {
     let hosts = Hosts::adopted(&[
@@ -328,7 +331,8 @@ fn two_volumes_of_one_pod_and_cluster_both_start() {
     );
 }
 
-/// Its etcd has no quorum and never answers, so only the executor shows that the host is back.
+/// The etcd on the returning host has no quorum and never answers, so only its executor shows that
+/// the host is back.
 #[test]
 fn a_host_that_returns_after_it_was_declared_gone_counts_again() {
     let mut hosts = Hosts::adopted(&[
@@ -362,7 +366,8 @@ fn a_retained_volume_is_saved_without_a_member() {
     );
 }
 
-/// Two hosts have died and their pods were replaced. Mesos still lists the old tasks as unreachable.
+/// Returns the hosts after two have died and their pods were replaced. Mesos still lists the old
+/// tasks as unreachable.
 fn after_two_replacements(cluster_of_tasks: u64, has_label: bool) -> [Host; 5] {
     let dead = |pod| Host {
         has_label,
@@ -400,7 +405,8 @@ fn a_volume_that_the_adoption_may_still_start_is_not_exported() {
     assert!(matches!(refusal, SaveError::MayStillStart(_)), "{refusal}");
 }
 
-/// Only one dead host of a pod gets its slot, and with that a note of its task's label.
+/// Only one of a pod's dead hosts gets a slot, which records the cluster label of that host's task.
+/// The label of the other host's task has to count too.
 #[test]
 fn the_label_of_each_task_counts_if_a_pod_was_replaced_twice() {
     let dead = |started_ms| Host {

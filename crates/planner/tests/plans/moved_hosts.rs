@@ -1,4 +1,5 @@
-//! Hosts that return with another address: after a move to another network, for example.
+//! Tests of hosts that return with a different address, for example after a move to another
+//! network.
 
 use etcd_launch::{EtcdSigns, FORMAT, LogPosition, PodGeneration, RoomReport};
 use etcd_planner::Effect;
@@ -13,7 +14,7 @@ use super::lost_hosts::facts;
 use super::*;
 use crate::observing::ObserveAt;
 
-/// What the master tells of an agent that has moved.
+/// Returns what the master reports about an agent whose address has changed.
 fn moved(agent: u16) -> AgentFacts {
     AgentFacts {
         address: format!("10.0.9.{agent}:5051"),
@@ -21,7 +22,7 @@ fn moved(agent: u16) -> AgentFacts {
     }
 }
 
-/// And of one that has not.
+/// Returns what the master reports about an agent whose address is unchanged.
 fn stays(agent: u16) -> AgentFacts {
     AgentFacts {
         address: format!("10.0.0.{agent}:5051"),
@@ -34,7 +35,8 @@ fn address(model: &Model, pod: u16) -> String {
     placement.unwrap().address.clone()
 }
 
-/// The change comes before the member starts, so the others find it at once.
+/// The peer URL is changed before the moved member starts, so that the other members can reach it
+/// at once.
 #[test]
 fn the_others_learn_where_a_member_is() {
     let mut model = service(Parallel, 3);
@@ -55,7 +57,8 @@ fn the_others_learn_where_a_member_is() {
     assert_eq!(changes, [(SlotName::of(1), "http://10.0.9.1:2380")]);
 }
 
-/// For some time the master also lists the agent that has become another one.
+/// After a host returns with a new agent ID, the master lists both the old and the new agent for
+/// some time.
 #[test]
 fn an_agent_with_a_new_id_is_found_without_offers() {
     let mut model = service(Parallel, 3);
@@ -71,7 +74,8 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     model.apply(Event::Agents(both), NOW);
     assert_eq!(agent_of(&model), "agent-1");
 
-    // Nobody says yet that the old agent's task is gone.
+    // Mesos has not yet reported that the old agent's task is gone, so the pod keeps the old agent
+    // ID.
     let agents = vec![stays(0), returned, stays(2)];
     model.apply(Event::Agents(agents.clone()), NOW);
     assert_eq!(agent_of(&model), "agent-1");
@@ -89,7 +93,8 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
     assert!(!model.state.slots()[SlotName::of(1)].runs());
 }
 
-/// For ten minutes it waits for the agents that it knows, and tells nothing of their tasks.
+/// A newly elected master waits ten minutes for known agents to re-register, and reports nothing
+/// about their tasks meanwhile.
 #[test]
 fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
     let wants_offers = |asked: u32, is_silent: bool| {
@@ -109,7 +114,8 @@ fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
     assert!(!wants_offers(2, false), "it has answered");
 }
 
-/// Nobody finds anybody. The newest data has all that clients were told to be written.
+/// After all hosts have moved, no member can reach another. The scheduler advises a reseed from the
+/// newest data, which contains every write that was acknowledged to clients.
 #[test]
 fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let mut model = service(Parallel, 3);
@@ -137,7 +143,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             generation: PodGeneration::default(),
             volume_free_bytes: 1 << 30,
             snapshot_bytes: None,
-            // etcd-2 was never started where the others were.
+            // etcd-2 was never started before the move, so it has no WAL.
             log_end: Some(match pod {
                 2 => LogPosition::default(),
                 _ => LogPosition {
@@ -172,7 +178,8 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
     let judge = |model: &Model| restore::judge_member(model, SlotName::of(1), &[]);
     assert_eq!(judge(&model), Ok(()));
 
-    // If its volume fails meanwhile, `plan stop restore` goes on with one of the others.
+    // If the volume of etcd-1 fails during the reseed, `plan stop restore` continues with another
+    // member's data.
     let mut reseeded = model.clone();
     reseeded.see(SlotName::of(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (SlotName::of(1), Vec::new(), String::new());
@@ -186,13 +193,15 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         .map(|source| source.slot.pod().0);
     assert_eq!(sources.collect::<Vec<_>>(), [1, 0], "etcd-2 has no WAL");
 
-    // One that is where it was brings the others together.
+    // If one member keeps its old address, the members find each other through it, so no reseed is
+    // needed.
     model.apply(Event::Agents(vec![moved(0), moved(1), stays(2)]), NOW);
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
 }
 
-/// A majority may have formed the cluster unseen, and fewer cannot have.
+/// If a majority of the initial members was launched, they may have formed the cluster without the
+/// scheduler noticing. A minority cannot have, so it is safe to bootstrap again.
 #[test]
 fn initial_members_that_have_moved_begin_anew_only_if_few_were_launched() {
     let is_given_up = |launched: u16| {

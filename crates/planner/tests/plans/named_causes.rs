@@ -1,4 +1,5 @@
-//! Faults whose condition has to name the real cause, and work that is no fault.
+//! Tests that a fault's condition names the real cause, and that planned work is not reported as a
+//! fault.
 
 use etcd_conditions::{Code, Verdict};
 use etcd_launch::health::LinkState;

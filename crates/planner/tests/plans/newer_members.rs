@@ -1,4 +1,5 @@
-//! The scheduler starts with a copy of its state from before a growth or a replacement.
+//! Tests in which the scheduler starts with an outdated copy of its state, from before a scale-out
+//! or a replacement.
 
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use etcd_planner::model::task_list::{LabelledTask, TaskList};
 use super::resizing::Run;
 use super::*;
 
-/// The member, pod and agent that the state has never had.
+/// The number of the member, pod and agent that the outdated state does not know.
 const NEWER: u16 = 3;
 
-/// What an etcd answers.
+/// How an etcd member responds to a probe.
 #[derive(Clone, Copy, Debug)]
 enum Reply {
     Silent,
-    /// With a quorum or without, and with so many members.
+    /// The member answers. The fields are whether it has a quorum, and how many members it lists.
     Lists(bool, u16),
 }
 
@@ -58,7 +59,8 @@ fn list(run: &mut Run, list: TaskList) {
     run.model.observe(Observation::Tasks(list), now, now);
 }
 
-/// The recorded members answer so, and Mesos has reported a task that the state does not know.
+/// Returns a service whose members in the persisted state all respond with `recorded`, and for
+/// which Mesos has reported a task that the state does not know.
 fn with_stray(recorded: Reply) -> Run {
     let mut run = Run::new(|_| {});
     for member in 0..3 {
@@ -72,7 +74,8 @@ fn with_stray(recorded: Reply) -> Run {
     run
 }
 
-/// That task, as it runs this member on the volume of this agent.
+/// Returns the master's task list with only the unknown task. The task runs `member` on the volume
+/// of `agent`, and its etcd responds with `own`.
 fn task(member: u16, agent: u16, own: Reply) -> TaskList {
     let found = TaskFound {
         reservation_id: pod(agent).placement().cloned().unwrap().reservation_id,
@@ -111,7 +114,8 @@ fn verdict(run: &Run) -> Verdict {
 
 #[test]
 fn a_task_of_a_member_that_the_state_has_never_had_holds_the_scheduler() {
-    // What the recorded members answer; the task's member, volume and answer.
+    // Each row has the reply of the members in the persisted state; the unknown task's member,
+    // volume and reply; and the expected outcome.
     for (recorded, (member, agent, own), expected) in [
         (Lists(true, 4), (NEWER, NEWER, Lists(true, 4)), Held),
         (Lists(true, 4), (NEWER, NEWER, Silent), Held),
@@ -119,12 +123,13 @@ fn a_task_of_a_member_that_the_state_has_never_had_holds_the_scheduler() {
         (Lists(false, 3), (NEWER, NEWER, Lists(true, 4)), Held),
         (Silent, (NEWER, NEWER, Lists(false, 4)), Held),
         (Silent, (NEWER, NEWER, Silent), Held),
-        // It has replaced a member on that one's volume.
+        // The unknown member has replaced etcd-1 in place, on the same volume.
         (Silent, (NEWER, 1, Lists(true, 4)), Held),
-        // It has been removed, and does not know that.
+        // The unknown member has been removed from the cluster, and has not noticed.
         (Lists(true, 3), (NEWER, NEWER, Lists(false, 4)), Killed),
         (Lists(true, 3), (NEWER, NEWER, Silent), Killed),
-        // A recorded member has only been restarted. The fourth one was added by hand.
+        // The task is only a restart of a member in the persisted state. The fourth member was
+        // added by hand.
         (Lists(true, 4), (1, 1, Lists(true, 4)), Killed),
         (Silent, (1, 1, Silent), Killed),
     ] {

@@ -1,4 +1,5 @@
-//! The next step belongs to the fault that decides the verdict, and uses its most specific cause.
+//! Tests of the next step that `status` advises: it belongs to the fault that decides the health
+//! verdict, and addresses that fault's most specific cause.
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Verdict};
@@ -159,7 +160,8 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     assert!(!service.faults().contains(&Code::BackOff));
 }
 
-/// The scheduler keeps launching both pods, in case their disks are mounted again.
+/// The scheduler keeps launching the two pods whose volumes are missing, in case their disks are
+/// mounted again.
 #[test]
 fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
     let mut service = Service::healthy(3);
@@ -263,7 +265,7 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
     };
     let (asked, _) = defragment.judge(&service.model, "alice".into()).unwrap();
     service.apply(asked);
-    // The leadership never moves.
+    // The leadership transfer never succeeds.
     service.pass(200, |_, _| {});
     let transfers = service
         .effects

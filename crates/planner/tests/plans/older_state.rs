@@ -1,4 +1,5 @@
-//! The scheduler starts with a copy of its state from before a reseed, while the members of the new cluster run.
+//! Tests in which the scheduler starts with an outdated copy of its state from before a reseed,
+//! while the members of the new cluster are running.
 
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ fn report_stray(run: &mut Run, verdict: TaskVerdict) {
     run.model.apply(Event::TaskStatus(status), run.now);
 }
 
-/// The recorded cluster was founded at [`NOW`]. A task that no pod knows runs, and the master has not been asked about it.
+/// Returns a service whose cluster in the persisted state was bootstrapped at [`NOW`]. A task that
+/// belongs to no pod is running, and the master's task list has not arrived yet.
 fn with_stray(do_members_run: bool) -> Run {
     let mut run = Run::new(|_| {});
     let cluster = run.model.state.edit_cluster().edit_incarnation();
@@ -70,7 +72,8 @@ fn later() -> TaskList {
     listed(OTHER, NOW.plus(Duration::from_secs(1)))
 }
 
-/// Whether the next pass kills the stray task, and whether it launches a member on its offered volume.
+/// Returns whether the next planner pass kills the unknown task, and whether it launches a member
+/// on an offered volume.
 fn kills_and_launches(run: &mut Run) -> (bool, bool) {
     let offer = offer_of_place(SlotName::of(1), run.now);
     run.model.apply(Event::Offers(vec![offer]), run.now);
@@ -104,9 +107,10 @@ fn only_a_task_that_may_be_later_holds_back_the_members() {
         (TaskList::Pending, (false, false)),
         (later(), (false, false)),
         (listed(OTHER, Timestamp(0)), (false, true)),
-        // It may be a newer member than the state has.
+        // A task of the same cluster may run a member that is newer than the persisted state.
         (listed(own, NOW), (false, false)),
-        // A reader, a verification, or a member without a label.
+        // An unlisted task is a volume reader, a backup verification, or a member without a cluster
+        // label.
         (TaskList::Listed(Vec::new()), (true, true)),
         (TaskList::Unavailable, (true, true)),
     ] {
@@ -138,7 +142,8 @@ fn retain_volume_of_stray(run: &mut Run) {
     run.model.state.edit_left_volumes().push(former);
 }
 
-/// Its member was fenced when the state knew no cluster, and a restore may need its volume.
+/// The task's member was fenced at a time when the persisted state had no cluster. The task is
+/// killed because a restore may need its volume.
 #[test]
 fn an_earlier_task_on_a_retained_volume_is_killed() {
     for (list, is_killed) in [(listed(OTHER, Timestamp(0)), true), (later(), false)] {

@@ -1,4 +1,5 @@
-//! Each command's operation, when its work succeeds, fails, is cancelled, is overtaken, or outlasts its scheduler.
+//! Tests of the operation that tracks each command: its result when the work succeeds, fails, is
+//! cancelled, is superseded, or outlasts a restart of the scheduler.
 
 use etcd_planner::commands::operations::{self, Relation, Setback, Stage, StartedWith};
 use etcd_planner::model::command::Command;
@@ -34,7 +35,7 @@ fn tell(verb: PlanVerb, plan: PlanName) -> Command {
     }
 }
 
-/// To a target that differs only in what the planner does not see.
+/// Returns a command that changes the target only in options that the planner does not see.
 fn change(service: &Service, id: &str, options: &[&str]) -> Command {
     Command::ChangeTarget {
         from: None,
@@ -208,7 +209,7 @@ fn a_restart_of_the_scheduler_fails_only_the_jobs_of_its_controllers() {
         service.now,
     );
     assert_eq!(result(&service, replacement), None);
-    // The first result stays.
+    // The restart has already failed the job, and a later result does not overwrite that.
     operations::finish_job(&mut service.model, backup, Ok(()));
     assert_ended(
         &service,
@@ -225,7 +226,7 @@ fn announce(service: &mut Service, option: &str, by: &str) -> OperationId {
     )
 }
 
-/// A scheduler starts on DC/OS with another value of this option.
+/// Records that a scheduler has started on DC/OS with a changed value of `option`.
 fn start_with(service: &mut Service, option: &str) {
     let update = UpdateGoal {
         from: service.model.target_id.clone(),
@@ -318,7 +319,8 @@ fn the_operation_of_a_gone_host_waits_only_for_its_own_pods() {
         "{goal:?}"
     );
 
-    // The same goal, once the pod's new member serves on another host with the same name.
+    // The operation succeeds once its pod's new member serves, even on another host with the same
+    // name.
     let mut service = Service::healthy(5);
     service.pass(40, only(stuck, refused));
     let host = service.slot(ONE).placement().unwrap().hostname.clone();
@@ -380,7 +382,7 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     );
     send(&mut service, Command::CancelReplace { pod: ONE }, "alice");
     assert!(validate(&service).is_ok());
-    // In place, the old member leaves first in any case.
+    // An in-place replacement removes the old member first anyway, so a restart is allowed.
     send(
         &mut service,
         Command::replace(ONE, NewPlace::InPlace),

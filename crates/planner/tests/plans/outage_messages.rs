@@ -1,4 +1,5 @@
-//! What `status` says while the scheduler, the master or the hosts come back.
+//! Tests of what `status` reports while the scheduler, the Mesos master or the hosts come back
+//! after an outage.
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Verdict};
@@ -27,7 +28,8 @@ fn set_all_tasks(service: &mut Service, verdict: TaskVerdict) {
     }
 }
 
-/// The API shows this model until the event loop has had its first turn.
+/// The API shows the status of a freshly loaded model until the event loop has run its first
+/// planner pass.
 #[test]
 fn a_new_scheduler_does_not_call_the_members_down() {
     let old = Service::healthy(3).model;

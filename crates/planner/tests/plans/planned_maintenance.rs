@@ -1,4 +1,5 @@
-//! Members leave agents that Mesos wants to be empty, and come back.
+//! Tests of Mesos maintenance windows: members leave the affected agents in time, and return
+//! afterwards.
 
 use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::AgentFacts;
@@ -10,8 +11,8 @@ use super::*;
 
 const TWO: SlotName = SlotName::of(2);
 
-/// The master lists these agents. Those of the last pods, so many, are under maintenance from this
-/// time on.
+/// Makes the master list `agents` agents, and runs two planner passes. The agents of the last
+/// `maintained` pods have a maintenance window that begins at `from`.
 fn schedule(run: &mut Run, agents: u16, maintained: usize, from: Option<Timestamp>) {
     let mut known: Vec<AgentFacts> = (0..agents).map(facts).collect();
     for agent in &mut known[3 - maintained..3] {
@@ -47,7 +48,7 @@ fn a_member_that_cannot_move_stops_for_the_window() {
     run.model.apply(Event::Agents(known), run.now);
     take_turn(&mut run);
     assert_eq!(paused(&run), [2]);
-    // An operator needs the member after all.
+    // An operator resumes the paused member during the maintenance window.
     let mut resumed = Run {
         model: run.model.clone(),
         ..run
@@ -69,7 +70,7 @@ fn the_quorum_stays_whatever_is_planned() {
     assert_eq!(paused(&run).len(), 1);
 }
 
-/// Somebody has forgotten to take it out of the schedule.
+/// Somebody has forgotten to remove an old maintenance window from the Mesos schedule.
 #[test]
 fn an_old_window_stops_nobody() {
     let mut run = Run::new(|_| {});
@@ -90,7 +91,8 @@ fn a_member_moves_before_the_window() {
         .request()
         .unwrap();
     assert_eq!(replace.cause, ReplaceCause::Maintenance);
-    // No offer of the other agent suits, so the member stops when it is time.
+    // The spare agent makes no suitable offer, so the member is paused when the window is about to
+    // begin.
     for _ in 0..5 {
         run.wait(60);
         take_turn(&mut run);
@@ -99,7 +101,7 @@ fn a_member_moves_before_the_window() {
     assert_eq!(paused(&run), [2]);
 }
 
-/// Mesos starts nothing there, so a member that stopped would stay away.
+/// Mesos launches no tasks on a deactivated agent, so a stopped member could not start again.
 #[test]
 fn nothing_restarts_on_a_deactivated_agent() {
     let mut run = Run::new(|_| {});
@@ -114,7 +116,7 @@ fn nothing_restarts_on_a_deactivated_agent() {
     assert_eq!(kills.filter(|it| it.starts_with("kill")).count(), 0);
 }
 
-/// Mesos has ended the task, and makes no offers of the agent.
+/// Mesos has ended the task on the drained agent, and sends no offers from that agent.
 #[test]
 fn the_reason_names_a_drained_agent() {
     let mut run = Run::new(|_| {});

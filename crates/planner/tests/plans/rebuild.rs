@@ -1,4 +1,4 @@
-//! A new service with `backup.restore_from=latest`.
+//! Tests of deploying a new service with `backup.restore_from=latest`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use etcd_planner::{Effect, Outcome};
 
 use super::*;
 
-/// All three pods have reservations, and none has a member.
+/// A service before its bootstrap: all three pods have reservations, and none has a member.
 struct NewService {
     model: Model,
     now: Timestamp,
@@ -36,7 +36,8 @@ impl NewService {
         }
     }
 
-    /// One pass after so many seconds. Returns whether it checks the backup, which then has this result.
+    /// Lets `seconds` pass and runs one planner pass. Returns whether the pass asks for a check of
+    /// the backup, which is then answered with `result`.
     fn pass(&mut self, seconds: u64, result: Result<(), &str>) -> bool {
         self.now = self.now.plus(Duration::from_secs(seconds));
         self.model.apply(Event::Tick, self.now);

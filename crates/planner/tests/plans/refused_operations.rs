@@ -1,4 +1,4 @@
-//! Mesos refuses an operation, and offers the same resources again at once.
+//! Tests in which Mesos refuses an offer operation, and offers the same resources again at once.
 
 use etcd_conditions::Code;
 use etcd_planner::Effect;
@@ -126,7 +126,8 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
     );
 }
 
-/// The agent of etcd-2 offers this former reservation.
+/// Makes the agent of etcd-2 offer the reservation `former`, with its volume if `has_volume` is
+/// set.
 fn offer(run: &mut Run, former: &Placement, has_volume: bool) {
     let swap = |run: &mut Run, placement| {
         let slot = run

@@ -1,4 +1,4 @@
-//! The quorum guard's decision about removals, and the drain before them.
+//! Tests of when the quorum guard allows a member's removal, and of the drain that precedes it.
 
 use etcd_planner::Effect;
 use etcd_planner::model::command::Command;
@@ -7,7 +7,7 @@ use etcd_planner::model::state::{NewPlace, ReplaceOptions, SlotFields};
 use super::ticking::{ONE, Service, Sources, answer_of, refused};
 use super::*;
 
-/// Five settled members, of which `count` are wanted.
+/// Returns a service with five healthy members whose target is `count` members.
 fn shrinking(count: u16) -> Service {
     let mut service = Service::healthy(5);
     service.pass(6, |_, _| {});
@@ -15,7 +15,8 @@ fn shrinking(count: u16) -> Service {
     service
 }
 
-/// etcd lists these members, and those that are `down` do not answer.
+/// Returns the probe results of a cluster whose member list is `listed`, and in which the members
+/// in `down` do not answer.
 fn cluster(listed: &[u16], down: &[u16]) -> impl Fn(SlotName, &mut Sources) {
     move |pod, sources| {
         answer_of(sources).members = listed.iter().copied().map(member_seen).collect();
@@ -52,7 +53,7 @@ fn a_failure_during_the_drain_stops_the_removal() {
     service.pass(2, cluster(ALL, &[]));
     service.pass(30, cluster(ALL, &[1, 2]));
     assert_eq!((service.count("drain"), first_removed(&service)), (1, None));
-    // The executor has ended the first drain.
+    // The executor has ended the first drain by now, so the removal needs a second drain.
     service.pass(10, cluster(ALL, &[]));
     assert_eq!(
         (service.count("drain"), first_removed(&service)),

@@ -1,4 +1,5 @@
-//! `pod restart`, `pod replace` and `defragment --free-space` work whatever state the members are in.
+//! Tests that `pod restart`, `pod replace` and `defragment --free-space` work whatever state the
+//! members are in.
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
@@ -14,7 +15,8 @@ use etcd_planner::model::state::{
 use super::ticking::*;
 use super::*;
 
-/// How `etcd-1` gets into a status: a change, and then what its sources say for so many seconds.
+/// Describes how to bring `etcd-1` into a member status: a change to the service, a change to the
+/// member's probe results and reports, and for how many seconds those are observed.
 type Cause = (fn(&mut Service), fn(&mut Sources), u64);
 
 fn hangs(sources: &mut Sources) {
@@ -264,7 +266,8 @@ fn ask(service: &mut Service, command: Command) -> Result<(), String> {
     Ok(())
 }
 
-/// Without `has_quorum`, `etcd-2` hangs too.
+/// Brings `etcd-1` into `status`, runs `command`, and returns the outcome as one word for the
+/// table. If `has_quorum` is false, `etcd-2` hangs as well.
 fn outcome(
     status: MemberStatus,
     cause: Cause,
@@ -461,7 +464,7 @@ fn a_failing_member_that_does_not_stop_is_removed() {
             .map(|old| old.awaits_operator());
         assert_eq!(kept, moves.then_some(true));
 
-        // In place, the successor waits for the end of the old task.
+        // In an in-place replacement, the new member is only added once the old task has ended.
         let is_removed = |pod, sources: &mut Sources| {
             answer_of(sources).members.remove(1);
             only(ONE, refused)(pod, sources);
@@ -561,7 +564,7 @@ fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
         let task = seen.task.as_mut().unwrap();
         (task.state, task.report) = (TaskState::Starting, None);
     });
-    // So far, the executor may still be preparing the volume.
+    // The executor may still be preparing the volume, so this is not yet a fault.
     assert_eq!(service.pass(30, only(ONE, hangs)), Verdict::Changing);
     service.model.see(ONE, |seen| {
         let signs = seen.disk_room.as_mut().unwrap().etcd.as_mut().unwrap();

@@ -1,4 +1,5 @@
-//! When the executors delete the data that a restore has replaced, once it has a safety backup.
+//! Tests of when the executors delete the data that a restore has replaced, once a safety backup of
+//! that data exists.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ const UNPINNED_IN_SANDBOX: BackupCheck =
     BackupCheck::Restorable(Storage::Sandbox { is_pinned: false });
 const MB: u64 = 1 << 20;
 
-/// The copy of etcd-1 is the newest, and has just been saved.
+/// Returns a restored service in which etcd-1 has the newest copy of the replaced data, and has
+/// just uploaded it as the safety backup.
 fn saved() -> Run {
     let mut run = Run::restored();
     for (pod, index) in [(0, 19), (1, 20), (2, 19)] {
@@ -35,7 +37,8 @@ fn saved() -> Run {
     run
 }
 
-/// The catalog changes without a successful listing.
+/// Sets the catalog's state of every safety backup to `check`, without a successful listing of the
+/// backup store.
 fn check_backups(run: &mut Run, check: &BackupCheck) {
     let ids = run.model.state.backups_of_copies();
     let checks = ids.map(|id| (id.clone(), check.clone())).collect();
@@ -94,7 +97,8 @@ fn a_copy_that_is_reported_after_a_listing_needs_another() {
     assert_eq!(run.told_to_delete(), [0, 1, 2]);
 }
 
-/// The safety backup is in a sandbox, and only etcd-1 still has its copy.
+/// Returns a restored service whose safety backup is only in the scheduler's sandbox, so that
+/// etcd-1 keeps its copy of the replaced data as a spare.
 fn with_spare_copy() -> Run {
     let mut run = saved();
     run.lists_store(&PINNED_IN_SANDBOX);
@@ -106,7 +110,7 @@ fn with_spare_copy() -> Run {
     run
 }
 
-/// The executor of etcd-1 reports these sizes, in MB. Its volume has 5120 MB.
+/// Makes the executor of etcd-1 report these sizes, in MB. Its volume has 5120 MB.
 fn report_disk(run: &mut Run, free: u64, data: u64, set_aside: u64) {
     let pod = SlotName::of(1);
     let report = etcd_launch::RoomReport {
@@ -166,9 +170,9 @@ fn the_spare_copy_is_saved_again_unless_its_backup_was_deleted_on_purpose() {
 fn the_spare_copy_goes_when_its_member_needs_the_space() {
     for (free, data, set_aside, goes) in [
         (100_000, 1000, 1000, false),
-        // The volume has no space for a defragmentation.
+        // With the spare copy, the volume has no space for a defragmentation.
         (100_000, 1900, 1000, true),
-        // Something else has filled the disk.
+        // Other files have filled the agent's disk.
         (1400, 1000, 1000, true),
     ] {
         let mut run = with_spare_copy();
@@ -199,7 +203,7 @@ fn the_spare_copy_goes_before_its_volume_shrinks() {
     ] {
         let mut run = with_spare_copy();
         report_disk(&mut run, 100_000, 1000, 1000);
-        // The other members have the new size already.
+        // The other members' volumes already have the new size.
         for pod in [0, 2].map(SlotName::of) {
             let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             slot.edit_placement().needs.volume = Megabytes(size);
@@ -226,7 +230,8 @@ fn another_volume_keeps_the_spare_copy_if_the_best_has_no_space() {
     assert_eq!(run.told_to_delete(), [0, 1]);
 }
 
-/// The disk of etcd-1 has 1000 MB free beside a spare copy of 1500 MB, and a backup of this size has passed its check.
+/// Returns a service with a second restore requested, whose backup of `megabytes` MB has passed its
+/// check. The disk of etcd-1 has 1000 MB free, and holds a spare copy of 1500 MB.
 fn next_restore(megabytes: u64) -> Run {
     let mut run = with_spare_copy();
     let restore = Command::Restore {
@@ -282,7 +287,8 @@ fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
     );
 }
 
-/// A voter was replaced before the restore, its volume has not been offered since, and the safety backup is stored.
+/// Returns a restored service whose safety backup is stored. A voter was replaced before the
+/// restore, and its old volume has not been offered since.
 fn with_earlier_voter() -> Run {
     let mut run = Run::restored();
     let member = etcd_launch::SupersededIdentity {
@@ -312,7 +318,7 @@ fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpo
         check_backups(&mut run, &check);
         drop(run.decides());
 
-        // The next scheduler does not know why the backup is gone.
+        // After a restart, the scheduler no longer knows why the backup is gone.
         run.restart();
         check_backups(&mut run, &lost);
         for pod in (0..3).map(SlotName::of) {
@@ -341,7 +347,8 @@ fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
     assert!(!row(&run).is_deletable);
 }
 
-/// A restore with `--delete-old-data` has saved the replaced data, and none of its members has started.
+/// Returns a service in which a restore with `--delete-old-data` has saved the replaced data, and
+/// no member of the new cluster has started yet.
 fn waiting_for_space() -> Run {
     let mut run = Run::restoring(5000 * MB, |_| {});
     drop(run.decides());
@@ -404,7 +411,7 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
         let error = restore.error.as_ref().unwrap();
         assert!(error.contains(cause), "{error}");
 
-        // The store recovers too late.
+        // The backup store recovers only after the rollback has begun, so no data may be deleted.
         check_backups(&mut run, &DURABLE);
         run.lists_store(&DURABLE);
         assert!(run.told_to_delete().is_empty());

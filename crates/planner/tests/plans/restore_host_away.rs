@@ -1,4 +1,5 @@
-//! Restores with a host that is off, or with little space, and what they leave behind.
+//! Tests of restores with a host that is off or with little disk space, and of the volumes that
+//! such restores leave behind.
 
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::disk_space::{self, Flags};
@@ -39,7 +40,8 @@ fn stop_restore(run: &mut Run) {
     );
 }
 
-/// The backup has passed its check, and the disks have this much space.
+/// Returns a service with a restore that fences the unreachable etcd-2. The backup has passed its
+/// check, and the other disks have `free_bytes` free.
 fn fenced_restore(free_bytes: u64) -> Run {
     let mut run = Run::new(|_| {});
     (0..2).for_each(|pod| run.report_disk(pod, free_bytes, 0));
@@ -270,7 +272,7 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         drop(run.decides());
         run.model.state.edit_cluster().edit_restore().deletes_old = true;
         run.copies(0)[0].origin.is_expendable = is_expendable;
-        // Two more volumes have yet to get their turn.
+        // Two more volumes have copies of the replaced data whose upload has not been tried yet.
         for agent in [3, 4] {
             let mut volume = Volume::left_by(
                 etcd_launch::PodIndex(agent),
@@ -290,7 +292,8 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
     }
 }
 
-/// A member may take writes between its last answer and its stop.
+/// A member may accept writes between its last probe answer and its stop, so the WAL positions that
+/// the executors report decide which data is the newest.
 #[test]
 fn a_rollback_starts_from_the_longest_reported_log() {
     for (ends, newest, was_silent) in [

@@ -1,4 +1,4 @@
-//! `backup create --retained` beside a cluster that serves.
+//! Tests of saving retained volumes with `backup create --retained` while the cluster is serving.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use super::{NOW, pod};
 const POD: SlotName = SlotName::of(1);
 const EARLIER: u64 = 7;
 
-/// A healthy service in which etcd-1 has the given retained, unread volumes, on agents 5, 6 and so on.
+/// Returns a healthy service in which etcd-1 has the given retained volumes, on agents 5, 6 and so
+/// on. The scheduler has not read them yet.
 fn retaining(volumes: &[Host]) -> Hosts {
     let mut run = Run::new(|_| {});
     let members = (0..3).map(|pod| (pod, Host::new(pod, 1, 11)));
@@ -47,7 +48,7 @@ fn advises_saving(hosts: &Hosts) -> bool {
     remedies.any(|remedy| remedy.actions == [Action::SaveVolume { pod: Pod(POD) }])
 }
 
-/// `plan resume decommission etcd-1`. Returns what the operator is told.
+/// Runs `plan resume decommission etcd-1`, and returns the message for the operator.
 fn release(hosts: &mut Hosts) -> Option<String> {
     let plan = PlanName::Decommission;
     let command = Command::TellPlan {
@@ -59,7 +60,8 @@ fn release(hosts: &mut Hosts) -> Option<String> {
     remarks
 }
 
-/// `plan resume decommission etcd-1 --discard-unsaved`. Returns what the operator is told.
+/// Runs `plan resume decommission etcd-1 --discard-unsaved`, and returns the message for the
+/// operator.
 fn discard(hosts: &mut Hosts) -> Option<String> {
     let command = Command::DiscardVolumes { pod: POD };
     let (event, remarks) = command.judge(&hosts.run.model, "alice".into()).unwrap();
@@ -98,7 +100,7 @@ fn check_backup(hosts: &mut Hosts, check: BackupCheck) {
     hosts.pass(1);
 }
 
-/// The next scheduler gets only the persisted state.
+/// Simulates a restart of the scheduler, which keeps only the persisted state of `before`.
 fn restart_scheduler(before: &Hosts) -> Hosts {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
     hosts.run.model.state = before.run.model.state.clone();
@@ -362,7 +364,8 @@ fn the_request_ends_when_the_host_is_lost() {
     assert!(unread.contains("bring back agent 10.0.0.5"), "{unread}");
 }
 
-/// The CLI of 1.6.0 takes a status without either condition for a success.
+/// The CLI of release 1.6.0 treats the save as successful if the status has neither
+/// `SavingReplacedData` nor `VolumeUnread`, so there must be no gap between them.
 #[test]
 fn a_failed_upload_is_reported_as_soon_as_the_save_ends() {
     let mut hosts = retaining(&[Host::new(1, EARLIER, 40)]);
@@ -396,7 +399,8 @@ fn the_save_of_a_volume_that_was_never_confirmed_has_its_condition() {
     assert_eq!(saving.pod(), Some(POD));
 }
 
-/// A saved volume that was released while its agent made no offers.
+/// Returns a service whose retained volume has been saved and released, but not yet destroyed,
+/// because its agent makes no offers.
 fn released() -> Hosts {
     let mut hosts = saved();
     hosts.makes_offers = false;
@@ -445,7 +449,7 @@ fn a_released_volume_stays_while_the_store_cannot_be_listed() {
     assert!(outlook(&hosts).contains("until the backup store can be listed"));
     assert!(!format!("{:?}", hosts.conditions).contains("is saved"));
 
-    // The release still counts when the store returns.
+    // The operator's release still applies once the backup store is reachable again.
     check_backup(&mut hosts, RESTORABLE);
     hosts.pass(2);
     assert_eq!(hosts.destroyed, [5].into());

@@ -1,4 +1,5 @@
-//! The scheduler gets no answer from members that serve clients. It gives up nothing for that.
+//! Tests in which members serve clients but do not answer the scheduler. The scheduler must not
+//! replace them or restore over their data because of that.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::resizing::Run;
 use super::*;
 use crate::observing::ObserveAt;
 
-/// What the executor of a pod sees of its etcd.
+/// Makes the executor of `pod` report whether its etcd serves clients.
 fn tell(run: &mut Run, pod: u16, serves: bool) {
     let report = RoomReport {
         format: FORMAT,
@@ -53,14 +54,15 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
     let judge = |run: &Run| may_serve(restore::judge(&run.model, &[]));
     let judge_unsaved = |run: &Run| may_serve(restore::judge_unsaved(&run.model, &[]));
     let mut run = Run::new(|_| {});
-    // Its data is saved before.
+    // A normal restore is allowed, because it saves the current data first.
     assert_eq!(judge(&run), None);
     assert!(judge_unsaved(&run).is_some());
 
     (0..3).for_each(|pod| silence(&mut run, pod, true));
     assert_eq!(judge(&run).as_deref(), Some("etcd-0, etcd-1, etcd-2"));
 
-    // Silence alone is no proof that nobody is served. So it is tried to save the data.
+    // Silence does not prove that the members serve no clients, so only a restore that tries to
+    // save the current data is allowed.
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     assert_eq!(judge(&run), None);
     let known = "etcd-0 (no answer), etcd-1 (no answer), etcd-2 (no answer)";
@@ -70,12 +72,13 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
     assert_eq!(judge(&run).as_deref(), Some("etcd-1"));
     (0..2).for_each(|pod| tell(&mut run, pod, false));
     assert_eq!(judge_unsaved(&run), None);
-    // What was seen is soon too old to count.
+    // The executors' reports soon become too old to count as evidence.
     run.wait(60);
     assert!(judge_unsaved(&run).is_some());
 }
 
-/// The only voter of a growing cluster serves. A learner was lost.
+/// The only voter of a growing cluster may be serving. A lost learner does not count against its
+/// quorum.
 #[test]
 fn a_lost_learner_is_no_missing_vote() {
     let mut run = Run::new(|_| {});
@@ -166,7 +169,7 @@ fn refusals_advise_nothing_that_cannot_help() {
     assert!(!refusal.to_string().contains("Bring back"), "{refusal}");
 }
 
-/// The WAL of etcd-0, the only member that is left, ends with term 2 and index 11.
+/// etcd-0 is the only member left, and its WAL ends at term 2, index 11.
 #[test]
 fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
     let cluster_id = answer(SlotName::of(0)).cluster_id;
@@ -233,7 +236,8 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
     }
 }
 
-/// etcd-0 is the only member that is left, and the reader of the backups has reported this.
+/// Returns a service in which etcd-0 is the only member left, and the backup store was observed as
+/// `backups`.
 fn sole_survivor_with(backups: StoredBackups) -> Run {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, false));

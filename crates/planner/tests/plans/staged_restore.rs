@@ -1,4 +1,5 @@
-//! A restore is staged while members serve, and the data that it replaces is saved afterwards.
+//! Tests of staged restores: the executors prepare the backup while the members keep serving, and
+//! the replaced data is saved after the switch.
 
 use etcd_launch::volume_jobs::{Job, JobState, KeptData, VolumeReport, VolumeRequest};
 use etcd_launch::{EtcdVersion, FORMAT, LogPosition, SupersededIdentity};
@@ -29,7 +30,8 @@ pub(super) fn backup(id: &str, bytes: u64) -> RestoreSource {
 }
 
 impl Run {
-    /// Three members with volumes of 5120 MB, and a checked backup of this size.
+    /// Returns three members with volumes of 5120 MB, and a requested restore whose backup of
+    /// `bytes` has passed its check. `change` edits the model before the request.
     pub(super) fn restoring(bytes: u64, change: impl FnOnce(&mut Model)) -> Self {
         let mut run = Run::asked_to_restore(change);
         let from = backup("1", bytes);
@@ -53,7 +55,8 @@ impl Run {
         run
     }
 
-    /// The executors stage the backup, so that the next decision stops the members.
+    /// Makes all executors report that they have staged the backup, so that the next planner pass
+    /// stops the members.
     pub(super) fn stages(&mut self) {
         let requests = self.requests();
         assert_eq!(requests.len(), 3);
@@ -103,7 +106,8 @@ impl Run {
         self.model.apply(Event::RoomTold(report), self.now);
     }
 
-    /// What each executor is asked next.
+    /// Lets 2 s pass, runs a planner pass, and returns the volume request that it sends to each
+    /// pod's executor.
     pub(super) fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
         let asked =
@@ -134,7 +138,8 @@ impl Run {
             .apply(Event::VolumeTold(Box::new(report)), self.now);
     }
 
-    /// The pod's volume keeps data of cluster 1, whose WAL ends at this term and index.
+    /// Makes the pod's executor report that its volume holds set-aside data of cluster 1, whose WAL
+    /// ends at this term and index.
     pub(super) fn keeps(&mut self, pod: u16, (term, index): (u64, u64)) {
         let owner = SupersededIdentity {
             cluster_id: ClusterId(1),
@@ -150,7 +155,8 @@ impl Run {
         });
     }
 
-    /// The restore is complete, and cluster 1 is not saved yet.
+    /// Returns a service whose restore is complete, while the data of the replaced cluster 1 is not
+    /// saved yet.
     pub(super) fn restored() -> Self {
         let mut run = Run::restoring(5000 * MB, |_| {});
         let before = run.model.state.clone();
@@ -198,7 +204,8 @@ impl Run {
             .apply(Event::UploadEnded { secret, result }, self.now);
     }
 
-    /// The store is listed with this result, if the planner asks for that.
+    /// Runs a planner pass. If the planner needs a listing of the backup store, delivers one with
+    /// the result `check` for each backup.
     pub(super) fn lists_store(&mut self, check: &BackupCheck) {
         drop(self.decides());
         if self.model.needs_listing_after().is_some() {
@@ -213,13 +220,15 @@ impl Run {
         }
     }
 
-    /// The pods whose executors are told to delete a copy, if a durable store has all backups.
+    /// Lists a durable store that has all backups, and returns the pods whose executors are then
+    /// asked to delete a copy of the replaced data.
     fn releases(&mut self) -> Vec<u16> {
         self.lists_store(&BackupCheck::Restorable(Storage::Durable));
         self.told_to_delete()
     }
 
-    /// The pods whose executors are told to delete a copy.
+    /// Returns the pods whose executors the next planner pass asks to delete a copy of the replaced
+    /// data.
     pub(super) fn told_to_delete(&mut self) -> Vec<u16> {
         let requests = self.requests().into_iter();
         requests
@@ -228,7 +237,7 @@ impl Run {
             .collect()
     }
 
-    /// The copies that the table has on a pod's volume.
+    /// Returns the copies of data that the persisted state records for the pod's volume.
     pub(super) fn copies(&mut self, pod: u16) -> &mut Vec<DataCopy> {
         let volume = ReservationId(format!("r-{pod}"));
         &mut self.model.state.edit_volume(&volume).edit_contents().copies
@@ -347,7 +356,7 @@ fn a_tested_etcd_stages_a_full_database_on_the_default_volume() {
     for (version, megabytes, expected) in [
         ("3.7.4", 1800, "staging 1800 MB"),
         ("3.5.36", 2000, "staging 2000 MB"),
-        // It needs a defragmentation.
+        // A backup above the quota needs a defragmentation, so it is not staged.
         ("3.7.4", 2100, "stops"),
         ("3.8.0", 1800, "stops"),
         ("3.8.0", 1300, "staging 1300 MB"),
@@ -424,7 +433,8 @@ fn without_space_or_a_running_member_all_stop_first() {
         Run::restoring(MB, |model| *slot(model, 1).edit_launch() = None).outcome(),
         "stops"
     );
-    // Their executors would not read the old data.
+    // The restore fails, because the executors of paused pods would not read the old data for the
+    // safety backup.
     let paused = Run::restoring(MB, |model| {
         for pod in [1, 2] {
             *slot(model, pod).edit_paused() = Some(Paused {
@@ -444,11 +454,12 @@ fn without_space_or_a_running_member_all_stop_first() {
 fn only_a_wal_that_would_win_an_election_is_saved() {
     for (ends, reached, expected) in [
         ([Some((2, 9)), Some((2, 11)), Some((2, 10))], 0, Some(1)),
-        // Entries of an earlier term were never committed.
+        // The longer WAL of an earlier term loses, because its extra entries were never committed.
         ([Some((2, 30)), Some((2, 11)), Some((3, 12))], 0, Some(2)),
         ([Some((2, 9)), None, Some((2, 10))], 0, Some(2)),
         ([Some((2, 9)), None, None], 0, None),
-        // etcd-0 has lost entries, so etcd-1 may be the only one with a write.
+        // etcd-0 has lost entries, so the unread copy of etcd-1 may be the only one with a
+        // committed write.
         ([Some((2, 9)), None, Some((2, 10))], 20, None),
     ] {
         let mut run = Run::restored();
@@ -465,7 +476,8 @@ fn a_learner_may_have_been_promoted() {
     let mut run = Run::restored();
     run.model.state.edit_replaced()[0].read_quorum = 1;
     run.copies(2)[0].origin.is_voter = false;
-    // Of two voters, either would have every write.
+    // With only two voters, either copy would have every write. But the learner may have become a
+    // third voter, so one copy is not enough.
     run.keeps(0, (2, 9));
     run.wait(60);
     assert_eq!(run.exporter(), None);
@@ -545,7 +557,8 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     assert!(run.decides().state.left_volumes()[0].is_unowned());
 }
 
-/// It had blocked the clients and saved their data before it persisted this state.
+/// Release 1.0 blocked the clients and saved the current data before it persisted this state, so
+/// nothing has to be staged.
 #[test]
 fn a_restore_that_release_1_0_has_prepared_stops_the_members_at_once() {
     let mut run = Run::restoring(MB, |_| {});
@@ -634,7 +647,8 @@ fn an_upload_that_was_given_up_releases_nothing() {
         assert_eq!(run.model.state.unsaved().count(), 1);
         assert_eq!(run.exporter(), Some(1));
         run.upload_ends(Ok(()));
-        // A copy that was not awaited may be corrupt, and releases no other.
+        // The copy of etcd-1 turned up unexpectedly and may be corrupt, so its backup does not
+        // cover the copy of etcd-0, which is saved too.
         assert_eq!(run.exporter(), Some(0));
         run.upload_ends(Ok(()));
         assert_eq!(run.model.state.unsaved().count(), 0);
@@ -665,7 +679,8 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
     }
 }
 
-/// One of them may be removed just as they stop, and two of the other three then commit a write.
+/// One of four voters may be removed just as the members stop, and two of the remaining three can
+/// then commit a write. So three copies have to be read.
 #[test]
 fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     let mut run = Run::restoring(5000 * MB, |model| {
@@ -679,7 +694,8 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
     assert_eq!(run.decides().state.replaced()[0].read_quorum, 3);
 }
 
-/// Its disk may have been mounted since it was seen without a WAL.
+/// A volume that was seen without a WAL may still have data, because its disk may have been mounted
+/// since.
 #[test]
 fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     let mut run = Run::restoring(5000 * MB, |model| {
@@ -696,7 +712,8 @@ fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     );
 }
 
-/// The cluster that the restore replaces is that of an earlier restore, and has not formed yet.
+/// Makes the restore replace a cluster that an earlier restore has created, and that has not formed
+/// yet.
 fn set_forming(model: &mut Model) {
     let cluster = model.state.cluster().incarnation().unwrap().clone();
     let restore = model.state.restore().unwrap().clone();
@@ -736,7 +753,8 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
     }
 }
 
-/// It may have served while no scheduler listened.
+/// An initial member that was never seen running may have served clients while no scheduler was
+/// running.
 #[test]
 fn an_initial_member_that_has_ended_unseen_has_data() {
     let mut run = Run::restoring(MB, |model| {
@@ -800,7 +818,7 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
     assert!(notes(&run.model).concat().contains("newer log entries"));
 }
 
-/// Release 1.3.0 has recorded that the data is saved, but not through which entry.
+/// Release 1.3.0 recorded that the replaced data was saved, but not up to which Raft entry.
 #[test]
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();

@@ -1,4 +1,5 @@
-//! What the quorum guard waits for although the quorum would allow a stop, and what it does not wait for.
+//! Tests of when the quorum guard delays a member's stop although the quorum would survive it, and
+//! when it does not.
 
 use etcd_planner::model::command::Command;
 use etcd_planner::model::state::StopCause;
@@ -8,7 +9,8 @@ use super::*;
 
 const TWO: SlotName = SlotName::of(2);
 
-/// Why a restart waits in the next pass.
+/// Requests a restart of etcd-1, and returns the code of its waiting reason in the next planner
+/// pass.
 fn restart(service: &mut Service, is_forced: bool) -> String {
     service.apply(if is_forced {
         Command::ForceRestartPod { pod: ONE }.by("alice")

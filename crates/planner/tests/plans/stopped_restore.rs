@@ -1,4 +1,4 @@
-//! A restore that an operator has stopped is not called complete.
+//! Tests that a restore which an operator has stopped is not reported as successful.
 
 use etcd_planner::model::state::RestoreStage;
 
@@ -28,7 +28,8 @@ fn a_restore_that_was_stopped_is_an_error() {
     };
     let expected = ["backup 1 was not restored: alice stopped the restore"];
     assert_eq!(errors(&run), expected);
-    // The members have their data from before, and the plan has nothing left to do.
+    // The error stays after the rollback, when the members have their old data again and the plan
+    // has nothing left to do.
     let restore = run.model.state.edit_cluster().edit_restore();
     restore.stage = RestoreStage::Complete;
     assert_eq!(errors(&run), expected);

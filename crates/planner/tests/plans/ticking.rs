@@ -1,4 +1,5 @@
-//! A service whose sources report once a second. Its tasks never start or end by themselves.
+//! A test fixture: a service whose probes, client checks and executors report once a second. Its
+//! tasks never start or end by themselves.
 
 use std::time::Duration;
 
@@ -16,12 +17,13 @@ use crate::observing::ObserveAt;
 
 pub(crate) const ONE: SlotName = SlotName::of(1);
 
-/// What the sources say about one member in one second. `None` is silence.
+/// What the probe, the client check and the executor report about one member in one second. `None`
+/// means that no report arrives.
 pub(crate) struct Sources {
     pub(crate) answer: Option<Result<MemberAnswer, &'static str>>,
     pub(crate) client_check: Option<Result<(), ClientCheckError>>,
     pub(crate) executor: Option<Diagnostics>,
-    /// Whether the executor gets a linearizable read.
+    /// Whether the executor's own linearizable read from its etcd succeeds.
     pub(crate) serves_executor: Option<bool>,
     pub(crate) links: PeerLinks,
 }
@@ -29,10 +31,10 @@ pub(crate) struct Sources {
 pub(crate) struct Service {
     pub(crate) model: Model,
     pub(crate) now: Timestamp,
-    /// How far the scheduler's calendar has stepped.
+    /// How far the scheduler's wall clock has jumped from its monotonic clock, in ms.
     pub(crate) clock_step_ms: i64,
     pub(crate) is_master_silent: bool,
-    /// etcd's answer to each membership change.
+    /// The result that etcd returns for every membership change.
     pub(crate) membership_outcome: Outcome,
     pub(crate) conditions: Vec<Condition>,
     pub(crate) effects: Vec<Effect>,
@@ -84,7 +86,8 @@ impl Service {
         }));
     }
 
-    /// As after a planned stop.
+    /// Simulates that the pod's task is launched again after a planned stop, and that its etcd has
+    /// started.
     pub(crate) fn relaunch(&mut self, pod: SlotName) {
         let slot = self.model.state.edit_slots().get_mut(pod).unwrap();
         *slot.edit_generation() = slot.generation().next();
@@ -95,7 +98,8 @@ impl Service {
         self.report(pod, Phase::EtcdStarted);
     }
 
-    /// So many seconds, in each of which a client writes, all sources report, and the planner runs.
+    /// Lets `seconds` pass, and returns the health verdict. In each second, a client writes, all
+    /// sources report with the changes that `fault` makes, and the planner runs.
     pub(crate) fn pass(
         &mut self,
         seconds: u64,
@@ -210,7 +214,7 @@ impl Service {
         self.relaunch(pod);
     }
 
-    /// How many of the effects so far have this name.
+    /// Returns how many of the effects issued so far have this name.
     pub(crate) fn count(&self, name: &str) -> usize {
         self.effects
             .iter()

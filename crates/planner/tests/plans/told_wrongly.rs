@@ -1,4 +1,4 @@
-//! Sentences that said something else than what was the case.
+//! Regression tests for waiting reasons that described the situation wrongly.
 
 use etcd_planner::WaitingReason;
 
@@ -11,7 +11,8 @@ fn reason(model: &Model) -> String {
     decision.waiting[&TWO].to_string()
 }
 
-/// Mesos tells a scheduler that has restarted only the state of a task, without the executor's words.
+/// Returns a model in which the task of etcd-2 is only known from reconciliation. After a restart
+/// of the scheduler, Mesos reports a task's state without the executor's report.
 fn reconciled(state: TaskState) -> Model {
     let mut model = service(Parallel, 3);
     let seen = TaskSeen {
@@ -45,7 +46,8 @@ fn a_member_that_ran_before_is_not_starting() {
     assert_eq!(alone, "etcd is not healthy: the member has no leader");
 }
 
-/// The agent was lost with the task before.
+/// The status `Unreachable` belongs to the pod's previous task, so it says nothing about the new
+/// task's agent.
 #[test]
 fn the_agent_of_a_member_that_was_just_launched_is_not_unreachable() {
     let mut model = reconciled(TaskState::Unreachable);
@@ -83,7 +85,7 @@ fn a_launch_that_is_due_waits_for_no_time() {
     assert_eq!(failed_until(NOW.0 + 1), why);
     let why = "waiting for agent 10.0.0.2 to offer the pod's reserved resources";
     assert_eq!(failed_until(NOW.0), why);
-    // The same while nobody knows the master.
+    // The reason is the same while the scheduler is not connected to a Mesos master.
     model.observed.mesos = MesosLink::default();
     assert_eq!(reason(&model), why);
 }

@@ -1,4 +1,5 @@
-//! Restores, lost members and growth while the target cannot be reached.
+//! Tests of restores, lost members and scale-out while an update cannot reach its target
+//! configuration.
 
 use etcd_planner::Effect;
 use etcd_planner::commands::judging::Command;
@@ -10,7 +11,8 @@ use super::*;
 
 const FLAG: &str = "--client-crl-file=/missing.crl";
 
-/// The remarks of the preview, or the refusal.
+/// Validates a restore command, and returns the remarks of its preview, or the reason for its
+/// refusal.
 fn restore(model: &Model) -> Result<Option<String>, String> {
     request_restore(model, false)
 }
@@ -97,7 +99,7 @@ fn a_safety_backup_is_promised_only_if_the_volumes_have_it() {
     }
 }
 
-/// A spare agent offers what a member of the old size needs.
+/// Makes a spare agent offer just enough resources for a member of the size before the update.
 fn offer_old_size(run: &mut Run) {
     let mut free = whole(&needs());
     free.disk = needs().total_disk();

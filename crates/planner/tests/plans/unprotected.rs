@@ -1,4 +1,5 @@
-//! No first cluster is bootstrapped without a protection that no operator has given up.
+//! Tests that a new service is not bootstrapped while a protection such as TLS is missing, unless
+//! an operator has waived it.
 
 use etcd_conditions::Code;
 use etcd_planner::model::target::MissingProtection::{
@@ -7,7 +8,8 @@ use etcd_planner::model::target::MissingProtection::{
 
 use super::*;
 
-/// Whether three pods that are placed in this network wait, instead of being bootstrapped.
+/// Returns whether the bootstrap of three pods with addresses in `network` is held back because the
+/// protections in `missing` are missing.
 fn waits(network: &str, missing: &[MissingProtection]) -> bool {
     let mut model = service(DeployStrategy::Parallel, 0);
     model.target.missing_protections = missing.to_vec();

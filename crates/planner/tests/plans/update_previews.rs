@@ -1,4 +1,4 @@
-//! What the preview of an update claims, for three healthy members on five agents.
+//! Tests of what the preview of an update predicts, for three healthy members on five agents.
 
 use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout::{self, Circumstances, Outage, Rollout};
@@ -11,7 +11,8 @@ use super::*;
 
 type Change = fn(&mut Target);
 
-/// The agent of etcd-1 has 2,048 MB of memory, and the others have 4,096 MB.
+/// Returns the preview of the update `change`. The agent of etcd-1 has 2,048 MB of memory, and the
+/// others have 4,096 MB.
 fn preview(change: Change) -> (Run, Rollout) {
     let mut run = Run::new(change);
     run.model
@@ -111,7 +112,8 @@ fn a_member_whose_agent_is_too_small_is_replaced_if_it_may_move() {
 
 #[test]
 fn the_members_are_those_of_the_whole_change() {
-    // How many members change, join and leave, whether the order is known, and the outage.
+    // Each row has the update; how many members change, join and leave; whether the restart order
+    // is known; and the expected outage.
     let table: [(Change, [usize; 3], bool, Outage); 5] = [
         (
             |target| target.tls = TlsStage::On,

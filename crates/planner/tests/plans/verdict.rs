@@ -1,4 +1,5 @@
-//! `healthy` needs proof. Each test lets one source or member fail, second by second.
+//! Tests of the health verdict, which is `healthy` only with recent evidence. Each test lets one
+//! member or source of observations fail, second by second.
 
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_launch::Phase;
@@ -32,7 +33,7 @@ fn each_source_expires_and_comes_back() {
             Code::ExecutorSilent,
             Verdict::Attention,
         ),
-        // The answer is fresh, and always the same.
+        // Each probe gets an answer, but its Raft index never advances.
         (
             |sources| sources.answer = Some(Ok(answer(ONE))),
             Code::Degraded,

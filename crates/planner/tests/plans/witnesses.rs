@@ -1,4 +1,5 @@
-//! When a member's silence counts as downtime, and when it is the scheduler's own trouble.
+//! Tests of when a member that does not answer counts as down, and when its executor or peers show
+//! that only the scheduler cannot reach it.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ use super::*;
 
 const LEADER: SlotName = SlotName::of(0);
 
-/// No other agent is free, so a replacement of a member on an unreachable agent waits.
+/// Returns a healthy service that replaces a member after 30 s of downtime. There is no spare
+/// agent, so the replacement of a member on an unreachable agent has to wait.
 fn with_policy() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(30_000);
@@ -232,7 +234,7 @@ fn a_fault_of_the_member_keeps_its_remedies() {
             no_leader(sources);
             sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
         },
-        // The answer of another member is no sign of life.
+        // An answer from a different member does not show that this member is alive.
         |sources| {
             answer_of(sources).member_id = member_id(2);
             sources.executor = None;
@@ -245,7 +247,8 @@ fn a_fault_of_the_member_keeps_its_remedies() {
     }
 }
 
-/// The scheduler and Mesos miss the member, and its peers do not.
+/// Simulates that neither the scheduler nor Mesos hears from etcd-1, while its peers still reach
+/// it.
 fn lose_return_route(pod: SlotName, sources: &mut Sources) {
     if pod == ONE {
         silent(sources);
@@ -307,7 +310,7 @@ fn an_outage_names_the_members_that_are_suspended() {
 
 #[test]
 fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
-    // The ping timeouts of a local cluster, of Mesos and of DC/OS.
+    // The agent ping timeouts, in seconds, of a local test cluster, of plain Mesos and of DC/OS.
     for reachable_for in [15, 75, 300] {
         let mut service = with_policy();
         for loss in 1..=4 {
@@ -364,7 +367,7 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
         service.pass(30, only(ONE, silent));
     }
     assert!(!service.slot(ONE).is_to_be_replaced());
-    // The master no longer answers, so its list expires.
+    // The master no longer answers, so its list of the agents that it waits for expires.
     service.pass(100, only(ONE, silent));
     assert!(service.slot(ONE).is_to_be_replaced());
 
@@ -478,7 +481,7 @@ fn a_long_defragmentation_of_the_only_voter_has_a_next_step() {
     service.assert_next_step(Code::MemberChanging, "still defragments");
 }
 
-/// Raft goes on, so the others follow it.
+/// A leader whose client port hangs can still run Raft, so the other members keep following it.
 #[test]
 fn a_leader_that_hangs_keeps_its_remedies() {
     let mut service = Service::healthy(3);

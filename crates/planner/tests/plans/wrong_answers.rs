@@ -1,4 +1,4 @@
-//! A probe's answer is wrong, once or for a long time.
+//! Tests in which a probe returns a wrong answer, once or for a long time.
 
 use etcd_conditions::{Code, Verdict};
 use etcd_planner::health::{member_status, quorum};
@@ -8,7 +8,8 @@ use etcd_planner::model::observed::MemberSeen;
 use super::ticking::*;
 use super::*;
 
-/// Among equally new answers, that of the highest member ID counts.
+/// The pod that gives the wrong answers. Among equally recent answers, the planner prefers that of
+/// the highest member ID.
 const TWO: SlotName = SlotName::of(2);
 
 fn stranger() -> MemberSeen {
@@ -18,7 +19,8 @@ fn stranger() -> MemberSeen {
     }
 }
 
-/// A task is stopped as a former member's only if its launch names that member.
+/// Returns a healthy service whose launches record their member IDs. Without these, the planner
+/// would never stop a task for belonging to a former member.
 fn healthy() -> Service {
     let mut service = Service::healthy(3);
     for slot in service.model.state.edit_slots().values_mut() {

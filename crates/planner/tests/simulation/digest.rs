@@ -1,7 +1,8 @@
-//! A summary of all that the planner has decided in one run, for `make compare-decisions`.
+//! A digest of all planner decisions in one simulation run, for `make compare-decisions`.
 //!
-//! It hashes a text of what Mesos, executors, etcd and operators can see. The text has no `Debug` output and no stored
-//! bytes, so it stays the same when only types change. A run of a single seed prints it.
+//! The digest is the hash of a text that describes what Mesos, executors, etcd and operators can
+//! see. The text contains no `Debug` output and no persisted bytes, so it stays the same when only
+//! types change. A run of a single seed prints the text.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,7 +17,8 @@ use etcd_planner::{Effect, Event, WaitingReason};
 
 mod effects;
 
-/// The file to which each run appends its line. Without it, nothing is summarized.
+/// The environment variable that names the file to which each run appends its digest. If it is
+/// unset, no digest is computed.
 const FILE_VARIABLE: &str = "ETCD_SIMULATION_DIGESTS";
 
 thread_local! {
@@ -24,7 +26,7 @@ thread_local! {
     pub(crate) static SUITE: Cell<&'static str> = const { Cell::new("") };
 }
 
-/// FNV-1a, whose result is the same for every compiler.
+/// An FNV-1a hasher, which gives the same result with every compiler version.
 struct Hasher(u64);
 
 impl fmt::Write for Hasher {
@@ -74,7 +76,8 @@ impl Digest {
         service: Option<&WaitingReason>,
     ) {
         if let Some(reason) = service {
-            // Its text is that of a condition, which is added with the status.
+            // Only the code is added, because the reason's text is part of a condition, which
+            // `add_status` adds.
             self.add_line(format_args!("service waits: {}", reason.code()));
         }
         for (pod, reason) in pods {
@@ -82,7 +85,8 @@ impl Digest {
         }
     }
 
-    /// Adds the verdict, and the conditions with their remedies, in the order and the form of the API.
+    /// Adds the health verdict and the conditions with their remedies, in the order and format of
+    /// the API.
     pub(crate) fn add_status(&mut self, tick: u64, conditions: &[Condition]) {
         let json = serde_json::to_string(&(Verdict::of(conditions), conditions)).unwrap();
         self.add_line(format_args!("{tick} status: {json}"));
@@ -133,7 +137,8 @@ impl Digest {
         self.commands += 1;
     }
 
-    /// Appends `SUITE/SEED DIGEST FAILED SECONDS_WITHOUT_QUORUM COMMANDS`, where `FAILED` is 0 or 1.
+    /// Appends the line `SUITE/SEED DIGEST FAILED SECONDS_WITHOUT_QUORUM COMMANDS` to the digest
+    /// file, where `FAILED` is 0 or 1.
     pub(crate) fn write(&self, seed: u64, has_failed: bool) {
         let line = format!(
             "{}/{seed} {:016x} {} {} {}\n",
@@ -145,7 +150,8 @@ impl Digest {
         );
         let path = std::env::var_os(FILE_VARIABLE).unwrap();
         let file = File::options().create(true).append(true).open(path);
-        // One write, since other suites append at the same time.
+        // Write the line with a single call, because other suites append to the file at the same
+        // time.
         file.unwrap().write_all(line.as_bytes()).unwrap();
     }
 }

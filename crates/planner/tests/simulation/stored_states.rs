@@ -1,4 +1,4 @@
-//! A procedure that an earlier release has begun continues to its end.
+//! Tests that the current planner completes procedures that an earlier release began and persisted.
 
 use etcd_launch::SlotName;
 use etcd_planner::Target;
@@ -14,7 +14,8 @@ use crate::{Ending, Service, run_world, service};
 #[path = "../../../../scheduler/src/adapters/store/upgrade/state/mod.rs"]
 mod migration;
 
-/// Reads a sample, and converts its state as the scheduler does at its first start.
+/// Parses a sample, and converts its persisted state as the scheduler does at its first start after
+/// an upgrade.
 fn parse<Sample: DeserializeOwned>(line: &str) -> Sample {
     let mut sample: Value = serde_json::from_str(line).unwrap();
     let id = String::deserialize(&sample["record"]["target"]).unwrap();

@@ -1,4 +1,5 @@
-//! `etcd.reclaim_history` under modelled writers.
+//! Tests of the option `etcd.reclaim_history`, with simulated clients that write at different
+//! rates.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,15 +12,15 @@ use super::*;
 
 const QUOTA: u64 = 2048 * MIB;
 
-/// Seconds from a request to its result.
+/// How many seconds a simulated call to etcd takes.
 const CALLS_TAKE: u64 = 3;
 
-/// A client that writes so many revisions of this size in each second.
+/// A simulated client that writes `revisions` revisions per second, each of `bytes` bytes.
 #[derive(Clone, Copy)]
 struct Writer {
     revisions: u64,
     bytes: u64,
-    /// Whether each write is a new key, which no compaction frees.
+    /// Whether each write creates a new key, whose space no compaction can free.
     is_live: bool,
 }
 
@@ -46,11 +47,12 @@ impl Writer {
     }
 }
 
-/// Three members with one key space, and the scheduler's planner.
+/// A simulated three-member cluster with one key space, together with the scheduler's planner.
 struct Cluster {
     cared: Cared,
     second: u64,
-    /// When each revision after `oldest` was written, and the bytes that its compaction frees.
+    /// For each revision after `oldest`: the second in which it was written, and how many bytes
+    /// compacting it frees.
     history: VecDeque<(u64, u64)>,
     oldest: i64,
     in_use: u64,
@@ -62,7 +64,8 @@ struct Cluster {
     compaction_fails: bool,
     written: u64,
     refused_seconds: u64,
-    /// For each compaction before NOSPACE, the age in seconds of the newest revision that it has deleted.
+    /// For each compaction that ran to prevent NOSPACE, the age in seconds of the newest revision
+    /// that it deleted.
     compactions: Vec<u64>,
     rounds: u32,
     failures: u32,
@@ -123,7 +126,8 @@ impl Cluster {
         }
     }
 
-    /// Returns the age of the newest revision that was deleted.
+    /// Compacts the history up to `revision`. Returns the age in seconds of the newest revision
+    /// that was deleted.
     fn compact(&mut self, revision: i64) -> u64 {
         let mut age = u64::MAX;
         while self.oldest < revision {
@@ -200,7 +204,8 @@ impl Cluster {
             .observe(Observation::History(reading), now, now);
     }
 
-    /// The numbers of compactions before NOSPACE, and of automatic rounds.
+    /// Returns the number of compactions that ran to prevent NOSPACE, and the number of automatic
+    /// maintenance rounds.
     fn acts(&self) -> (usize, u32) {
         (self.compactions.len(), self.rounds)
     }
@@ -282,7 +287,8 @@ fn live_keys_are_not_compacted_in_a_loop() {
     let mut cluster = Cluster::new();
     let writer = Writer::filling_in(100, 10).live();
     cluster.run(80, writer);
-    // Each second has a new revision, so there always is an older half.
+    // A new revision is written every second, so there is always an older half of the history that
+    // could be compacted.
     cluster.run(3600, Writer::filling_in(1_000_000, 1));
     assert_eq!(cluster.acts(), (1, 0));
 
@@ -291,7 +297,7 @@ fn live_keys_are_not_compacted_in_a_loop() {
     assert!(cluster.has_alarm && compactions <= 3, "{compactions}");
     assert_eq!(rounds, 1);
 
-    // An operator deletes half of the keys, which makes them history.
+    // An operator deletes half of the keys, so a compaction can free their space.
     cluster.history.push_back((cluster.second, QUOTA / 2));
     cluster.run(60, IDLE);
     assert_eq!((cluster.has_alarm, cluster.rounds), (false, 2));
@@ -316,7 +322,8 @@ fn a_client_that_compacts_is_left_alone_until_nospace() {
     cluster.run(3500, IDLE);
     assert_eq!((cluster.acts(), cluster.has_alarm), ((0, 1), false));
 
-    // The client has been silent for an hour, and the round's compaction was not the client's.
+    // The client has not compacted for an hour, so the scheduler compacts again. The maintenance
+    // round's compaction must not be mistaken for the client's.
     cluster.run(30, IDLE);
     cluster.refused_seconds = 0;
     cluster.run(120, writer);
@@ -378,7 +385,8 @@ fn a_raised_quota_clears_the_alarm_without_a_defragmentation() {
         cluster.run(CALLS_TAKE + 1, IDLE);
         assert!(cluster.has_alarm && cluster.oldest > 1, "{is_automatic}");
 
-        // The update has restarted all members before the first defragmentation.
+        // An update that doubles the quota has restarted all members before the first
+        // defragmentation.
         let model = &mut cluster.cared.model;
         model.target.tuning.quota_backend_bytes = 2 * QUOTA;
         let config = model.target.launch_config(model.target.tls);
@@ -389,7 +397,7 @@ fn a_raised_quota_clears_the_alarm_without_a_defragmentation() {
         cluster.run(CALLS_TAKE + 1, IDLE);
         assert_eq!((cluster.has_alarm, cluster.files), (false, files));
 
-        // An operator has asked for the defragmentation itself.
+        // The defragmentation still runs only if an operator has asked for it explicitly.
         cluster.run(120, IDLE);
         assert_eq!(cluster.files == files, is_automatic);
         let round = cluster.cared.model.state.maintenance().round.clone();
@@ -427,7 +435,8 @@ fn only_an_operator_frees_space_on_a_version_that_a_defragmentation_can_corrupt(
     }
 }
 
-/// etcd#22998 also needs a power failure.
+/// The bug etcd#22998 only does harm if the power fails as well, so it does not rule out an
+/// automatic defragmentation.
 #[test]
 fn a_version_that_does_not_sync_its_directory_still_gets_its_writes_back() {
     let mut cluster = Cluster::new();
@@ -439,7 +448,8 @@ fn a_version_that_does_not_sync_its_directory_still_gets_its_writes_back() {
     assert_eq!((cluster.has_alarm, cluster.rounds), (false, 1));
 }
 
-/// Release 2.0.0 begins such a round on every version.
+/// Release 2.0.0 begins an automatic maintenance round on every etcd version, so a newer scheduler
+/// can find such a round in progress.
 #[test]
 fn an_automatic_round_ends_before_it_defragments_an_unsafe_version() {
     let mut cluster = Cluster::new();

@@ -1,4 +1,5 @@
-//! The arguments of an effect that reach Mesos, an executor or etcd, and that its sentence leaves out.
+//! Extracts, for the digest, the arguments of an effect that reach Mesos, an executor or etcd, but
+//! that its `Display` text leaves out.
 
 use etcd_planner::Effect;
 use etcd_planner::model::effect::Operation;

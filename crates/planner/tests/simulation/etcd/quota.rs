@@ -1,27 +1,30 @@
-//! The size of the databases, and the alarm NOSPACE.
+//! Simulates the size of etcd's databases, the space quota and the NOSPACE alarm.
 
 use etcd_launch::MemberId;
 
 use super::Cluster;
 
-/// What is the same on all members. The size of each file is in [`super::Member::file_bytes`].
+/// The space usage and alarm state that all members share. The size of each member's database file
+/// is in [`super::Member::file_bytes`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
-    /// Old revisions, which a compaction frees within the files.
+    /// The size of the old revisions. A compaction frees this space inside the files, without
+    /// shrinking them.
     pub(crate) history_bytes: u64,
     pub(crate) quota_bytes: Option<u64>,
-    /// The member that has raised the alarm. It stays until it is disarmed.
+    /// The member that has raised the NOSPACE alarm, if any. The alarm stays until it is disarmed.
     pub(crate) alarm: Option<MemberId>,
 }
 
 impl Cluster {
-    /// Clients overwrite keys until the history fills the quota.
+    /// Simulates clients that overwrite keys until the history fills the quota.
     pub(crate) fn fill(&mut self, quota_bytes: u64) {
         self.space.quota_bytes = Some(quota_bytes);
         self.space.history_bytes = quota_bytes;
     }
 
-    /// Files grow with the data and never shrink by themselves. A write raises the alarm on a full one.
+    /// Grows each database file with the data, and raises the alarm if a running member's file has
+    /// reached the quota. Files never shrink by themselves.
     pub(super) fn check_quota(&mut self) {
         for (id, member) in &mut self.members {
             member.file_bytes = member.file_bytes.max(self.space.history_bytes);
@@ -40,7 +43,7 @@ impl Cluster {
         self.leader.is_some() && self.space.alarm.is_none()
     }
 
-    /// As in a member's status.
+    /// Returns the active alarms, formatted as in a member's status response.
     pub(crate) fn alarms(&self) -> Vec<String> {
         let alarm = self.space.alarm.iter();
         alarm

@@ -1,16 +1,18 @@
-//! Who reaches whom, elections and replication.
+//! Simulates Raft: connectivity between members, elections and replication.
 
 use etcd_launch::{LogPosition, MemberId};
 
 use super::{Cluster, Member, Wal};
 
-/// A leader has so many entries in flight. They make its WAL longer than those of the next term.
+/// How many uncommitted entries a leader has in flight. They can make a former leader's WAL longer
+/// than the WALs of the next term.
 const UNCOMMITTED: u64 = 20;
 
-/// A firewall rule against connections to peer ports. `None` matches all.
+/// A firewall rule that blocks connections to peer ports. A field that is `None` matches
+/// everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
-    /// Addresses in the form of [`Member::listens_at`].
+    /// The source address. Both it and `to` have the format of [`Member::listens_at`].
     pub(crate) from: Option<String>,
     pub(crate) to: Option<String>,
     pub(crate) scheme: Option<&'static str>,
@@ -24,7 +26,7 @@ impl Block {
 }
 
 impl Wal {
-    /// What an executor reads there.
+    /// Returns the end of the WAL as an executor reads it, including uncommitted entries.
     pub(crate) fn end(&self) -> LogPosition {
         LogPosition {
             term: self.term,
@@ -54,7 +56,8 @@ impl Member {
             && !blocks.iter().any(applies)
     }
 
-    /// One direction is enough: the side that dials posts its messages, and reads a stream of the others.
+    /// Whether the two members can exchange Raft messages. A connection in one direction is enough:
+    /// the side that dials posts its own messages, and reads the other side's from a stream.
     fn talks_to(&self, other: &Member, blocks: &[Block]) -> bool {
         std::ptr::eq(self, other)
             || self.can_dial(other, blocks)
@@ -71,7 +74,8 @@ impl Cluster {
         voters.map(|(id, member)| (*id, member)).collect()
     }
 
-    /// The leader that these voters keep or elect.
+    /// Returns the leader that `voters` keep or elect, or `None` if no candidate reaches a
+    /// majority.
     fn winner(
         &self,
         voters: &[(MemberId, &Member)],
@@ -101,13 +105,14 @@ impl Cluster {
         winner.map(|(id, _)| *id)
     }
 
-    /// Whether clients can write, and every voter takes part.
+    /// Whether clients can write and every voter serves requests.
     pub(crate) fn works(&self, tick: u64) -> bool {
         let mut voters = self.members.values().filter(|member| !member.is_learner);
         self.takes_writes() && voters.all(|voter| voter.serves(tick))
     }
 
-    /// Whether there is a leader after any so many voters have failed.
+    /// Whether the cluster would still have a leader after any `failures` of its voters have
+    /// failed.
     pub(crate) fn tolerates(&self, failures: u32, blocks: &[Block], tick: u64) -> bool {
         let voters = self.active_voters(tick);
         let mut choices =
@@ -122,7 +127,8 @@ impl Cluster {
         })
     }
 
-    /// An election if one is needed, and one client write if there is a leader.
+    /// Runs one Raft step: an election if one is needed, and then one client write if there is a
+    /// leader. Fails if the leader lacks an acknowledged write.
     pub(super) fn replicate(
         &mut self,
         blocks: &[Block],
@@ -146,7 +152,7 @@ impl Cluster {
             .map(|member| member.talks_to(leader, blocks))
             .collect();
         if former != winner {
-            // Term 1 is that of the bootstrap.
+            // Term 1 belongs to the bootstrap, so the first leader has term 2.
             self.term = self.term.max(1) + 1;
         }
         self.committed = log + 1;

@@ -1,4 +1,5 @@
-//! An operator who applies remedies as typed actions, if their preconditions are true of the world.
+//! A simulated operator who carries out the actions of the remedies in `status`, if their
+//! preconditions hold in the simulation.
 
 use etcd_conditions::{Action, Code, Condition, Precondition, Remedy};
 use etcd_launch::SlotName;
@@ -10,7 +11,7 @@ use super::shut_out::OBEDIENT;
 use super::{TaskPhase, World};
 
 impl World {
-    /// Every command that is advised is accepted in this state.
+    /// Checks that every command that the conditions advise would be accepted in the current state.
     pub(super) fn check_advice(&self, conditions: &[Condition]) -> Result<(), String> {
         for condition in conditions.iter().filter(|condition| condition.is_current()) {
             let of_remedies = advised(condition).flat_map(|remedy| &remedy.actions);
@@ -41,7 +42,8 @@ impl World {
         Some(refusal.to_string())
     }
 
-    /// Applies the first remedy that helps. Returns whether there was one.
+    /// Applies the first remedy of `condition` that is applicable and changes something. Returns
+    /// whether there was such a remedy.
     pub(super) fn follow(&mut self, condition: &Condition) -> bool {
         for remedy in advised(condition) {
             let is_futile = matches!(remedy.actions.last(), Some(Action::SaveVolume { pod }) if self.has_unreadable_volume(pod.0));
@@ -79,7 +81,8 @@ impl World {
                 let task = launch.and_then(|launch| self.tasks.get(&launch.task_id));
                 task.is_some_and(|task| matches!(task.phase, TaskPhase::Up { .. }))
             }
-            // A warning about crashes outlasts them.
+            // A warning about crashes stays after the crashes have ended, so use a last resort only
+            // while something is still wrong.
             Some(Precondition::NothingElseHelps) => {
                 self.permanent.exist() || !self.is_well()
             }
@@ -94,7 +97,8 @@ impl World {
         }
     }
 
-    /// Returns false if nothing was changed. Logs fix nothing.
+    /// Carries out the actions of `remedy`. Returns false if nothing was changed, for example
+    /// because the remedy only advises reading logs.
     fn apply_remedy(&mut self, remedy: &Remedy, condition: &Condition) -> bool {
         for action in &remedy.actions {
             match action {
@@ -153,14 +157,15 @@ impl World {
         false
     }
 
-    /// Returns whether the repair has worked.
+    /// Lets the operator repair the volumes on `host`. Returns whether the repair has worked.
     fn repair_host(
         &mut self,
         host: &str,
         remedy: &Remedy,
         condition: &Condition,
     ) -> bool {
-        // The alternative, a replacement, has to work too.
+        // The operator sometimes declines the repair, so that the alternative remedy, a
+        // replacement, is tested too.
         let declines = [Code::BackOff, Code::VolumeUnusable].contains(&condition.code)
             && self.chance.once_in(2);
         let is_reachable = |agent: &usize| {
@@ -205,7 +210,7 @@ impl World {
     }
 }
 
-/// The remedies that are shown.
+/// Returns the remedies that operators are shown: all before the first one that would be refused.
 fn advised(condition: &Condition) -> impl Iterator<Item = &Remedy> {
     condition
         .remedies

@@ -1,4 +1,5 @@
-//! An update waits for its approval while the operator restores, reseeds, grows and replaces.
+//! A scenario in which a canary update waits for approval while the operator restores, reseeds,
+//! scales out and replaces members.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,16 @@ use etcd_planner::model::plan_command::PlanVerb;
 use super::World;
 use super::meeting_changes::Change;
 
-/// The heartbeat interval that awaits approval.
+/// The heartbeat interval, in ms, that the unapproved update sets. It identifies the tasks that run
+/// the update.
 const UNAPPROVED: u64 = 170;
 
-/// Five members can join and restart in this time.
+/// The time limit in ticks, which is enough for five members to join and restart.
 const ENDS_WITHIN: u64 = 2_500;
 
 impl World {
-    /// Begins a canary update, disturbs it, and then approves or cancels it.
+    /// Begins a canary update, runs other operations while it waits, and then approves or cancels
+    /// it.
     pub(crate) fn disturb_canary(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
@@ -47,7 +50,7 @@ impl World {
         if is_cancelled {
             let mut target = self.model.target.clone();
             target.tuning = approved;
-            // The scheduler derives this from the stored targets.
+            // The real scheduler derives `is_rollback` from its stored targets.
             self.stored.edit_previous_targets().is_rollback = true;
             self.start_with(target);
         }
@@ -75,7 +78,8 @@ impl World {
         })
     }
 
-    /// All hosts but one are lost, and that one may be the canary's.
+    /// Loses the hosts of all members but one, and reseeds from the survivor, which may be the
+    /// canary.
     fn lose_quorum_and_reseed(&mut self) -> Result<(), String> {
         let survivor = SlotName::of(
             u16::try_from(self.pick(self.model.target.members.into())).unwrap(),
@@ -113,7 +117,7 @@ impl World {
                 .tasks
                 .values()
                 .filter(|task| !self.agents[task.agent].is_dead)
-                // A reader starts no etcd.
+                // A volume reader task starts no etcd, so its options do not matter.
                 .filter(|task| !task.spec.generation.is_reader());
             let updated: BTreeSet<SlotName> = running
                 .filter(|task| task.spec.tuning.heartbeat_interval_ms == UNAPPROVED)

@@ -1,9 +1,9 @@
-//! What must hold after every step, and in the end.
+//! The invariants that must hold after every simulation step, and at the end of a run.
 
 use super::*;
 
 impl World {
-    /// Properties of every single decision.
+    /// Checks the invariants that every single planner decision must satisfy.
     pub(super) fn check(&mut self, decision: &Decision) -> Result<(), String> {
         let mut accepted = BTreeSet::new();
         for effect in &decision.effects {
@@ -42,12 +42,13 @@ impl World {
         Ok(())
     }
 
-    /// A formed cluster's first member with another etcd finds a snapshot taken.
+    /// Checks that a snapshot has been taken before the first member of a formed cluster gets a
+    /// different etcd binary.
     fn check_snapshot(&self, decision: &Decision) -> Result<(), String> {
         if !self.stored.cluster().is_formed() {
             return Ok(());
         }
-        // What a member goes back to is among them.
+        // The known launch configurations include those that a member can roll back to.
         let mut known = self.stored.launch_configs().peekable();
         if known.peek().is_none() {
             return Ok(());
@@ -55,7 +56,8 @@ impl World {
         let voters = quorum::voters(&self.stored);
         let is_well =
             |voter: &&SlotName| member_status::of(&self.model, **voter).is_serving();
-        // A patch for members that cannot run without it.
+        // Without a serving majority, no snapshot is required: the new binary may be a patch that
+        // the members cannot run without.
         if voters.iter().filter(is_well).count() < quorum::majority(voters.len()) {
             return Ok(());
         }
@@ -67,7 +69,7 @@ impl World {
                 .any(|it| it.has_same_etcd(&launch_config.program))
         });
         let snapshot = state.snapshot();
-        // A restore saves the data, too.
+        // A restore needs no snapshot, because it saves the current data itself.
         let is_restored = state.is_restoring();
         if is_new
             && !is_restored
@@ -78,7 +80,8 @@ impl World {
         Ok(())
     }
 
-    /// The state stays small, and is read as it was written.
+    /// Checks that the persisted state stays within its size limit, and survives a round trip
+    /// through JSON.
     pub(super) fn check_written(&self) -> Result<(), String> {
         let json = serde_json::to_vec(&self.stored).unwrap();
         if serde_json::from_slice::<PersistedState>(&json).unwrap() != self.stored {
@@ -91,11 +94,12 @@ impl World {
         Ok(())
     }
 
-    /// The cluster is born once, unless an operator restores a backup.
+    /// Checks the invariants of the persisted state. Above all, the cluster is bootstrapped only
+    /// once, unless an operator restores it.
     pub(super) fn check_stored(&mut self) -> Result<(), String> {
         let replaced = self.replaced_by_restore(&self.stored);
         match replaced {
-            // Nobody knows which one it was.
+            // The ID of the replaced cluster is unknown, so it may be any cluster that has formed.
             Some(ClusterId(0)) => self.formed.clear(),
             Some(replaced) => drop(self.formed.remove(&replaced)),
             None => {}
@@ -103,7 +107,7 @@ impl World {
         self.check_replaced()?;
         self.check_promise()?;
         let cluster = self.stored.cluster();
-        // After the loss of the state, its members still have to tell its id.
+        // After a loss of the state, the cluster's ID is unknown until a member has reported it.
         self.formed.extend(self.stored.known_cluster());
         if let Some((id, why)) = cluster.id().zip(cluster.why_stopping()) {
             let writes = self
@@ -155,8 +159,8 @@ impl World {
         Ok(())
     }
 
-    /// All wanted pods are healthy voters of the one formed cluster, and nothing is
-    /// to be done about them.
+    /// Whether the service has converged: all pods of the target are healthy voters of the one
+    /// formed cluster, and no work is pending for them.
     pub(crate) fn is_well(&self) -> bool {
         let state = &self.model.state;
         let asked = state.rolling_restart().map(|asked| asked.since);
@@ -226,7 +230,8 @@ impl World {
         uninstall.is_some_and(|uninstall| uninstall.complete)
     }
 
-    /// After an uninstallation nothing runs, and nothing is reserved.
+    /// Checks that after an uninstall the framework is torn down, no task runs and nothing is
+    /// reserved.
     pub(crate) fn check_nothing_is_left(&self) -> Result<(), String> {
         let reserved = self.agents.iter().map(|agent| agent.reserved.len());
         match (self.torn_down, self.tasks.len(), reserved.sum::<usize>()) {
@@ -235,14 +240,15 @@ impl World {
         }
     }
 
-    /// Old places that nobody needs any more.
+    /// Returns the number of former reservations that are no longer needed and still have to be
+    /// released.
     pub(crate) fn places_to_give_back(&self) -> u64 {
         let places = self.model.state.left_volumes().iter();
         places.filter(|place| place.is_unowned()).count() as u64
     }
 
-    /// Whichever way the cluster came about: as many voters as wanted, and nobody
-    /// else.
+    /// Checks the end of a run: however the cluster came about, it has exactly as many voters as
+    /// the target asks for, and no other members.
     pub(crate) fn check_end_state(&self) -> Result<(), String> {
         let cluster = self
             .formed
@@ -268,8 +274,8 @@ impl World {
         self.check_reserved()
     }
 
-    /// What agents have reserved for members is what the state says, and nothing else
-    /// is reserved but what is to be given back.
+    /// Checks that each member's reservation on the agents matches the persisted state, and that
+    /// all other reservations are recorded there as former ones.
     fn check_reserved(&self) -> Result<(), String> {
         let state = &self.model.state;
         let of_pods = state.slots().values().filter_map(|pod| pod.placement());
@@ -294,9 +300,9 @@ impl World {
         Ok(())
     }
 
-    /// Whether so few voters have their data left that nobody but an operator
-    /// may decide how to go on. That can happen with one lost disk, if it is
-    /// lost before the last initial member has ever started.
+    /// Whether fewer than a majority of the voters still have their data, so that only an operator
+    /// may decide how to continue. One lost disk can cause this, if it is lost before the last
+    /// initial member has ever started.
     pub(crate) fn is_quorum_lost_for_good(&self) -> bool {
         let Some(cluster) = self
             .formed
@@ -325,7 +331,8 @@ impl World {
         left < quorum::majority(voters.len())
     }
 
-    /// Whether a member had more than this log.
+    /// Whether `wal` is shorter than the Raft index that the persisted state has recorded for its
+    /// member.
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
         let mut pods = self.stored.slots().values();
         let its =

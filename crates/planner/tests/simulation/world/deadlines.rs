@@ -1,4 +1,5 @@
-//! No request passes its deadline without a fault. The world keeps its own time for that.
+//! Checks that work which makes no progress is reported as a fault by its deadline. The simulation
+//! measures the time itself, independently of the scheduler.
 
 use std::time::Duration;
 
@@ -7,15 +8,17 @@ use etcd_planner::model::offer::TaskId;
 
 use super::World;
 
-/// For work that has no waiting reason at all.
+/// How many ticks work may stand still without a fault if none of its conditions has a deadline,
+/// for example because it has no waiting reason.
 const SILENT_FOR_AT_MOST: u64 = 360;
-/// The world looks only every few ticks.
+/// The ticks that are added to each deadline, because the simulation checks only every few ticks.
 const SLACK: u64 = 30;
 
-/// What has not changed since a tick, under one scheduler.
+/// Tracks since which tick the service has made no progress, within the lifetime of one scheduler.
 #[derive(Default)]
 pub(super) struct Standstill {
-    /// The scheduler's epoch, the conditions, the tasks, and the number of replaced copies that are not saved.
+    /// The values whose change counts as progress: the scheduler's epoch, the condition codes, the
+    /// tasks, and the number of copies of replaced data that are not saved.
     state: (u64, Vec<Code>, Vec<TaskId>, usize),
     since: u64,
 }
@@ -56,7 +59,8 @@ impl World {
                 == Some(etcd_conditions::Deadline::Operator);
             awaits_operator || condition.is_fault() && condition.needs_operator()
         });
-        // While faults are injected, the operator makes new requests and the scheduler stalls.
+        // The timer also restarts while faults are injected, because the operator then makes new
+        // requests and the scheduler stalls.
         if self.standstill.state != state
             || is_explained
             || self.faulty()

@@ -1,4 +1,5 @@
-//! Effects that arrive seconds after the decision, while the world and the planner go on.
+//! Simulates effects that arrive seconds after the decision, while the simulation and the planner
+//! continue.
 
 use etcd_launch::MemberId;
 use etcd_planner::{Effect, EffectId};
@@ -7,7 +8,7 @@ use super::{Stop, World};
 
 const MAX_DELAY_TICKS: u64 = 3;
 
-/// With the tick of their arrival. A crash of the scheduler loses them.
+/// The delayed effects, each with the tick of its arrival. They are lost if the scheduler crashes.
 pub(super) type Queue = Vec<(u64, EffectId, Effect)>;
 
 impl World {
@@ -18,7 +19,8 @@ impl World {
         let is_delayed =
             self.faults.delays > 0 && self.chance.once_in(self.faults.delays);
         let own = is_delayed.then(|| self.tick + 1 + self.chance.below(MAX_DELAY_TICKS));
-        // Calls to Mesos keep their order. Membership changes may overtake them, or fall behind.
+        // Calls to Mesos stay in order, and so do membership changes, but the two kinds may
+        // overtake each other.
         let earlier = self
             .delayed
             .iter()
@@ -47,7 +49,8 @@ impl World {
         Ok(())
     }
 
-    /// No removal takes the last voter. Where nothing breaks unseen, none leaves the cluster without a quorum.
+    /// Checks that a removal never takes the last voter. In runs with only planned work, where
+    /// nothing fails unnoticed, it must also leave the cluster a quorum.
     fn check_removal(&self, removed: MemberId) -> Result<(), String> {
         let Some(cluster) = self.current_cluster() else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! No decision drops a restart, pause or update that has not been carried out.
+//! Checks that no planner decision drops a requested restart, pause or update before it has been
+//! carried out.
 
 use etcd_planner::model::state::{FailureCause, Slot, StopCause};
 use etcd_planner::{Model, PersistedState};
@@ -25,7 +26,8 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
     let is_operators = before
         .paused()
         .is_some_and(|pause| pause.by.to_string() == "alice");
-    // An update that has only found no agent continues once there is one.
+    // An update that failed only for lack of an agent may continue once there is one, so that
+    // failure may be cleared.
     let has_failed = before.update_failure().is_some_and(|failure| {
         failure.target == model.target_id && failure.cause != FailureCause::NoAgent
     });

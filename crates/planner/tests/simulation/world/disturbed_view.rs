@@ -1,4 +1,5 @@
-//! Faults that only the scheduler has, while every member serves its peers and clients.
+//! Simulates faults that affect only the scheduler's view, while every member serves its peers and
+//! clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,19 +14,21 @@ use etcd_planner::{Event, Timestamp};
 
 use super::World;
 
-/// A source that has worked for so many ticks has told the scheduler what it sees.
+/// Within this many ticks, a working probe, executor or peer has reported a member's state to the
+/// scheduler.
 const REPORTED_WITHIN: u64 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ViewFault {
-    /// The scheduler and the master lose some hosts, which return one after the other.
+    /// The scheduler and the Mesos master cannot reach some hosts, which then return one after the
+    /// other.
     Partition,
     ClientPortsBlocked,
     AgentsUnreachable,
     PacketLoss,
     Pauses,
     NoFiles,
-    /// No probe ends.
+    /// No probe or client check ever completes, so the scheduler's observations grow stale.
     Stale,
 }
 
@@ -41,14 +44,15 @@ impl ViewFault {
     ];
 }
 
-/// What happens to events on their way to the scheduler.
+/// The current delays and losses of events on their way to the scheduler.
 #[derive(Default)]
 pub(super) struct View {
     fault: Option<ViewFault>,
     pub(super) paused_since: Option<Timestamp>,
-    /// Since which tick each task's executor has seen its member serve.
+    /// For each task, the tick since which its executor has seen the member serve.
     pub(super) serving_since: BTreeMap<TaskId, u64>,
-    /// The ticks before which these events do not arrive.
+    /// The first tick at which offers reach the scheduler. The next two fields do the same for task
+    /// statuses and each pod's probes.
     offers_from: u64,
     statuses_from: u64,
     probes_from: BTreeMap<SlotName, u64>,
@@ -80,7 +84,8 @@ impl World {
         }
     }
 
-    /// As the event loop does when it finds that its clock has run on without it.
+    /// Reports a pause of the scheduler's process to the model, as the event loop does when it
+    /// finds that time has passed while it was not running.
     pub(super) fn report_pause(&mut self) {
         if let Some(since) = self.view.paused_since.take() {
             self.model
@@ -88,7 +93,8 @@ impl World {
         }
     }
 
-    /// What reaches the scheduler of an event now.
+    /// Returns `event` if it reaches the scheduler in this tick. Otherwise queues it for later, and
+    /// returns `None`.
     pub(super) fn transmit(&mut self, event: Event) -> Option<Event> {
         let arrives_at = match &event {
             Event::Offers(_) => self.view.offers_from,
@@ -102,7 +108,8 @@ impl World {
         Some(event)
     }
 
-    /// What reaches the scheduler of its request to a member.
+    /// Applies the current fault to the result of a probe or client check. Returns `None` if the
+    /// result never reaches the scheduler.
     pub(super) fn transmit_observation(
         &mut self,
         mut observation: Observation,
@@ -140,7 +147,9 @@ impl World {
         }
     }
 
-    /// Disturbs the scheduler's view for longer than its policies wait. Afterwards, a host really dies.
+    /// Disturbs the scheduler's view for longer than its automatic policies wait, and checks that
+    /// no member is stopped or replaced. Afterwards, if there is a spare agent, a host really dies
+    /// and the service has to recover.
     pub(crate) fn outlast_view_fault(&mut self, fault: ViewFault) -> Result<(), String> {
         self.run_until(300, |world| world.is_well() && world.is_called_healthy())?;
         let tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
@@ -190,7 +199,7 @@ impl World {
         Verdict::of(&self.conditions()) == Verdict::Healthy
     }
 
-    /// Returns the pod that was there.
+    /// Kills the host of a random member, and returns that member's pod.
     pub(super) fn kill_any_member_host(&mut self) -> SlotName {
         let number = self.pick(self.tasks.len() as u64);
         let task = self.tasks.values().nth(number).unwrap();
@@ -216,7 +225,8 @@ impl World {
         }
     }
 
-    /// Checks what `status` says, and returns whether it names the scheduler's host.
+    /// Checks that `status` blames no member that is known to serve. Returns whether it reports a
+    /// problem with the scheduler's own host.
     fn check_view(
         &mut self,
         visible_since: &mut BTreeMap<SlotName, u64>,
@@ -241,7 +251,8 @@ impl World {
                 .get(&pod)
                 .is_some_and(|since| self.tick >= since + REPORTED_WITHIN)
         };
-        // The advice to spread the members over zones is about no fault.
+        // `OneZone` advises replacements to spread the members over zones, which does not blame a
+        // member.
         for condition in conditions
             .iter()
             .filter(|condition| condition.code != Code::OneZone)

@@ -1,6 +1,6 @@
-//! States that released schedulers have stored in the middle of a procedure.
+//! Loads persisted states that released schedulers wrote in the middle of a procedure.
 //!
-//! The samples come from the simulated worlds of those releases. Never edit them.
+//! The samples come from the simulations of those releases. Never edit them.
 
 use serde::Deserialize;
 
@@ -8,7 +8,7 @@ use super::*;
 use crate::etcd::Member;
 
 pub(crate) const SAMPLES: [&str; 2] = [
-    // This one could not drain agents.
+    // The release that wrote the first file could not drain agents.
     include_str!("../../samples/states-of-4ab0ccf.jsonl"),
     include_str!("../../samples/states-of-61dceff.jsonl"),
 ];
@@ -17,7 +17,7 @@ pub(crate) const SAMPLES: [&str; 2] = [
 pub(crate) struct Sample {
     pub(crate) amid: String,
     now: Timestamp,
-    /// The member of etcd-1 before the procedure.
+    /// The member ID of etcd-1 before the procedure began.
     pub(crate) old_member: MemberId,
     #[serde(rename = "record")]
     pub(crate) state: PersistedState,
@@ -25,7 +25,7 @@ pub(crate) struct Sample {
     tasks: BTreeMap<TaskId, LaunchSpec>,
 }
 
-/// Agents, members and tasks as the state has them.
+/// Builds a simulation whose reservations, members and tasks match the sample's persisted state.
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
@@ -74,7 +74,8 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     world
 }
 
-/// The task of a stored launch. Earlier releases set no cluster label.
+/// Builds the simulated task for a persisted launch. It has no cluster label, because earlier
+/// releases set none.
 pub(super) fn task(
     launch: &etcd_planner::model::state::Launch,
     agent: usize,

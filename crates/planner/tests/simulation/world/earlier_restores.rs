@@ -1,4 +1,5 @@
-//! What earlier releases have stored in the middle of a procedure, with the volumes and clusters at that moment.
+//! Loads persisted states that earlier releases wrote in the middle of a procedure, together with
+//! the volumes and etcd clusters of that time.
 //!
 //! The samples come from the simulations of those releases. Never edit them.
 
@@ -15,10 +16,11 @@ use super::earlier_release::{reserve, task};
 use super::{FIRST_ETCD, Faults, Service, World};
 use crate::etcd::{Disk, Member, Wal};
 
-/// Each stage of a restore, a reseed and a rollback under 1.5.0.
+/// Samples of each stage of a restore, a reseed and a rollback, written by release 1.5.0.
 pub(crate) const SAMPLES: &str = include_str!("../../samples/restores-of-40f0a964.jsonl");
 
-/// The states of 1.7.0 that had a field or variant which no earlier one had, in 400 runs of all procedures.
+/// Returns samples written by release 1.7.0 in 400 runs of all procedures. A state was sampled if
+/// it had a field or variant that no earlier sample had.
 pub(crate) fn samples_of_1_7_0() -> String {
     let compressed = include_bytes!("../../samples/states-of-a8e300e0.jsonl.gz");
     std::io::read_to_string(flate2::read::GzDecoder::new(&compressed[..])).unwrap()
@@ -44,9 +46,10 @@ struct SampleCluster {
     id: ClusterId,
     committed: u64,
     term: u64,
-    /// The minor version of the cluster, and that of a downgrade.
+    /// The cluster's minor etcd version, and the minor version that it is being downgraded to, if
+    /// any.
     agreed: Option<(u16, Option<u16>)>,
-    /// The ID, the peer URL, the name, and whether it is a learner.
+    /// For each member: its ID, peer URL and name, and whether it is a learner.
     members: Vec<(MemberId, String, String, bool)>,
 }
 
@@ -56,7 +59,7 @@ struct SampleVolume {
     kept: Vec<SampleWal>,
     guard: Option<(Identity, bool)>,
     staged: Option<Stage>,
-    /// The reserved thousandths of a CPU, the memory, and the size of the volume.
+    /// The reserved CPU in thousandths, the reserved memory in MB, and the volume's size in MB.
     amounts: Option<(u64, u64, u64)>,
 }
 
@@ -97,7 +100,8 @@ impl SampleVolume {
 }
 
 impl Sample {
-    /// Returns the agent, or `None` if Mesos did not have this reservation.
+    /// Recreates the reservation of `placement` in `world`, and returns its agent's number. Returns
+    /// `None` if Mesos did not have this reservation in the sample.
     fn reserve(
         &self,
         world: &mut World,
@@ -118,7 +122,7 @@ impl Sample {
     }
 }
 
-/// A world in which the scheduler of this release starts on the stored state.
+/// Builds a simulation in which the current scheduler starts from the sample's persisted state.
 pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
     let state = &sample.state;
     let mut world = World::new(seed, service, Faults::NONE);
@@ -152,7 +156,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
         let (Some(agent), Some(launch)) = (agent, slot.running()) else {
             continue;
         };
-        // The state is stored before a launch is sent.
+        // The task may not exist yet, because a launch is persisted before it is sent.
         let Some(spec) = sample.tasks.get(&launch.task_id) else {
             continue;
         };

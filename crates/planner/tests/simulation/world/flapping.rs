@@ -1,4 +1,4 @@
-//! Faults that come and go with random periods.
+//! Scenarios with faults that come and go at random intervals.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::etcd::Block;
 
 const WINDOW: usize = 120;
 
-/// Whether three or more gaps fill a quarter of the window, the last within 30 s. `true` is a second without service.
+/// Whether `status` has to report flapping: three or more gaps in service fill a quarter of the
+/// window, and the last was within 30 s. Each `true` in `history` is a second without service.
 fn must_be_reported(history: &[bool]) -> bool {
     let window = &history[history.len().saturating_sub(WINDOW)..];
     let gaps = window.chunk_by(bool::eq).filter(|run| run[0]);
@@ -21,7 +22,8 @@ fn must_be_reported(history: &[bool]) -> bool {
 }
 
 impl World {
-    /// Suspends some members, or cuts them from their peers, again and again.
+    /// Repeatedly suspends some members or cuts them off from their peers, and checks that `status`
+    /// reports it and recovers afterwards.
     pub(crate) fn flap(&mut self) -> Result<(), String> {
         self.run_until(300, |world| world.is_well())?;
         let mut victims = self.member_ids();
@@ -52,7 +54,7 @@ impl World {
         Ok(())
     }
 
-    /// The leader stalls once, which causes an election.
+    /// Stalls the leader once, and checks that the resulting election is not reported as a fault.
     pub(crate) fn elect_once(&mut self) -> Result<(), String> {
         self.run_until(300, |world| world.is_well())?;
         let leader = self.current_cluster().unwrap().leader.unwrap();

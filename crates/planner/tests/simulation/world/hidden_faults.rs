@@ -1,4 +1,5 @@
-//! Faults that neither Mesos nor a member's client port shows, and what executors report of them.
+//! Simulates faults that neither Mesos nor a member's client port shows, and the executors' health
+//! reports about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +27,9 @@ pub(crate) enum HiddenFault {
     Hang,
     AddedByHand,
     RemovedByHand,
-    /// The members have pre-issued certificates.
+    /// A member's pre-issued certificate expires.
     ExpiredCertificate,
-    /// An update brings a flag with which etcd starts, and takes no part.
+    /// An update adds a flag with which etcd starts, but hangs and takes no part in the cluster.
     LockingFlag,
     /// A pod is replaced, and all spare agents have a closed peer port.
     ClosedSparePorts,
@@ -48,7 +49,8 @@ pub(super) const SEEN_WITHIN_TICKS: u64 = 15;
 
 const STUCK_FOR_AT_MOST: u64 = 300;
 
-/// The heartbeat interval that stands for [`LockingFlag`].
+/// The heartbeat interval, in ms, that stands for the bad flag of [`LockingFlag`] in the
+/// simulation.
 pub(super) const LOCKS_OUT: u64 = 15;
 
 impl HiddenFault {
@@ -57,7 +59,8 @@ impl HiddenFault {
         [BlockedLink, Hang, AddedByHand, RemovedByHand];
     pub(crate) const OF_SETTINGS: [Self; 3] =
         [ExpiredCertificate, LockingFlag, ClosedSparePorts];
-    /// Most have no check of their own. A hang is among them, so that the sources have something to miss.
+    /// Faults that mostly have no dedicated status check. `Hang` is included so that a silent or
+    /// repeating source of observations has a real fault to miss.
     pub(crate) const UNNAMED: [Self; 5] = [
         SilentSource,
         RepeatingSource,
@@ -80,7 +83,7 @@ impl HiddenFault {
 #[derive(Default)]
 pub(super) struct HiddenFaults {
     pub(super) unmounted: BTreeMap<ReservationId, (VolumeId, Disk)>,
-    /// Volumes of which the scheduler was told that they are read-only.
+    /// The volumes that have been reported to the scheduler as read-only.
     pub(super) known_read_only: BTreeSet<ReservationId>,
     /// The agents whose certificates have expired.
     pub(super) expired: BTreeSet<usize>,
@@ -92,7 +95,8 @@ pub(super) struct HiddenFaults {
 }
 
 impl HiddenFaults {
-    /// Whether the scheduler has had the time to see the last fault, the last opened link, and the start of a member.
+    /// Whether the scheduler has had time to notice the last injected fault, the last reopened peer
+    /// link, and a member's start at `started_at`.
     pub(super) fn is_seen(&self, started_at: Option<u64>, tick: u64) -> bool {
         let last = self
             .injected_at
@@ -109,7 +113,8 @@ impl World {
     }
 
     pub(super) fn inject_hidden_faults(&mut self) {
-        // A mount point with a new member has replaced the disk.
+        // Forget an unmounted disk once a new member uses its empty mount point, or its reservation
+        // is gone.
         let alive = self.agents.iter().filter(|agent| !agent.is_dead);
         self.hidden.unmounted.retain(|id, _| {
             let held = alive.clone().find_map(|agent| agent.reserved.get(id));
@@ -117,7 +122,7 @@ impl World {
                 held.volumes.values().all(|disk| disk.guard.is_none())
             })
         });
-        // A disk may return after its pod has left it.
+        // An unmounted disk may be mounted again after its pod has moved away.
         for place in self.stored.left_volumes() {
             let id = place.id();
             if let Some(held) = self
@@ -142,7 +147,8 @@ impl World {
                 member.hangs = member.running.is_some();
             }
         }
-        // No stop is allowed while a majority applies nothing, so this fault also ends by itself.
+        // No stop is allowed while a majority applies no entries, so no remedy could fix
+        // `AppliesNothing`. It therefore also ends by itself.
         if self.tick.is_multiple_of(STUCK_FOR_AT_MOST) {
             let clusters = self.etcd.clusters.values_mut();
             clusters
@@ -166,7 +172,8 @@ impl World {
         if self.faults.blocked_schemes {
             self.switch_tls_against_a_firewall();
         }
-        // Before that, a new cluster has one copy of its data, or none.
+        // Inject nothing until the cluster has formed and any restore has ended. Until then, it has
+        // at most one copy of its data.
         let is_settled = self.stored.cluster().is_formed()
             && !self
                 .stored
@@ -192,7 +199,8 @@ impl World {
         }
     }
 
-    /// More often while restored members start. The operator loses patience meanwhile.
+    /// Stalls the scheduler at random, more often while the members of a restore start. In that
+    /// case, the impatient operator requests another restore during the stall.
     fn stall_at_times(&mut self) {
         if self.faults.stalls == 0 || self.is_stalled() {
             return;
@@ -246,7 +254,7 @@ impl World {
             task.spec.identity.clone(),
             task.placement.clone(),
         );
-        // A removed member is about to exit.
+        // Skip a member that has been removed, because it is about to exit.
         if !self.etcd.clusters[&identity.cluster_id]
             .members
             .contains_key(&identity.member_id)
@@ -264,7 +272,7 @@ impl World {
                 if !self.chance.once_in(4) {
                     volumes.insert(place.volume_id.clone(), Disk::default());
                 }
-                // Some never return.
+                // One in four unmounted disks never returns.
                 if !self.chance.once_in(4) {
                     self.hidden
                         .unmounted
@@ -355,7 +363,7 @@ impl World {
             .push(Command::ReplacePod { pod, how }.by("alice"));
     }
 
-    /// `update cancel`. Returns whether there was a change to roll back.
+    /// Simulates `update cancel`. Returns whether there was a change to roll back.
     pub(super) fn cancel_update(&mut self) -> bool {
         let is_locking = self.model.target.tuning.heartbeat_interval_ms == LOCKS_OUT;
         if is_locking {
@@ -378,7 +386,8 @@ impl World {
         tasks.any(|task| self.hidden.expired.contains(&task.agent))
     }
 
-    /// `etcdctl member add`, after which nothing is started. etcd accepts it if all members are connected.
+    /// Simulates `etcdctl member add` for a member that is never started. etcd accepts the addition
+    /// only if all members are connected.
     fn add_by_hand(&mut self) {
         let (id, is_learner) = (MemberId(self.chance.next()), self.chance.once_in(4));
         let _ = self.with_quorum(|cluster| {
@@ -420,7 +429,7 @@ impl World {
         }
     }
 
-    /// Whether the cluster is worse off than its client ports show.
+    /// Whether the cluster has a fault that its client ports do not show.
     pub(super) fn has_hidden_fault(&self) -> bool {
         let Some(cluster) = self
             .formed
@@ -469,7 +478,8 @@ impl World {
         )
     }
 
-    /// What an executor has read in etcd's log. A process that hangs logs nothing.
+    /// Returns the state of the peer links as the task's executor reads it from etcd's log, or
+    /// `None` if etcd is not running. A hanging etcd logs nothing, so its last report stays.
     fn links_of(&self, id: &TaskId) -> Option<PeerLinks> {
         let identity = &self.tasks[id].spec.identity;
         let members = &self.etcd.clusters.get(&identity.cluster_id)?.members;
@@ -498,7 +508,8 @@ impl World {
         })
     }
 
-    /// The scheduler asks for them when it has subscribed.
+    /// Makes all executors send a health report, which the scheduler requests after it has
+    /// subscribed to Mesos.
     pub(super) fn request_health_reports(&mut self) {
         self.hidden.is_report_requested = true;
     }

@@ -1,4 +1,5 @@
-//! Each operation with a host that goes off before it or in one of its phases. The operator follows only the remedies.
+//! Runs each operation with a host that goes off before it or during one of its phases. The
+//! simulated operator only follows the remedies in `status`.
 
 use std::collections::BTreeSet;
 
@@ -12,17 +13,17 @@ use etcd_planner::model::state::{MembersPhase, ReplaceOptions, RestoreStage};
 use super::World;
 
 const DONE_WITHIN: u64 = 2_500;
-/// Mesos and the scheduler have noticed a lost host by then.
+/// Within this many ticks, Mesos and the scheduler have noticed a lost host.
 const NOTICED_WITHIN: u64 = 70;
-/// The time before the operation included.
+/// The most phases that an operation may have, counting the time before the operation as one.
 const MAX_PHASES: u64 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Restore,
-    /// `plan stop restore`, as soon as the restored members start.
+    /// A restore that is stopped with `plan stop restore` as soon as the restored members start.
     Rollback,
-    /// From a member that lags behind two fenced ones.
+    /// A reseed from a member that lags behind the two fenced members.
     Reseed,
     Replace,
     Restart,
@@ -51,12 +52,14 @@ pub(crate) struct Row {
     operation: Operation,
     has_spare_agent: bool,
     host_returns: bool,
-    /// Modulo the number of phases. 0 is before the operation.
+    /// The phase in which the host goes off, modulo the number of phases. 0 means before the
+    /// operation.
     phase: usize,
 }
 
 impl Row {
-    /// So many seeds go through the whole table.
+    /// How many consecutive seeds cover all combinations of operation, spare agent, returning host
+    /// and phase.
     pub(crate) const COUNT: u64 = OPERATIONS.len() as u64 * 4 * MAX_PHASES;
 
     pub(crate) fn of(seed: u64) -> Self {
@@ -66,12 +69,13 @@ impl Row {
             operation: OPERATIONS[operation],
             has_spare_agent: variant % 2 == 0,
             host_returns: variant % 4 == 0 || variant % 4 == 3,
-            // The first seeds, which CI runs, differ in their phases too.
+            // The offset makes the first seeds, which are the ones that CI runs, differ in their
+            // phases too.
             phase: variant / 4 + variant % 4 * 2,
         }
     }
 
-    /// The members and the other agents at the start.
+    /// Returns the initial numbers of members and of spare agents.
     pub(crate) fn size(self) -> (u16, usize) {
         let spare = usize::from(self.has_spare_agent);
         match self.operation {
@@ -84,7 +88,8 @@ impl Row {
 }
 
 impl World {
-    /// The ticks at which the phases of the undisturbed operation begin. Each brings a new waiting reason or stage.
+    /// Runs the operation without faults, and returns the ticks at which its phases begin. A phase
+    /// begins with each new waiting reason or stage.
     pub(crate) fn phases(&mut self, row: Row) -> Result<Vec<u64>, String> {
         self.prepare_for(row)?;
         self.request(row)?;
@@ -138,7 +143,8 @@ impl World {
             self.pass_unattended(NOTICED_WITHIN)?;
         }
         let requested = self.request(row);
-        // A refusal changes nothing, but a recovery has to be possible.
+        // Other commands may be refused, which changes nothing. But a restore or reseed must be
+        // accepted, or the service could not recover.
         if matches!(row.operation, Operation::Restore | Operation::Reseed) {
             requested?;
         }
@@ -150,7 +156,7 @@ impl World {
         }
 
         let (start, away_for) = (self.tick, [8, 40, 400][self.pick(3)]);
-        // A host that returns is given up at times, too.
+        // Half of the time, the operator gives up on a host that will return.
         let waits_for_host = row.host_returns && self.chance.once_in(2);
         self.reader.waits_for_hosts = waits_for_host;
         for _ in 0..DONE_WITHIN {
@@ -161,7 +167,9 @@ impl World {
                 return Err(format!("it has passed its dry run, and fails: {why}"));
             }
             if row.host_returns && self.tick == start + away_for {
-                // The first members of a reseed or rollback have writes that no other has.
+                // The loss of one host must not block clients for long. A reseed and a cluster with
+                // fewer than three voters, as in a rollback, are exempt: their first members have
+                // writes that no other member has.
                 if away_for > 40
                     && row.operation != Operation::Reseed
                     && quorum::voter_count(&self.stored) >= 3
@@ -179,7 +187,8 @@ impl World {
     }
 
     fn prepare_for(&mut self, row: Row) -> Result<ClusterId, String> {
-        // Scheduled backups would hide the loss of a volume.
+        // Turn off the scheduled backups that come with `obeys`, because they would hide the loss
+        // of a volume.
         self.obeys = false;
         if row.operation == Operation::CaRotation {
             self.model.target.tls = TlsStage::On;
@@ -199,7 +208,8 @@ impl World {
         Ok(*self.formed.first().unwrap())
     }
 
-    /// The validation of a command is its dry run.
+    /// Requests the row's operation. Returns the refusal if the command fails its validation, which
+    /// is also its dry run.
     fn request(&mut self, row: Row) -> Result<(), String> {
         let pods = self.stored.slots().names();
         let fenced = pods
@@ -299,8 +309,8 @@ impl World {
             .is_some_and(crate::etcd::Cluster::takes_writes)
     }
 
-    /// Each write that the first cluster has acknowledged is in a new cluster, a backup or on a volume, or was on a volume that
-    /// the operator has released.
+    /// Checks that each write that `cluster` has acknowledged is still in a new cluster, in a
+    /// backup or on a volume, or was on a volume that the operator has released.
     fn check_writes_remain(&self, cluster: ClusterId) -> Result<(), String> {
         let acknowledged = self.etcd.clusters[&cluster].committed;
         let disks = self

@@ -1,4 +1,4 @@
-//! What waits for the scheduler's next turn.
+//! The queue of events and observations that wait for the simulated scheduler's next planner pass.
 
 use std::collections::VecDeque;
 

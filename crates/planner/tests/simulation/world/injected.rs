@@ -1,4 +1,5 @@
-//! The faults that hold in the world, and the condition that each must have.
+//! Determines which faults are currently present in the simulation, and which status condition must
+//! report each of them.
 
 use etcd_conditions::{Action, Code, Condition, Subject};
 use etcd_launch::{MemberId, SlotName};
@@ -32,7 +33,8 @@ impl Injected {
                 condition.code == Code::CertificateExpired
                     && condition.pod().is_none_or(|subject| subject == pod)
             }
-            // A launch that cannot write does not come to look at the data.
+            // A launch on an unwritable volume fails before it checks the data, so `VolumeUnusable`
+            // counts too.
             Injected::OfPod(Code::DataMissing | Code::DataDamaged, pod)
                 if condition.code == Code::VolumeUnusable =>
             {
@@ -41,12 +43,14 @@ impl Injected {
             Injected::OfPod(code, pod) => {
                 condition.code == code && condition.pod() == Some(pod)
             }
-            // From outside, a hang has no cause. If all hang, they may as well be behind a firewall.
+            // A hang shows no cause from outside, so any fault of the pod counts. If all members
+            // hang, that looks the same as a firewall.
             Injected::Hang(pod) => {
                 condition.pod() == Some(pod)
                     && (condition.is_fault() || condition.needs_operator())
                     || [Code::ShutOut, Code::CertificateExpired].contains(&condition.code)
-                    // Each look may have met another gap.
+                    // Each check may have hit a different short gap in service, which is rightly
+                    // reported as flapping.
                     || condition.code == Code::Flapping && condition.pod().is_none()
             }
             Injected::LockedOut(pod) => {
@@ -75,14 +79,15 @@ impl World {
         else {
             return Vec::new();
         };
-        // Only a member with a quorum tells the member list.
+        // A member that was added by hand can only be noticed with a quorum, because only then is
+        // the member list reported.
         let by_hand = cluster
             .members
             .iter()
             .filter(|(_, member)| member.is_added_by_hand() && cluster.leader.is_some());
         let mut faults: Vec<Injected> =
             by_hand.map(|(id, _)| Injected::AddedByHand(*id)).collect();
-        // The fault of a member that is given up does not matter any more.
+        // Ignore the faults of members that are being replaced or are leaving.
         for slot in state
             .slots()
             .values()
@@ -124,10 +129,10 @@ impl World {
                 None if member.had_log => Code::DataMissing,
                 _ => return None,
             };
-            // Without a quorum, a learner is not launched, so nobody looks at its volume.
+            // Without a quorum, a learner is not launched, so no executor checks its volume.
             let is_launched = slot.paused().is_none()
                 && (!member.is_learner || cluster.leader.is_some());
-            // A running task is still finding it out.
+            // While the task is running, its executor has yet to discover the fault.
             return (is_launched && slot.running().is_none()).then(|| vec![of_pod(code)]);
         };
         let mut faults = Vec::new();
@@ -153,7 +158,7 @@ impl World {
             if self.hidden.expired.contains(&agent) && member.serving {
                 faults.push(of_pod(Code::CertificateExpired));
             }
-            // A link counts as failed only some time after the start of both ends.
+            // A peer link counts as failed only once both members have been running for some time.
             let is_settled = |end: &Member| end.started_at + 20 <= self.tick;
             let blocks = &self.etcd.blocks;
             let cut_off = cluster.members.iter().filter(|(id, other)| {
@@ -166,7 +171,8 @@ impl World {
                     && is_settled(other)
                     && !other.can_dial(member, blocks)
             });
-            // A member that has never answered, and does not complain either, looks like one that hangs.
+            // A member that has never answered, and reports no broken link either, cannot be told
+            // apart from a hanging member.
             let looks = cut_off.map(|(_, other)| {
                 if member.serving || member.is_learner || !member.can_dial(other, blocks)
                 {

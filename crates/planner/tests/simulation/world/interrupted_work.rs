@@ -1,4 +1,4 @@
-//! An operator gives a second command in the middle of planned work.
+//! Scenarios in which an operator gives a second command in the middle of planned work.
 
 use etcd_config::DeployStrategy;
 use etcd_planner::model::command::Command;
@@ -13,8 +13,8 @@ use super::{TaskPhase, World};
 const ENDS_WITHIN: u64 = 1_500;
 
 impl World {
-    /// A canary update is approved, and then cancelled. The rollback needs no approval, and the operation of the
-    /// approval does not report a success.
+    /// Approves a canary update, and then cancels it. Checks that the rollback needs no approval,
+    /// and that the approval's operation does not report a success.
     pub(crate) fn cancel_approved_update(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.model.target.update_strategy = DeployStrategy::SerialCanary;
@@ -46,7 +46,7 @@ impl World {
 
         let mut cancel = self.change_to(previous_id, previous);
         if let Command::ChangeTarget { previous, .. } = &mut cancel {
-            // The scheduler derives this from the stored targets.
+            // The real scheduler derives `is_rollback` from its stored targets.
             previous.is_rollback = true;
         }
         let cancel = self
@@ -68,7 +68,8 @@ impl World {
         }
     }
 
-    /// A member is drained or replaced while it restarts. Its successor joins before it leaves.
+    /// Drains or replaces a member while it restarts, and checks that the new member joins before
+    /// the old one leaves.
     pub(crate) fn move_restarting_member(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;

@@ -1,5 +1,6 @@
-//! The property that no volume is destroyed with an acknowledged write that no other copy has, unless an operator has
-//! asked for that. It looks at the simulated disks and backups, and never at what the scheduler believes.
+//! Checks that no volume is destroyed while it has the only copy of an acknowledged write, unless
+//! an operator has asked for that. The check uses the simulated disks and backups, and never the
+//! scheduler's own view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +17,10 @@ use crate::etcd::Wal;
 pub(super) struct LastCopies {
     /// The volumes that an operator has released with `--discard-unsaved`.
     discarded_volumes: BTreeSet<ReservationId>,
-    /// The clusters whose replaced data an operator has given up.
+    /// The clusters whose replaced data an operator has chosen to discard.
     discarded_clusters: BTreeSet<ClusterId>,
-    /// How many writes of each cluster a reseed or rollback has taken into the next one.
+    /// For each cluster, how many of its writes a reseed or rollback has carried over into the next
+    /// cluster.
     continued: BTreeMap<ClusterId, u64>,
 }
 
@@ -34,7 +36,8 @@ impl LastCopies {
 }
 
 impl World {
-    /// Notes the data that an operator's command gives up, before the scheduler takes it in.
+    /// Records which data an operator's command discards. Call this before the scheduler applies
+    /// the event.
     pub(super) fn note_discarded(&mut self, event: &Event) {
         let (state, copies) = (&self.model.state, &mut self.last_copies);
         match event {
@@ -74,12 +77,13 @@ impl World {
         }
     }
 
-    /// Whether an operator has given up the writes of a WAL, or it has none that could be read.
+    /// Whether `wal` may be destroyed regardless of other copies: an operator has discarded it, or
+    /// it has no readable writes of its own.
     pub(super) fn is_given_up(&self, volume: &ReservationId, wal: &Wal) -> bool {
         let copies = &self.last_copies;
         let is_discarded = copies.discarded_volumes.contains(volume)
             || copies.discarded_clusters.contains(&wal.identity.cluster_id);
-        // In its first term, a member has only what its cluster began with.
+        // A WAL in term 1 has only the data that its cluster was bootstrapped with.
         is_discarded || wal.term == 1 || wal.is_damaged
     }
 
@@ -96,7 +100,8 @@ impl World {
         }
         let (cluster, copies) = (wal.identity.cluster_id, &self.last_copies);
         let acknowledged = self.acknowledged_in(wal);
-        // A host that is off may never return. The scheduler needs a moment to notice that it is.
+        // Copies on a host that is off do not count, because it may never return, unless the
+        // scheduler has not had time to notice that it is off.
         let hosts = (0..self.agents.len())
             .filter(|host| !self.agents[*host].is_dead || !self.has_settled(*host));
         let elsewhere = hosts

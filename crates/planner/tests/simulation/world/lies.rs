@@ -1,5 +1,6 @@
-//! Wrong observations of a healthy cluster, after Sieve (OSDI 2022): a run in which the scheduler's view is perturbed
-//! must cost no more than the same run without that.
+//! Injects wrong observations ("lies") of a healthy cluster, after Sieve (OSDI 2022). A run with
+//! lies must not use more members, volumes or tasks, or have more outages, than the same run
+//! without them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,24 +16,25 @@ use crate::chance::Chance;
 /// An operation ends within this many ticks, and so does a deployment.
 const ENDS_WITHIN: u64 = 1_500;
 
-/// What a lie has set off shows within this many ticks.
+/// Any action that a wrong observation triggers shows within this many ticks.
 const SETTLES_FOR: u64 = 20;
 
-/// Lies are at least this many ticks apart, so that each is a single one.
+/// The minimum number of ticks between wrong observations, so that each is an isolated one.
 const LIES_APART: u64 = 4;
 
-/// Longer than every policy and timeout.
+/// How far the wall clock jumps, which is longer than every policy delay and timeout.
 const CLOCK_STEP: Duration = Duration::from_secs(70 * 86_400);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lie {
-    /// An earlier answer of the member.
+    /// The probe returns an earlier answer of the same member.
     Outdated,
-    /// Its IDs, a leader, and nothing else.
+    /// The answer has the right IDs and leader, but no Raft position, version or member list.
     Empty,
-    /// All of it is from another etcd.
+    /// The whole answer comes from a different etcd cluster.
     OtherCluster,
-    /// Only the member list is, as after a reconnection between two calls.
+    /// Only the member list comes from a different cluster, as after a reconnection between two
+    /// calls.
     OtherClustersList,
     ClockAhead,
     ClockBack,
@@ -49,14 +51,16 @@ impl Lie {
     ];
 }
 
-/// Has random numbers of its own, so that both runs begin the same operation.
+/// The state for injecting wrong observations. They use a separate random number generator, so that
+/// the runs with and without them begin the same operation.
 #[derive(Default)]
 pub(super) struct Liar {
-    /// For the next answer of a pod: the lie, and a random number.
+    /// The pod whose next answer is falsified, the kind of falsification, and a random number for
+    /// it.
     pending: Option<(SlotName, Lie, u64)>,
-    /// `None` unless answers are collected.
+    /// Each pod's earlier answers, or `None` if this run does not collect them.
     history: Option<BTreeMap<SlotName, Vec<MemberAnswer>>>,
-    /// How far the calendar is ahead of the scheduler's monotonic time.
+    /// How far the scheduler's wall clock is ahead of its monotonic clock, in ms.
     clock_offset_ms: i64,
 }
 
@@ -115,7 +119,7 @@ impl Liar {
                 };
             }
             Lie::OtherClustersList => {
-                // The planner prefers the newest answer.
+                // Make this the newest answer, which is the one that the planner prefers.
                 answer.raft_applied_index += 1;
                 answer.members = vec![stranger];
             }
@@ -124,19 +128,20 @@ impl Liar {
     }
 }
 
-/// What a run has used up.
+/// The members, volumes and tasks that a run has used, and whether it lost the quorum.
 #[derive(Debug, Default)]
 pub(crate) struct Cost {
     members: BTreeSet<MemberId>,
     volumes: BTreeSet<ReservationId>,
     tasks: BTreeSet<TaskId>,
     has_lost_quorum: bool,
-    /// How long the operation took.
+    /// How many ticks the operation took.
     pub(crate) ticks: u64,
 }
 
 impl Cost {
-    /// A member or volume that is given up has a successor, and a member that is stopped a new task.
+    /// Fails if this run cost more than the `undisturbed` one. A needlessly replaced member or
+    /// volume shows as an additional one, and a needless stop as an additional task.
     pub(crate) fn validate(&self, undisturbed: &Cost) -> Result<(), String> {
         let counts = |cost: &Cost| {
             [
@@ -158,8 +163,9 @@ impl Cost {
 }
 
 impl World {
-    /// Deploys the service, and lets one thing happen: nothing, a reboot, or routine work. `lies` are told at their
-    /// ticks, which count from then.
+    /// Deploys the service, lets one random thing happen (nothing, a reboot or routine work), and
+    /// returns its cost. `lies` are injected at their ticks, counted from the end of the
+    /// deployment.
     pub(crate) fn operate(
         &mut self,
         seed: u64,
@@ -182,14 +188,16 @@ impl World {
             }
         })?;
         self.check_end_state()?;
-        // Depending on timing, a member passes two stages of a TLS switch with one restart.
+        // Tasks are not compared for a TLS switch, because depending on timing a member passes two
+        // of its stages with one restart.
         if self.model.target.tls != tls {
             cost.tasks.clear();
         }
         Ok(cost)
     }
 
-    /// One lie at any moment of an operation, or with odd seeds one after the other.
+    /// Returns the ticks at which to inject `lie` in an operation that takes `ticks`: a single
+    /// random tick for even seeds, and a series of ticks for odd seeds.
     pub(crate) fn lies(seed: u64, lie: Lie, ticks: u64) -> BTreeMap<u64, Lie> {
         let mut chance = Chance::new(seed ^ 0x11e5);
         if seed.is_multiple_of(2) {
@@ -201,7 +209,8 @@ impl World {
             Some(*tick - LIES_APART)
         });
         let moments = moments.take_while(|tick| *tick <= ticks + LIES_APART);
-        // The steps must not add up to more than the calendar has.
+        // Limit the count, so that backward clock jumps cannot add up to more than the wall clock's
+        // value.
         moments.take(50).map(|tick| (tick, lie)).collect()
     }
 
@@ -254,7 +263,8 @@ impl World {
             Lie::ClockBack => self.liar.clock_offset_ms -= step_ms,
             _ => return self.liar.pending = Some((pod, lie, chance.next())),
         }
-        // The clock steps while no scheduler runs. The next one's monotonic time starts at the calendar's.
+        // Sometimes the clock jumps while no scheduler runs. The next scheduler's monotonic clock
+        // starts at the wall-clock time.
         if chance.once_in(4) {
             self.crash();
             self.now = self.liar.calendar(self.now);

@@ -1,6 +1,8 @@
-//! What is true of a service that has had several clusters, and the properties that follow from it.
+//! Tracks the succession of clusters in a service that has been restored or reseeded, and checks
+//! the invariants that follow from it.
 //!
-//! The world knows which cluster came after which, and what each disk has. The scheduler has to find that out.
+//! The simulation knows which cluster came after which, and what each disk holds. The scheduler has
+//! to find that out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,38 +17,43 @@ use etcd_planner::status::command_for;
 use super::{Agent, World};
 use crate::etcd::Wal;
 
-/// The scheduler has listed an agent that has returned, or missed one that has died, after so many ticks.
+/// After this many ticks, the scheduler has noticed that an agent has returned or died.
 const NOTICED_AFTER: u64 = 20;
 
 #[derive(Default)]
 pub(super) struct Lineage {
-    /// Whether the properties about replaced clusters are checked. They need a world that loses nothing after the state.
+    /// Whether the invariants about replaced clusters are checked. They only hold in runs that lose
+    /// nothing more after the persisted state is lost.
     pub(super) is_checked: bool,
     /// The clusters that have had a leader, the oldest first.
     pub(super) clusters: Vec<ClusterId>,
-    /// When each host was last switched off or on.
+    /// For each agent, the tick at which its host was last switched off or on.
     pub(super) switched_at: BTreeMap<usize, u64>,
     /// The volumes on which an adoption has started etcd.
     started: BTreeSet<ReservationId>,
-    /// Replaced clusters that were started unasked, each with the evidence against that.
+    /// The replaced clusters that the scheduler has started without an operator's command, each
+    /// with the evidence that a later cluster exists.
     started_in_doubt: BTreeMap<ClusterId, String>,
-    /// The set-aside WALs that the scheduler has been told of.
+    /// The end of each member's set-aside WAL, as far as it has been reported to the scheduler.
     pub(super) reported: BTreeMap<MemberId, LogPosition>,
-    /// The hosts that the operator has fenced or declared gone, until they return.
+    /// The hosts that the operator has fenced or declared gone, and that have not returned.
     pub(super) given_up: BTreeSet<usize>,
-    /// Whether the operator has ordered a restore or reseed, whose cluster has not served yet.
+    /// Whether the operator has requested a restore or reseed whose new cluster has not served yet.
     pub(super) is_replacement_ordered: bool,
     pub(super) is_state_lost: bool,
     /// Whether the scheduler runs with an older copy of its state.
     pub(super) is_state_outdated: bool,
-    /// Since when the newest cluster could have started by itself.
+    /// The tick since which the scheduler could have started the newest cluster without an
+    /// operator.
     pub(super) startable_since: Option<u64>,
-    /// How often the operator has typed each command.
+    /// How often the operator has run each advised command.
     followed: BTreeMap<String, u32>,
 }
 
 impl Lineage {
-    /// A cluster that has had no leader comes last, since only an unfinished restore has one.
+    /// Returns the cluster's position in the succession, where a later cluster has a higher number.
+    /// A cluster that has never had a leader comes last, because only an unfinished restore creates
+    /// such a cluster.
     fn age(&self, cluster: ClusterId) -> usize {
         let known = self.clusters.iter().position(|known| *known == cluster);
         known.unwrap_or(usize::MAX)
@@ -58,7 +65,8 @@ impl Lineage {
 }
 
 impl World {
-    /// Notes each cluster's first leader. A replaced cluster must not get one against the evidence.
+    /// Records each cluster's first leader. Fails if a replaced cluster gets a leader although the
+    /// scheduler had evidence of a later cluster.
     pub(super) fn check_lineage(&mut self) -> Result<(), String> {
         for (id, cluster) in &self.etcd.clusters {
             if cluster.leader.is_none() {
@@ -70,7 +78,8 @@ impl World {
                 ));
             }
             if self.lineage.clusters.last() != Some(id) {
-                // One that was started without any evidence against it is the newest from now on.
+                // An older cluster that was started without any evidence of a later one counts as
+                // the newest from here on.
                 self.lineage.clusters.retain(|known| known != id);
                 self.lineage.clusters.push(*id);
                 self.lineage.is_replacement_ordered = false;
@@ -79,7 +88,8 @@ impl World {
         Ok(())
     }
 
-    /// Notes the first start of etcd on a volume whose cluster the scheduler does not know.
+    /// Checks and records the first start of etcd on an adopted volume, whose cluster the scheduler
+    /// does not know.
     pub(super) fn note_adopted_start(
         &mut self,
         spec: &LaunchSpec,
@@ -116,7 +126,8 @@ impl World {
         }
     }
 
-    /// Whether the data of a pod that the target wants still has a member of this pod, or of a higher one.
+    /// Whether the volume of any pod in the target still has `pod`, or a higher pod, in its stored
+    /// member list.
     fn is_listed_on_a_volume(&self, cluster: ClusterId, pod: SlotName) -> bool {
         let reserved = self.agents.iter().flat_map(|agent| agent.reserved.values());
         reserved
@@ -128,7 +139,8 @@ impl World {
             })
     }
 
-    /// After an adoption, only an operator releases the volume of a pod that a scale-in has removed.
+    /// Checks that after an adoption, the volume of a pod that a scale-in has removed is retained
+    /// until an operator releases it.
     pub(super) fn check_scale_in_volumes(&self) -> Result<(), String> {
         let state = &self.model.state;
         for volume in state.left_volumes() {
@@ -182,14 +194,16 @@ impl World {
         !self.agents[agent].is_dead && self.has_settled(agent)
     }
 
-    /// A command that `status` advises has an effect, and a recovery leads to the newest data.
+    /// Checks an advised command that the operator runs: it must not be advised again and again,
+    /// and a restore or reseed must use the newest data.
     pub(super) fn check_followed(&mut self, action: &Action) {
         if !self.lineage.is_checked {
             return;
         }
         let times = self.lineage.followed.entry(action.to_string()).or_default();
         *times += 1;
-        // A pod's volumes may return one after the other, and each is saved and released.
+        // These commands may be needed several times: a pod's volumes may return one after the
+        // other, and each is saved and released.
         let allowed = match action {
             Action::SaveVolume { .. }
             | Action::Plan { .. }
@@ -216,7 +230,8 @@ impl World {
         }
     }
 
-    /// The cluster and the number of writes that a recovery continues from.
+    /// Returns the cluster and the number of writes that a restore or reseed would continue from,
+    /// or `None` for any other action.
     fn chosen_by(&self, action: &Action) -> Option<(ClusterId, u64)> {
         if let Action::Restore { backup, .. } = action {
             let cluster = match backup.parse() {
@@ -228,7 +243,8 @@ impl World {
                     .map_or(ClusterId(0), |known| known.cluster_id),
             };
             let is_placeholder = backup == "BACKUP";
-            // The placeholder is right only if no volume that can be read has data of the last cluster.
+            // Advice with the placeholder `BACKUP` is only right if no readable volume has data of
+            // the last cluster.
             return match self.lineage.clusters.last() {
                 Some(last) if is_placeholder => Some((*last, self.backed_up(*last))),
                 _ => Some((cluster, self.best_backup(cluster))),
@@ -258,7 +274,9 @@ impl World {
         Some((wal.identity.cluster_id, wal.log))
     }
 
-    /// A copy with writes that the chosen one lacks, which can be read or whose host has not been given up.
+    /// Describes a copy of the data that has writes which the chosen copy lacks, or returns `None`
+    /// if there is none. A copy counts if it can be read, or if the operator has not given up on
+    /// its host.
     fn newer_than(&self, (cluster, log): (ClusterId, u64)) -> Option<String> {
         let is_newer = |other: ClusterId, writes: u64| {
             self.lineage.is_later(other, cluster) || other == cluster && writes > log
@@ -269,7 +287,8 @@ impl World {
             } else {
                 self.has_settled(number)
             };
-            // No command starts from a learner's data. A restore saves it, which `check_deleted` holds it to.
+            // Ignore a learner's data, because no command can start a cluster from it. A restore
+            // has to save it, which `check_deleted` verifies.
             let is_learner = |wal: &&Wal| {
                 self.stored.slots().values().any(|slot| {
                     matches!(slot.membership(), Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
@@ -288,7 +307,8 @@ impl World {
         Some(format!("the backup of {other} is newer"))
     }
 
-    /// Whether a scheduler can know of a voter's volume on this dead host, and no operator has given it up.
+    /// Whether the scheduler should wait for this dead host: it can know of a voter's volume there,
+    /// and the operator has not given up on the host.
     fn is_awaited(&self, agent: usize) -> bool {
         let is_voter = |wal: &Wal| {
             let cluster = self.etcd.clusters.get(&wal.identity.cluster_id);
@@ -296,7 +316,8 @@ impl World {
                 cluster.and_then(|cluster| cluster.members.get(&wal.identity.member_id));
             member.is_some_and(|member| !member.is_learner)
         };
-        // Without its state, the scheduler has only the master's list.
+        // A scheduler that has lost its state knows only the hosts on which the master lists a
+        // task.
         let is_known = !self.lineage.is_state_lost
             || self.tasks.values().any(|task| task.agent == agent);
         is_known
@@ -304,7 +325,8 @@ impl World {
             && wals(&self.agents[agent], true).any(is_voter)
     }
 
-    /// A scheduler that crashes loses the reports that it has not stored.
+    /// Forgets the WAL reports that are not in the persisted state, as a crash of the scheduler
+    /// does.
     pub(super) fn forget_unstored_reports(&mut self) {
         let copies = || {
             self.stored
@@ -317,7 +339,8 @@ impl World {
         });
     }
 
-    /// Checks what the next stored state decides: the source of a rollback, and the agent of a learner.
+    /// Checks two choices in the state `next`: a new learner is not added on a host that is off,
+    /// and a rollback starts from the newest reported data.
     pub(super) fn check_choices(&mut self, next: &PersistedState) -> Result<(), String> {
         for (pod, slot) in next.slots().iter() {
             let before = self.stored.slots().get(pod).map(|slot| slot.membership());

@@ -1,5 +1,5 @@
-//! The state store is lost, perhaps together with the framework. The next scheduler takes over what
-//! the master and the members tell.
+//! Simulates the loss of the state store, possibly together with a teardown of the framework. The
+//! next scheduler adopts the service from what the master and the members report.
 
 use etcd_planner::model::adoption::{
     Found, NotAdopted, PlaceFound, TaskFound, needs_found,
@@ -11,7 +11,7 @@ use etcd_planner::{adopt, adopt_remaining};
 
 use super::*;
 
-/// In a tick, as long as it may be lost.
+/// While faults are injected, the state is lost with a chance of one in this many per tick.
 pub(super) const LOST_ONCE_IN: u64 = 80;
 
 const USER: &str = "root";
@@ -23,8 +23,9 @@ pub(super) fn ids(identity: &Identity) -> SupersededIdentity {
     }
 }
 
-/// Who goes on with the data of a volume. A scheduler that has lost its state knows no token, and
-/// perhaps no ids: then the volume names the member.
+/// Returns the identity of the member that a launch runs on `disk`. A scheduler that has lost its
+/// state knows no token and perhaps no IDs, and the identity then comes from the volume's guard
+/// file.
 pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     let named = disk.guard.as_ref().map(|(identity, _)| identity);
     let is_its = |named: &&Identity| {
@@ -43,7 +44,8 @@ impl World {
         FrameworkId(format!("f{}", self.frameworks))
     }
 
-    /// The state store is deleted. If the framework was torn down, all tasks have ended.
+    /// Deletes the state store and crashes the scheduler. If the run has teardowns, all tasks end
+    /// as well.
     pub(super) fn lose_the_state(&mut self) {
         self.faults.lost_states -= 1;
         let is_torn_down = self.faults.teardowns;
@@ -56,11 +58,13 @@ impl World {
         self.crash();
     }
 
-    /// Looks for an earlier service. Whether the scheduler may subscribe then.
+    /// Searches for an earlier service and tries to adopt it. Returns whether the scheduler may
+    /// then subscribe to Mesos.
     pub(super) fn looks_around(&mut self) -> bool {
         let found = self.found();
         if found.places.is_empty() {
-            // Nobody can know of an earlier service whose hosts are all gone.
+            // If all hosts of an earlier service are gone, the scheduler cannot know of it, so a
+            // new cluster may form.
             self.formed.clear();
             return true;
         }
@@ -85,7 +89,7 @@ impl World {
         }
     }
 
-    /// The operator reads why the service is not taken over.
+    /// Makes the operator follow the advice in the reason why the service was not adopted.
     pub(super) fn do_what_it_says(&mut self, why: &NotAdopted) {
         if let NotAdopted::MoreMembers(members) = why
             && *members > self.model.target.members
@@ -102,7 +106,7 @@ impl World {
             let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
             self.set_target(*members, heartbeat);
         }
-        // Nothing comes back, so the operator deletes what is left.
+        // The missing volumes will not come back, so the operator deletes the rest and reinstalls.
         if matches!(why, NotAdopted::VolumesMissing { .. })
             && !self.faulty()
             && !self.lineage.is_checked
@@ -111,7 +115,7 @@ impl World {
         }
     }
 
-    /// The service is removed with all that it has, and begins anew.
+    /// Removes the service with all its tasks and reservations, and installs it again.
     pub(super) fn install_again(&mut self) {
         self.note(|| "the service is installed again".into());
         self.end_all_tasks();
@@ -121,7 +125,7 @@ impl World {
         self.crash();
     }
 
-    /// The framework is torn down.
+    /// Simulates a teardown of the framework, which ends all its tasks.
     fn end_all_tasks(&mut self) {
         for task in std::mem::take(&mut self.tasks).into_values() {
             self.etcd.stop(&task.spec.identity);
@@ -130,7 +134,7 @@ impl World {
         self.frameworks += 1;
     }
 
-    /// The reservations that the master lists.
+    /// Returns the reservations that the master lists for the agents that are up.
     pub(super) fn places_on_agents(&self) -> Vec<PlaceFound> {
         let present = self.agents.iter().filter(|agent| is_there(agent));
         let places = present.flat_map(|agent| {
@@ -146,7 +150,7 @@ impl World {
                 .iter()
                 .filter(|(_, task)| !task.spec.generation.is_reader())
         };
-        // Of an agent that is lost, the master only knows what its tasks use.
+        // For a lost agent, the master only knows the resources that its tasks use.
         let lost = members().map(|(_, task)| task);
         let lost = lost.filter(|task| !is_there(&self.agents[task.agent]));
         let lost = lost.map(|task| PlaceFound {
@@ -185,7 +189,7 @@ impl World {
         }
     }
 
-    /// The tasks that the master lists, but for readers.
+    /// Returns the tasks that the master lists, except for volume readers.
     pub(super) fn member_tasks(&self) -> Vec<TaskFound> {
         let tasks = self.tasks.iter();
         let members = tasks.filter(|(_, task)| !task.spec.generation.is_reader());

@@ -1,4 +1,4 @@
-//! Two changes that overlap, on no more agents than they need.
+//! Scenarios with two overlapping changes, on no more agents than those changes need.
 
 use etcd_launch::SlotName;
 use etcd_planner::changes::replacement;
@@ -10,7 +10,7 @@ use etcd_planner::model::state::{ReplaceCause, ReplaceOptions};
 
 use super::World;
 
-/// Each of nine members can move in this time.
+/// The time limit in ticks, which is enough to move each of nine members.
 const ENDS_WITHIN: u64 = 2_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,8 @@ impl Change {
 }
 
 impl World {
-    /// Begins both changes. If `host_dies`, that happens before one of them or after both.
+    /// Begins both changes, and runs until the service has converged. If `host_dies` is set, a
+    /// member's host dies before one of the changes or after both.
     pub(crate) fn overlap(
         &mut self,
         changes: [Change; 2],
@@ -53,7 +54,8 @@ impl World {
         self.roll_out()?;
         let mut dies_before = host_dies.then(|| self.pick(3));
         for step in 0..3 {
-            // While a member is out for a change, a second failure may cost the quorum.
+            // Kill the host only when the cluster tolerates a failure. While a member is stopped
+            // for a change, a second failure may cost the quorum.
             if dies_before.take_if(|before| *before == step).is_some() {
                 self.run_until(ENDS_WITHIN, |world| world.tolerates_a_failure())?;
                 self.kill_any_member_host();
@@ -77,7 +79,8 @@ impl World {
         })
     }
 
-    /// A host dies, and a growth then reserves all spare agents.
+    /// Kills a member's host, and then begins a scale-out that reserves all spare agents. Checks
+    /// that the dead member is still replaced.
     pub(crate) fn repair_during_growth(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
@@ -119,7 +122,8 @@ impl World {
         self.start_with(target);
     }
 
-    /// What `status` advises, unless `service.replace_after` does it.
+    /// Requests the replacement of each member on a dead host, as `status` advises. Does nothing if
+    /// `service.replace_after` replaces them automatically.
     pub(super) fn replace_dead_members(&mut self) {
         if self.model.target.replace_after_ms.is_some() {
             return;

@@ -1,16 +1,17 @@
-//! A script that replaces all hosts, one after the other, as for new machine images. It knows nothing
-//! but the exit codes of `agent drain` and `agent may-delete`.
+//! Simulates a script that replaces all hosts one after the other, as for a new machine image. The
+//! script relies only on the exit codes of `agent drain` and `agent may-delete`.
 
 use etcd_planner::changes::agents::{HostNeeded, judge_deletion, judge_drain};
 use etcd_planner::model::command::Command;
 
 use super::*;
 
-/// The script begins when the service is there.
+/// The tick at which the script begins, by which time the service is deployed.
 const BEGINS_AT: u64 = 60;
 
 impl World {
-    /// Asks about the oldest host that is left, and does what the answer says.
+    /// Runs one step of the script: asks whether the oldest remaining host may be deleted, and then
+    /// deletes it, drains it or waits.
     pub(super) fn replace_hosts(&mut self) {
         let mut old = 0..self.faults.old_hosts;
         let old = old.find(|number| !self.agents[*number].is_dead);

@@ -1,4 +1,4 @@
-//! What an operation reports is true of the simulated etcd and agents.
+//! Checks that the result which an operation reports matches the simulated etcd and agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,22 +18,23 @@ use super::overlapping_commands::tell;
 use super::{Task, TaskPhase, World};
 use crate::etcd::Cluster;
 
-/// What the world remembers in order to check results.
+/// What the simulation records in order to check the results of operations.
 #[derive(Default)]
 pub(super) struct Evidence {
-    /// How often etcd has defragmented a member.
+    /// The total number of defragmentations that the simulated etcd has run.
     pub(super) defragmentations: u64,
     at_start: BTreeMap<OperationId, Snapshot>,
-    /// What had happened to each operation that has not succeeded, at the time of its result.
+    /// For each operation that ended without success, the setbacks that had occurred by the time it
+    /// ended.
     setbacks: BTreeMap<OperationId, Vec<Setback>>,
 }
 
-/// The world at the time when an operation was stored.
+/// The state of the simulation when an operation was first persisted.
 struct Snapshot {
     cluster: Option<ClusterId>,
     /// The member of each pod, with its host.
     members: BTreeMap<SlotName, (MemberId, Hostname)>,
-    /// The tasks whose etcd ran.
+    /// The tasks whose etcd was running.
     tasks: BTreeSet<TaskId>,
     defragmentations: u64,
 }
@@ -43,7 +44,8 @@ fn runs_etcd(task: &Task) -> bool {
 }
 
 impl World {
-    /// Checks the results that `next` adds to the stored state.
+    /// Checks the operation results that `next` adds to the persisted state, and that no earlier
+    /// result changes.
     pub(super) fn check_results(&mut self, next: &PersistedState) -> Result<(), String> {
         for operation in next.operations().all() {
             if !self.evidence.at_start.contains_key(&operation.id) {
@@ -71,7 +73,7 @@ impl World {
         Ok(())
     }
 
-    /// Stores another target, as a scheduler does that starts with other options.
+    /// Persists the target `to`, as a scheduler does when it starts with changed options.
     pub(super) fn store_target_of_start(&mut self, to: TargetId) {
         let from = std::mem::replace(self.stored.edit_target(), to.clone());
         if from != to {
@@ -95,7 +97,7 @@ impl World {
             Some((pod, (slot.membership().member_id()?, host)))
         });
         let running = self.tasks.iter().filter(|(_, task)| runs_etcd(task));
-        // A defragmentation that has begun and not ended counts for an operation that starts now.
+        // A defragmentation that is still in progress counts towards an operation that starts now.
         let mut steps = self
             .stored
             .maintenance()
@@ -132,7 +134,8 @@ impl World {
             .is_some_and(|cluster| cluster.members.contains_key(&member))
     }
 
-    /// The task of each slot. Earlier ones may still run on a host that nobody reaches.
+    /// Returns the current task of each slot. Earlier tasks, which may still run on an unreachable
+    /// host, are left out.
     fn current_tasks<'w>(
         &'w self,
         state: &'w PersistedState,
@@ -147,7 +150,9 @@ impl World {
             .all(|agent| agent.host != host.0 || agent.gone || agent.reserved.is_empty())
     }
 
-    /// A fault may strike between a goal and its result, so this asks only what no fault takes back.
+    /// Whether the simulation confirms that `operation` has reached its goal. A fault may strike
+    /// between reaching the goal and reporting the result, so this checks only what no fault can
+    /// undo.
     fn is_reached(&self, operation: &Operation, state: &PersistedState) -> bool {
         let start = &self.evidence.at_start[&operation.id];
         let has_cluster = self.cluster_of(state).is_some();
@@ -188,7 +193,8 @@ impl World {
             }
             Goal::StartCluster => has_cluster && state.cluster().id() == start.cluster,
             Goal::Uninstall => self.torn_down,
-            // A start makes an announcement an update, and this world has no controller that reports a job's result.
+            // These goals never succeed here: a scheduler start turns an announced update into a
+            // normal one, and the simulation has no controller that reports a job's result.
             Goal::AnnouncedUpdate(_) | Goal::Job | Goal::PrefixRestore { .. } => false,
         }
     }
@@ -227,7 +233,7 @@ impl World {
             }
             | PodGoal::Restart { old_task: None, .. } => has_run,
             PodGoal::Keep(kept) => member == *kept && has_run,
-            // The successor of a paused member may run beside it.
+            // The new member that replaces a paused member may run in the same pod.
             PodGoal::Pause => state.slots().has(pod.leaving()) || !tasks.any(runs_etcd),
             PodGoal::Resume => tasks.all(|task| task.phase != TaskPhase::Paused),
         }
@@ -240,14 +246,16 @@ impl World {
         state: &PersistedState,
     ) -> bool {
         let start = &self.evidence.at_start[&operation.id];
-        // An operator may also resume the plan, or repeat one of its steps.
+        // Not every operation covers the whole plan: an operator may also resume a plan, or repeat
+        // one of its steps.
         let is_whole_plan = operation.request == tell(PlanVerb::Start, plan).to_string();
         match plan {
             PlanName::Maintenance => {
                 self.evidence.defragmentations > start.defragmentations
             }
             PlanName::RollingRestart | PlanName::RotateCa if is_whole_plan => {
-                // The world's clock cannot tell a launch just before the command from one just after it.
+                // The simulation's ticks are too coarse to tell a launch just before the command
+                // from one just after it, so the persisted launch time is used too.
                 let launches = state.slots().values().filter_map(|slot| slot.running());
                 let earlier: Vec<&TaskId> = launches
                     .filter(|launch| launch.issued < operation.started_at)
@@ -283,10 +291,11 @@ impl World {
         }
     }
 
-    /// Whether each etcd that runs has the options of the current target.
+    /// Whether every running etcd has the options of the current target.
     fn runs_target(&self, state: &PersistedState) -> bool {
         let wanted = &self.model.target.tuning;
-        // An adoption cannot know the options of a running member, so the manual asks for a rolling restart after it.
+        // Adopted tasks are exempt. An adoption cannot know the options of a running member, so the
+        // manual asks for a rolling restart afterwards.
         let launches = state.slots().values().filter_map(|slot| slot.running());
         let adopted: Vec<&TaskId> = launches
             .filter(|launch| Some(launch.issued) <= state.adopted())
@@ -302,7 +311,8 @@ impl World {
         })
     }
 
-    /// The setbacks that the world shows for an operation that ends now without success.
+    /// Returns the setbacks, such as a restored cluster or a replaced member, that the simulation
+    /// shows for an operation that is ending without success.
     fn setbacks(&self, operation: &Operation, state: &PersistedState) -> Vec<Setback> {
         let start = &self.evidence.at_start[&operation.id];
         let has_new_cluster = state.cluster().id() != start.cluster;
@@ -347,7 +357,7 @@ impl World {
         setbacks
     }
 
-    /// Whether this had happened to the operation when it ended without success.
+    /// Whether `setback` had occurred when operation `id` ended without success.
     pub(super) fn has_suffered(&self, id: OperationId, setback: Setback) -> bool {
         self.evidence
             .setbacks
@@ -355,7 +365,9 @@ impl World {
             .is_some_and(|setbacks| setbacks.contains(&setback))
     }
 
-    /// At rest, nobody's `--wait` is left waiting. The real scheduler reads the list of agents every ten seconds.
+    /// Checks that no operation is still running once the service has converged, so that no
+    /// `--wait` would hang. The list of agents is refreshed first, as the real scheduler does every
+    /// ten seconds.
     pub(crate) fn check_operations_have_ended(&mut self) -> Result<(), String> {
         if self.model.state.operations().running().next().is_none() {
             return Ok(());
@@ -363,7 +375,8 @@ impl World {
         self.model
             .apply(Event::Agents(self.agent_facts()), self.now);
         let decision = self.decide();
-        // A drain lasts until the old volume is known to be gone, which a service at rest may still wait for.
+        // A drain lasts until the old volume is known to be gone, so it may still be running in a
+        // converged service.
         let has_old_volumes = self.places_to_give_back() > 0;
         let mut running = decision.state.operations().running();
         match running.find(|operation| {

@@ -1,4 +1,5 @@
-//! Each command is previewed while each other one runs. Every claim is compared with what then happens.
+//! Previews each command while each other command is running, and compares every prediction with
+//! what then happens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ pub(crate) enum Kind {
     Grow,
     Shrink,
     Restore,
-    /// The command that takes the first one back.
+    /// The command that undoes the first command of the pair.
     Undo,
     Uninstall,
 }
@@ -57,7 +58,8 @@ impl Kind {
         Kind::Restore,
     ];
 
-    /// 168 seeds in a row have each pair. The first few have each command.
+    /// Returns the pair of commands for `seed`. Any 168 consecutive seeds cover every pair, and the
+    /// first few cover every command.
     pub(crate) fn pair(seed: u64) -> [Kind; 2] {
         let second = [&Kind::FIRST[..], &[Kind::Undo, Kind::Uninstall]].concat();
         [
@@ -67,7 +69,8 @@ impl Kind {
     }
 }
 
-/// What the preview has said of the first command's operation.
+/// What the second command's preview predicts for the first command's operation, or `None` if it
+/// does not mention that operation.
 type Claim = Option<Relation>;
 
 impl World {
@@ -122,7 +125,8 @@ impl World {
         let Some(own) = self.send_command(command.clone(), "bob") else {
             return self.finish_with_success(running);
         };
-        // The details of a preview hold unless it has named a conflict, or a restore gives every pod a new member.
+        // The details of a preview must come true, unless it has named a conflict or a restore
+        // gives every pod a new member.
         let has_details = first != Kind::Restore;
         if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
             && has_details
@@ -246,7 +250,8 @@ impl World {
         }
     }
 
-    /// `None` if it is refused. As in the event loop, no pass comes between the validation and its event.
+    /// Validates and applies `command`. Returns the ID of its operation, or `None` if it is
+    /// refused. As in the real event loop, no planner pass runs between the two.
     pub(super) fn send_command(
         &mut self,
         command: Command,
@@ -269,7 +274,8 @@ impl World {
         self.stored.operations().get(id).unwrap()
     }
 
-    /// The operator ends pauses, since those hold up other work, and leaves the volumes that may have unsaved data.
+    /// Runs until all operations have ended. Meanwhile the operator resumes paused pods, which
+    /// would hold up other work, and keeps the volumes that may have unsaved data.
     pub(super) fn finish_operations(&mut self) -> Result<(), String> {
         self.run_until(ENDS_WITHIN, |world| {
             if world.tick.is_multiple_of(10) {
@@ -325,7 +331,7 @@ impl World {
         }
     }
 
-    /// When each defragmentation of the newest round has ended.
+    /// Returns when each defragmentation of the latest maintenance round ended.
     fn defragmentations(&self) -> BTreeSet<Timestamp> {
         let steps = self
             .stored
@@ -401,7 +407,9 @@ pub(super) fn tell(verb: PlanVerb, plan: PlanName) -> Command {
     }
 }
 
-/// The other operation may restart members too, so `update_previews.rs` counts the restarts.
+/// Checks that the preview `rollout` was right about which members are added, removed and replaced.
+/// Restarts are checked in `update_previews.rs` instead, because the other operation may restart
+/// members too.
 fn compare_members(
     rollout: &Rollout,
     before: &BTreeMap<SlotName, MemberId>,

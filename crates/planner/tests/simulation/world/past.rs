@@ -1,8 +1,10 @@
-//! A service with a past loses its state store, any of its hosts, or both. The operator follows only the remedies.
+//! Scenarios in which a service with a history of operations loses its state store, any of its
+//! hosts, or both. The simulated operator only follows the remedies in `status`.
 //!
-//! Earlier restores, reseeds, replacements, growths and shrinks leave volumes behind that nobody has released, and tasks on hosts
-//! that never return. The loss comes at rest, at any moment of the last operation, or after the scheduler has run with
-//! an older copy of its state. The hosts then return in any order, or never.
+//! Earlier restores, reseeds, replacements, scale-outs and scale-ins leave behind unreleased
+//! volumes, and tasks on hosts that never return. The loss happens while the service is idle, at
+//! any point of the last operation, or after the scheduler has run with an older copy of its state.
+//! The hosts then return in any order, or never.
 
 use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
@@ -15,20 +17,20 @@ use etcd_planner::model::state::{MembersPhase, ReplaceOptions};
 use super::World;
 
 const DONE_WITHIN: u64 = 2_500;
-/// Mesos and the scheduler have noticed a lost host by then.
+/// Within this many ticks, Mesos and the scheduler have noticed a lost host.
 const NOTICED_WITHIN: u64 = 70;
-/// An undisturbed operation has passed all its stages after so many ticks.
+/// Without faults, an operation passes all its stages within this many ticks.
 const OPERATION_TAKES: u64 = 30;
 const LAST_RETURN: u64 = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
-    /// With so many fenced members.
+    /// A restore that fences the given number of members.
     Restore(usize),
     Reseed,
     Shrink,
     Grow,
-    /// Of a pod whose host has died.
+    /// The replacement of a pod whose host has died.
     Replace,
     /// A restore that the operator stops once its members start.
     Rollback,
@@ -40,7 +42,8 @@ impl World {
         ends_with_scale_in: bool,
     ) -> Result<(), String> {
         self.lineage.is_checked = true;
-        // Scheduled backups are evidence, and so are the labels that the tasks of earlier releases lack.
+        // Vary the evidence of later clusters: scheduled backups, which come with `obeys`, and the
+        // tasks' cluster labels, which earlier releases did not set.
         self.obeys = self.chance.once_in(2);
         self.labels_tasks = !self.chance.once_in(3);
         self.reader.waits_until = u64::MAX;
@@ -69,7 +72,8 @@ impl World {
             return self.recover_after_scale_in(&never_return);
         }
 
-        // Only labels can show that a state is out of date.
+        // Use an older state only if tasks have cluster labels, because nothing else can show that
+        // a state is out of date.
         let older_state =
             older_state.filter(|_| self.labels_tasks && self.chance.once_in(3));
         let (is_outdated, mut last) = (older_state.is_some(), None);
@@ -95,7 +99,8 @@ impl World {
         self.recover(&returns, last)
     }
 
-    /// Two members leave, and nobody releases their volumes. Then all etcd processes end, and the state is lost.
+    /// Scales in by two members without releasing their volumes. Then ends all etcd processes,
+    /// loses the state, and checks that the service recovers.
     fn recover_after_scale_in(&mut self, never_return: &[usize]) -> Result<(), String> {
         self.begin_operation(Operation::Shrink)?;
         if self.chance.once_in(4) {
@@ -114,7 +119,8 @@ impl World {
         self.recover(&returns, None)
     }
 
-    /// Mesos then lists only the tasks on the hosts that stay off.
+    /// Ends the tasks on all hosts that are up, as a power cut does. Mesos then lists only the
+    /// tasks on the hosts that stay off.
     fn cut_power(&mut self) {
         let tasks = self.tasks.iter();
         let rebooted = tasks.filter(|(_, task)| !self.agents[task.agent].is_dead);
@@ -123,7 +129,8 @@ impl World {
         }
     }
 
-    /// A pod is replaced while its host is off. Then all members' hosts are lost, and the replaced one returns.
+    /// Replaces a pod while its host is off, then loses the hosts of all members, and checks that
+    /// the service recovers. The replaced host may return meanwhile.
     pub(crate) fn recover_with_a_replaced_host(&mut self) -> Result<(), String> {
         self.lineage.is_checked = true;
         self.obeys = self.chance.once_in(2);
@@ -160,7 +167,7 @@ impl World {
         }
     }
 
-    /// Returns the hosts that are switched off for the operation.
+    /// Begins `operation`, and returns the hosts that were switched off for it.
     fn begin_operation(&mut self, operation: Operation) -> Result<Vec<usize>, String> {
         self.note(|| format!("the operator begins: {operation:?}"));
         let members = self.model.target.members;
@@ -185,7 +192,8 @@ impl World {
         self.pass(NOTICED_WITHIN)?;
 
         if operation == Operation::Replace {
-            // That gives up the volume and no write, since the other members have all of them.
+            // The replacement gives up the old volume but loses no write, because the other members
+            // have them all.
             let volume = self.stored.reservation_of(fenced[0]).cloned();
             self.restores.warned.extend(volume);
         } else if !matches!(operation, Operation::Shrink | Operation::Grow) {
@@ -232,7 +240,8 @@ impl World {
         let restore = self.stored.restore();
         let is_starting = restore.is_some_and(|restore| restore.error.is_none())
             && self.stored.cluster().phase() == MembersPhase::Forming;
-        // The restored members do not meet, so the operator has time to see that.
+        // Keep the restored members from reaching each other, so that the operator has time to stop
+        // the restore.
         if operation == Operation::Rollback && is_starting {
             self.block_all_peers();
             if self.chance.once_in(8) {
@@ -278,7 +287,8 @@ impl World {
         (0..ticks).try_for_each(|_| self.step())
     }
 
-    /// Switches hosts off, and returns when each host that is off comes back. Fenced ones are among those.
+    /// Switches random hosts off. Returns the tick and agent number for each host that will come
+    /// back, including hosts that were fenced earlier.
     fn lose_hosts(&mut self) -> Vec<(u64, usize)> {
         let of_members: Vec<usize> = self
             .stored
@@ -303,7 +313,7 @@ impl World {
             if !self.agents[agent].is_dead {
                 continue;
             }
-            // A host that is fenced has to stay off until its pod has a new member.
+            // A fenced host has to stay off until its pod has a new member.
             let restore = self
                 .stored
                 .restore()
@@ -323,7 +333,8 @@ impl World {
         returns
     }
 
-    /// Returns whether the next scheduler can know that there was a service.
+    /// Loses the persisted state. Returns whether the next scheduler can find any trace of the
+    /// service.
     fn try_to_lose_state(&mut self) -> bool {
         if let Some(&cluster) = self.lineage.clusters.last() {
             let saved = self.backed_up(cluster);
@@ -338,7 +349,7 @@ impl World {
         (self.lineage.is_state_lost, self.lineage.is_state_outdated) = (true, false);
         self.lineage.is_replacement_ordered = false;
         self.lineage.given_up.clear();
-        // Which cluster may serve is now up to the evidence.
+        // Without the state, the remaining evidence decides which cluster may serve.
         self.formed.clear();
         !self.found().places.is_empty()
     }
@@ -348,7 +359,7 @@ impl World {
         returns: &[(u64, usize)],
         mut operation: Option<Operation>,
     ) -> Result<(), String> {
-        // An operator without patience declares hosts gone that do return later.
+        // An impatient operator declares hosts gone that later return.
         let patience = [0, 100, LAST_RETURN + 50][self.pick(3)];
         let (start, last_return) =
             (self.tick, returns.iter().map(|(tick, _)| *tick).max());
@@ -364,7 +375,7 @@ impl World {
                 }
             }
             if self.tick == start + NOTICED_WITHIN {
-                // From here on, the operator does only what `status` says.
+                // From here on, the operator only follows the advice of `status`.
                 operation = None;
                 self.etcd.blocks.clear();
             }

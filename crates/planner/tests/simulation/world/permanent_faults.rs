@@ -1,4 +1,5 @@
-//! Hosts with a fault that nobody repairs, and an operator who follows only the typed remedies.
+//! Simulates hosts with a fault that is never repaired, and an operator who only runs the actions
+//! of the advised remedies.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,27 @@ use etcd_conditions::{Action, Remedy, Verdict};
 use super::{TaskPhase, World};
 use crate::etcd::Block;
 
-/// Two faults, each with a failed restart and a replacement, take less.
+/// The time limit in ticks, which is enough for two faults that each need a failed restart and a
+/// replacement.
 const REPAIRED_WITHIN: u64 = 1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PermanentFault {
     Hangs,
-    /// Its tasks cannot be killed either.
+    /// etcd hangs on its disk, and the host's tasks cannot be killed either.
     DiskHangs,
     AppliesNothing,
-    /// Every so many ticks.
+    /// etcd crashes the given number of ticks after each start.
     Crashes(u64),
     PeerPortIsClosed,
-    /// etcd serves, and its executor neither reports nor stops it.
+    /// etcd serves, but its executor hangs: it sends no reports and ignores kills.
     ExecutorHangs,
 }
 
 #[derive(Default)]
 pub(super) struct PermanentFaults {
     by_agent: BTreeMap<usize, PermanentFault>,
-    /// The remedies that have not helped.
+    /// The actions of the restart remedies that the operator has already tried.
     tried: Vec<Vec<Action>>,
 }
 
@@ -48,7 +50,8 @@ impl PermanentFaults {
         self.by_agent.get(&agent) == Some(&PermanentFault::ExecutorHangs)
     }
 
-    /// The operator repairs no host, and restarts each pod only once.
+    /// Whether the operator would try `remedy`. While a permanent fault exists, the operator opens
+    /// no peer port, and restarts each pod only once.
     pub(super) fn is_worth_trying(&mut self, remedy: &Remedy) -> bool {
         match remedy.actions.last() {
             _ if !self.exist() => true,
@@ -64,7 +67,8 @@ impl PermanentFaults {
 }
 
 impl World {
-    /// Gives a minority of the members a fault each, and ends when the cluster is healthy without their hosts.
+    /// Gives the hosts of a minority of the members a permanent fault each, and runs until the
+    /// cluster is healthy without those hosts.
     pub(crate) fn outlive_permanent_faults(&mut self) -> Result<(), String> {
         self.run_until(REPAIRED_WITHIN, |world| world.is_well())?;
         let cluster_id = self.formed.first().copied();
@@ -87,7 +91,8 @@ impl World {
                 && world.model.state.slots().values().count()
                     == usize::from(world.model.target.members)
         })?;
-        // Within one cluster, each step has checked that no acknowledged write is lost.
+        // It is enough that the cluster is still the same one, because every step has checked that
+        // it lost no acknowledged write.
         let is_whole = self.formed.first() == cluster_id.as_ref()
             && self.current_cluster().is_some_and(|cluster| {
                 cluster.works(self.tick)
@@ -144,7 +149,8 @@ impl World {
         }
     }
 
-    /// Whatever starts on such a host has its fault too.
+    /// Applies each host's permanent fault to whichever member runs there, including newly started
+    /// members.
     pub(super) fn sustain_permanent_faults(&mut self) -> Result<(), String> {
         let mut crashing = Vec::new();
         for (id, task) in &self.tasks {

@@ -1,4 +1,4 @@
-//! An operator's routine work, in a world where only the scheduler is ever killed.
+//! Simulates an operator's routine work, in runs whose only fault is a crash of the scheduler.
 
 use etcd_launch::SlotName;
 use etcd_planner::commands::judging::Command;
@@ -8,7 +8,7 @@ use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
 use super::World;
 
-/// In a tick, while the service is at rest.
+/// While the service is converged, new work begins with a chance of one in this many per tick.
 const BEGINS_ONCE_IN: u64 = 5;
 
 impl World {

@@ -1,12 +1,13 @@
-//! Hosts lose their power, and come back with any mix of another address, name, id and disk.
+//! Simulates power cuts, after which hosts come back with any mix of a new address, hostname, agent
+//! ID and disk.
 
 use super::*;
 
-/// In a tick, as long as the power may fail.
+/// While faults are injected, the power fails with a chance of one in this many per tick.
 pub(super) const CUT_ONCE_IN: u64 = 60;
 
 impl World {
-    /// One host, or all of them together with the masters.
+    /// Cuts the power of one host, or of all hosts together with the Mesos masters.
     pub(super) fn cut_the_power(&mut self) {
         self.faults.power_cuts -= 1;
         let one = self.pick(self.agents.len() as u64);
@@ -27,7 +28,8 @@ impl World {
         }
     }
 
-    /// The scheduler may be elsewhere, and live on.
+    /// Switches off all hosts and the Mesos masters. The scheduler survives half of the time, as if
+    /// it ran elsewhere.
     pub(super) fn power_off_all(&mut self, moves: impl Fn(&mut Chance) -> bool) {
         for number in 0..self.agents.len() {
             let moves = moves(&mut self.chance);
@@ -63,7 +65,7 @@ impl World {
             self.etcd.stop(&self.tasks[&id].spec.identity);
             self.tasks.get_mut(&id).unwrap().phase = TaskPhase::HostOff(until);
             if has_new_id {
-                // The old agent never says what became of its tasks.
+                // Mesos never reports the end of the tasks that ran under the old agent ID.
                 self.tell(&id, TaskVerdict::Alive(TaskState::Unreachable), None);
                 self.unacknowledged.retain(|it| it.task_id != id);
                 self.tasks.remove(&id);

@@ -1,4 +1,5 @@
-//! A command that a refusal names is accepted, if an operator types it as printed.
+//! Checks that every command which a refusal message suggests is accepted if an operator types it
+//! as printed.
 
 use etcd_conditions::{Action, PlanCommand, Pod};
 use etcd_planner::commands::judging::Command;
@@ -7,7 +8,8 @@ use etcd_planner::status::command_for;
 
 use super::World;
 
-/// They change nothing, or are incomplete.
+/// The beginnings of quoted commands that are not checked, because they change nothing or are
+/// incomplete.
 const NOT_FOR_THE_PLANNER: [&str; 7] = [
     "`status",
     "`plan status",

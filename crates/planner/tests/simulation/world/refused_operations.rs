@@ -1,4 +1,5 @@
-//! A master that refuses every operation, and offers the same resources again at once.
+//! Simulates a Mesos master that refuses every offer operation, and offers the same resources again
+//! at once.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,15 @@ const REASON: &str = "not authorized";
 const REFUSED_FOR: u64 = 600;
 
 pub(super) struct Refusing {
-    /// Mesos before 1.8 drops an operation in silence.
+    /// Whether the master reports the refusal. Mesos before 1.8 drops an operation silently.
     gives_feedback: bool,
-    /// The ticks of each pod's ACCEPTs.
+    /// For each pod, the ticks at which the scheduler sent an ACCEPT call.
     calls: BTreeMap<SlotName, Vec<u64>>,
 }
 
 impl World {
-    /// Returns whether the effect was refused.
+    /// Refuses `effect` if it is an offer operation and the master is currently refusing them.
+    /// Returns whether it was refused.
     pub(super) fn refuse_operation(&mut self, effect: &Effect) -> bool {
         let (
             Some(refusing),
@@ -77,7 +79,8 @@ impl World {
         }
     }
 
-    /// From the end of the operator's requests, Mesos refuses all operations for ten minutes.
+    /// Once the operator's requests have ended, makes Mesos refuse all operations for ten minutes.
+    /// Checks that the scheduler backs off and reports a fault.
     pub(crate) fn refuse_all_operations(
         &mut self,
         gives_feedback: bool,
@@ -115,7 +118,7 @@ impl World {
         if is_still_refused && !conditions.iter().any(explains) {
             return Err(format!("no fault has Mesos' reason: {conditions:?}"));
         }
-        // The last backoff runs out.
+        // Wait until the last backoff has expired.
         for _ in 0..60 {
             self.step()?;
         }

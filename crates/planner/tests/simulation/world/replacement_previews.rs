@@ -1,4 +1,5 @@
-//! `pod replace` with each flag. Every sentence of its dry run is compared with what then happens.
+//! Runs `pod replace` with each flag, and compares every sentence of its dry run with what then
+//! happens.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +11,11 @@ use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 use super::World;
 use crate::chance::by_seed;
 
-/// The search for an agent, and a whole replacement after it, take less.
+/// The time limit, which is enough for the search for an agent and a whole replacement after it.
 const ENDS_WITHIN_TICKS: u64 = 260;
 
-/// Longer than any pause between the steps of a replacement in a world that looks well.
+/// How long the service must look converged before a replacement counts as ended. This is longer
+/// than any pause between its steps.
 const QUIET_TICKS: u64 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ enum Twist {
     Plain,
     ExcludedHost,
     DeadHost,
-    /// The operator cancels at some moment of the replacement.
+    /// The operator cancels the replacement at a random point.
     Cancel,
     /// The replacement of another pod has just been accepted, or has begun.
     BehindReplacement,
@@ -47,7 +49,8 @@ pub(crate) struct ReplacementCase {
 }
 
 impl ReplacementCase {
-    /// The lengths of the lists have no common factor, so 1,320 seeds in a row have each combination of them.
+    /// Returns the test case for `seed`. The lengths of the lists are coprime, so any 1,320
+    /// consecutive seeds cover every combination.
     pub(crate) fn of_seed(seed: u64) -> Self {
         use SpareAgent::*;
         use Twist::*;
@@ -113,22 +116,24 @@ struct Location {
     volume: VolumeId,
 }
 
-/// What etcd and Mesos have shown.
+/// What actually happened in the simulated etcd and Mesos during a replacement.
 #[derive(Debug)]
 struct Outcome {
     old: Location,
-    /// That of the new member, if it serves in the end.
+    /// The new member's agent and volume, or `None` if no new member serves in the end.
     new: Option<Location>,
     is_old_removed: bool,
-    /// Whether etcd has listed both members at once.
+    /// Whether etcd has listed the old and the new member at the same time.
     were_both_listed: bool,
     have_both_voted: bool,
     is_pending: bool,
     /// Whether a cancellation was accepted.
     is_cancelled: bool,
-    /// Whether the old member was the leader at the time of the preview, or may just have handed over for a restart.
+    /// Whether the old member was the leader at the time of the preview, or may just have
+    /// transferred leadership for a restart.
     has_led: bool,
-    /// The other pods whose member was joining, or was to be replaced, when this replacement changed the member list.
+    /// The other pods that were joining or awaiting replacement when this replacement first changed
+    /// the member list.
     overtaken: BTreeSet<SlotName>,
 }
 
@@ -164,9 +169,11 @@ impl Outcome {
         Ok(())
     }
 
-    /// Whether a sentence of the preview has come true. `None` for one that this test does not know.
+    /// Returns whether a sentence of the preview has come true, or `None` if this test does not
+    /// know the sentence.
     fn confirms(&self, sentence: &str, case: ReplacementCase) -> Option<bool> {
-        // Other work may take the spare agent, or leave one.
+        // If the replacement is queued, the work ahead of it may take the spare agent or free one,
+        // so only the outcome shows whether there was an offer.
         let is_offered = if case.is_queued() {
             self.has_moved()
         } else {
@@ -221,7 +228,7 @@ impl Outcome {
                 case.is_queued() && named.all(|pod| !self.overtaken.contains(&pod))
             }
             _ if sentence.starts_with("It may have to wait for the ") => case.is_queued(),
-            // Its caller knows the agents.
+            // `replace_as_previewed` checks this sentence, because it knows the agents.
             _ if sentence.starts_with("Agents that the placement rules allow") => true,
             _ if sentence.starts_with("The constraint ") => {
                 case.twist == Twist::ExcludedHost
@@ -232,7 +239,8 @@ impl Outcome {
                 self.has_moved() || !is_offered
             }
             _ if sentence.starts_with("If it stays down, ") => self.is_old_removed,
-            // Advice, and what depends on disks or later faults.
+            // These sentences are not checked, because they are advice or depend on disks or later
+            // faults.
             "It first waits until the member's restart has ended"
             | "The old member does not serve at the moment, and the replacement waits to see whether it returns"
             | "Update fixed lists afterwards from `endpoints api`"
@@ -342,7 +350,8 @@ impl World {
         outcome.compare(&preview, case)
     }
 
-    /// For a replacement that has just been accepted beside other work, with spare agents.
+    /// Compares `preview` with the outcome of a replacement that has just been accepted while other
+    /// work is running. Assumes that there are spare agents.
     pub(super) fn compare_queued_replacement(
         &mut self,
         pod: SlotName,
@@ -396,7 +405,7 @@ impl World {
             }
             Twist::DeadHost => self.kill_host(agent),
         }
-        // Late agents have registered by then, and a dead host counts as down.
+        // Wait until late agents have registered, and a dead host counts as down.
         let until = self.tick + 45;
         self.run_until(45, |world| world.tick >= until)?;
         if case.twist == Twist::BehindReplacement && case.members > 1 {
@@ -448,7 +457,8 @@ impl World {
                 && let Ok((event, _)) = (Command::CancelReplace { pod })
                     .judge(&self.model, "alice".to_owned())
             {
-                // As in the event loop, no pass comes between the validation and its event.
+                // As in the real event loop, no planner pass runs between validating a command and
+                // applying its event.
                 self.model.apply(event, self.now);
                 outcome.is_cancelled = true;
             }
@@ -503,7 +513,7 @@ impl World {
     }
 }
 
-/// The refusals that the manual names.
+/// Whether the manual lists this case among those in which `pod replace` may be refused.
 fn may_be_refused(case: ReplacementCase) -> bool {
     let (place, lacks_agent) = (
         case.how.place,
