@@ -134,6 +134,10 @@ impl Overview {
             .query(move |catalog| catalog.deletion_cost(&id))
             .await?;
         let not_verified = self.repository.env.state().not_verified.clone();
+        let verification_failure = match not_verified {
+            Some((failed_id, failure)) if failed_id == backup.id => Some(failure),
+            _ => None,
+        };
         let skips = skipped.iter().map(|(point, defect)| {
             format!(
                 "{point} {} newer than {}, but cannot be restored: {defect}.",
@@ -147,8 +151,7 @@ impl Overview {
         });
         Ok(Backup {
             is_being_verified: being_verified.as_ref() == Some(&backup.id),
-            verification_failure: not_verified
-                .and_then(|(id, failure)| (id == backup.id).then_some(failure)),
+            verification_failure,
             verified_moment: self.verifier.verified_moment(&backup.id),
             deletion_cost: deletion_cost.map(|cost| cost.to_string()),
             notes: skips

@@ -267,11 +267,12 @@ impl HeldPins {
     }
 
     fn update_adoption_pins(&mut self, catalog: &Catalog, adopted_at_ms: Option<u64>) {
-        let Some(at_ms) =
-            adopted_at_ms.filter(|_| adopted_at_ms != self.pinned_adoption_ms)
-        else {
+        let Some(at_ms) = adopted_at_ms else {
             return;
         };
+        if self.pinned_adoption_ms == Some(at_ms) {
+            return;
+        }
         // Pins from an earlier adoption count as written too, so that a second loss of the
         // scheduler's state does not extend them.
         let files = catalog.listing().pins.iter().map(|file| &file.pin);

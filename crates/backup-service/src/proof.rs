@@ -144,8 +144,11 @@ fn status(
     // garbage-collected since. After a failed fetch, the backup therefore counts as lost, so that a
     // volume which still has the data is backed up again.
     if entry.manifest.is_in_sandbox() {
+        if is_fetching {
+            return None;
+        }
         let why = "it has not been fetched from an earlier scheduler's sandbox";
-        return (!is_fetching).then(|| BackupStatus::Lost(why.to_owned()));
+        return Some(BackupStatus::Lost(why.to_owned()));
     }
     Some(BackupStatus::Restorable(durability(
         repository,

@@ -89,10 +89,11 @@ impl Recorder {
         // miss.
         let is_on = config.options.continuous && !self.env.view().is_stopped;
         let since = &mut self.state().enabled_since;
-        since.take_if(|(_, recorded)| !is_on || *recorded != current);
         if !is_on {
+            *since = None;
             return None;
         }
+        since.take_if(|(_, recorded)| *recorded != current);
         let (enabled_at, _) = since.get_or_insert_with(|| (Instant::now(), current));
         Some(enabled_at.elapsed())
     }

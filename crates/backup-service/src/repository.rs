@@ -222,7 +222,9 @@ impl Repository {
                 stores.earlier(&self.config().url),
             )
         };
-        if let Some(directory) = store.directory().filter(|_| self.config().is_own_disk) {
+        if let Some(directory) = store.directory()
+            && self.config().is_own_disk
+        {
             let made = DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)

@@ -177,10 +177,11 @@ impl Snapshots {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
         self.check_cache_space(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
-        let changes = backup_id::is_moment(&unbuilt.id).then_some(&inputs.point);
-        let changes =
-            changes.map(|it| runtime.block_on(self.changes(&store, base, it, job)));
-        let changes = changes.transpose()?;
+        let changes = if backup_id::is_moment(&unbuilt.id) {
+            Some(runtime.block_on(self.changes(&store, base, &inputs.point, job))?)
+        } else {
+            None
+        };
         let users = inputs
             .users_saved_at_ms
             .map(|at_ms| runtime.block_on(self.read_users(&store, at_ms)));

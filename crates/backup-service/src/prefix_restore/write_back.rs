@@ -60,12 +60,13 @@ impl PrefixRestore {
         &self,
         order: &PrefixOrder,
     ) -> Result<(), KeyspaceError> {
-        let is_same = self.env.cluster_id() == order.cluster_id;
+        let is_same_cluster = self.env.cluster_id() == order.cluster_id;
         let view = self.env.view();
-        let ends = view.is_uninstalling || view.prepares_restore();
-        (is_same && !ends)
-            .then_some(())
-            .ok_or(KeyspaceError::OtherCluster)
+        let is_about_to_end = view.is_uninstalling || view.prepares_restore();
+        if !is_same_cluster || is_about_to_end {
+            return Err(KeyspaceError::OtherCluster);
+        }
+        Ok(())
     }
 
     fn quota(&self) -> u64 {

@@ -84,18 +84,16 @@ impl Recorder {
     /// a full backup that contains them. Returns `None` if no attempt is left or there is no such
     /// backup yet.
     fn take_backfill(&self) -> Option<(Skip, Manifest)> {
-        self.state()
-            .progress
-            .skip
-            .as_ref()
-            .filter(|skip| skip.attempts_left > 0)?;
+        let attempts_left = self.state().progress.skip.as_ref()?.attempts_left;
+        if attempts_left == 0 {
+            return None;
+        }
         let catalog = self.repository.catalog();
+        if !catalog.listing().has_segments_listed {
+            return None;
+        }
         let mut state = self.state();
-        let skip = state
-            .progress
-            .skip
-            .as_mut()
-            .filter(|_| catalog.listing().has_segments_listed)?;
+        let skip = state.progress.skip.as_mut()?;
         let timeline = catalog.timeline(&skip.cluster_id, View::Restorable);
         let backup = timeline
             .bases

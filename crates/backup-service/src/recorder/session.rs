@@ -168,16 +168,18 @@ impl Session<'_> {
         let catalog = self.recorder.repository.catalog();
         let timeline = catalog.timeline(&self.cluster_id, View::Stored);
         let skip = self.recorder.state().progress.skip.clone();
-        let skipped = skip
-            .filter(|skip| skip.cluster_id == self.cluster_id)
-            .map(|skip| skip.until);
-        timeline.head.or_else(|| {
-            timeline
-                .end()
-                .into_iter()
-                .chain(skipped)
-                .max_by_key(|head| head.revision)
-        })
+        if let Some(head) = timeline.head {
+            return Some(head);
+        }
+        let skipped = match skip {
+            Some(skip) if skip.cluster_id == self.cluster_id => Some(skip.until),
+            _ => None,
+        };
+        timeline
+            .end()
+            .into_iter()
+            .chain(skipped)
+            .max_by_key(|head| head.revision)
     }
 
     async fn catch_up(&self) -> Result<!, WatchEnd> {
@@ -207,17 +209,16 @@ impl Session<'_> {
         let checkpoint = self.checkpoint().await?;
         let until = start_at(checkpoint);
         let is_compacted = matches!(cause, WatchEnd::Compacted);
-        let mut pending = None;
+        let mut pending: Option<Skip> = None;
         let mut state = self.recorder.state();
         if self.recorder.repository.config().url == self.config.url {
             pending = state.progress.skip.take().filter(|skip| {
                 skip.attempts_left > 0 && skip.cluster_id == self.cluster_id
             });
-            let after = pending
-                .as_ref()
-                .map(|skip| skip.after)
-                .or(stored)
-                .unwrap_or(until);
+            let after = match &pending {
+                Some(skip) => skip.after,
+                None => stored.unwrap_or(until),
+            };
             state.progress.skip = Some(Skip {
                 cluster_id: self.cluster_id.clone(),
                 after,

@@ -49,14 +49,19 @@ impl Repository {
         let marks_damage =
             matches!(&edit, Edit::Verified { result, .. } if result.error.is_some());
         let began = self.apply(Input::WriteBegan(edit));
-        let guard = || WriteGuard {
-            repository: self,
-            began,
+        let _guard = if marks_damage {
+            None
+        } else {
+            Some(WriteGuard {
+                repository: self,
+                began,
+            })
         };
-        let mut write = (!marks_damage).then(guard);
         self.env.notify();
         self.write_manifest(manifest).await?;
-        write.get_or_insert_with(guard);
+        if marks_damage {
+            self.apply(Input::WriteEnded(began));
+        }
         Ok(())
     }
 

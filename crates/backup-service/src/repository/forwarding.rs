@@ -77,10 +77,12 @@ impl Repository {
             }))
             .cloned()
         };
-        let Some(last) = last.filter(|_| from != own_url(self.env.disk.state_dir()))
-        else {
+        let Some(last) = last else {
             return;
         };
+        if from == own_url(self.env.disk.state_dir()) {
+            return;
+        }
         let write = async {
             let store = self.open_fenced(from, self.settings().await?)?;
             store.look_for_directory(true, FINAL_WRITE_TIMEOUT).await?;

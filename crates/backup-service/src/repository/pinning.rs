@@ -301,7 +301,10 @@ impl Repository {
     /// would be lost with the scheduler's state. Returns `None` if no write has failed.
     pub(crate) fn unwritten_pins_note(&self) -> Option<String> {
         let count = self.held_pins().unwritten().count();
-        let failure = self.state().pin_failure.clone().filter(|_| count > 0)?;
+        if count == 0 {
+            return None;
+        }
+        let failure = self.state().pin_failure.clone()?;
         Some(format!(
             "Only the scheduler's state has some of these pins ({count}), since their files cannot be written: {failure}."
         ))
