@@ -178,11 +178,12 @@ impl Verifier {
         if state.running.is_some() {
             return None;
         }
+        let new_backup = match &state.new_backup {
+            Some(id) if self.repository.config().verifies => Some(id.clone()),
+            _ => None,
+        };
         Some(VerifyRequests {
-            new_backup: state
-                .new_backup
-                .clone()
-                .filter(|_| self.repository.config().verifies),
+            new_backup,
             retry: state
                 .retry
                 .as_ref()
@@ -340,10 +341,8 @@ impl Verifier {
     }
 
     pub(crate) fn verified_moment(&self, id: &str) -> Option<VerifiedMoment> {
-        self.state()
-            .comparison
-            .clone()
-            .and_then(|(backup, result)| (backup == id).then_some(result))
+        let (backup, result) = self.state().comparison.clone()?;
+        (backup == id).then_some(result)
     }
 }
 
