@@ -292,15 +292,14 @@ impl Catalog {
             .filter(|entry| entry.is_base() && self.includes(view, entry));
         let mut bases: Vec<_> = bases.map(|entry| &entry.manifest).collect();
         bases.sort_by_key(|base| (base.revision, base.begun_at_ms));
-        let decryptable = self
-            .decryptable
-            .get(id)
-            .filter(|_| view == View::Restorable);
+        let all_segments = self.listing.segments.get(id);
+        let segments = match view {
+            View::Restorable => self.decryptable.get(id).or(all_segments),
+            View::Stored => all_segments,
+        };
         Timeline {
             bases,
-            segments: decryptable
-                .or(self.listing.segments.get(id))
-                .map_or(&[], Vec::as_slice),
+            segments: segments.map_or(&[], Vec::as_slice),
             head: self.listing.heads.get(id).copied(),
         }
     }

@@ -92,7 +92,11 @@ pub(crate) fn connect(
     if settings.iter().any(is_http_endpoint) {
         settings.push(("allow_http".to_owned(), true.to_string()));
     }
-    let directory = url.to_file_path().ok().filter(|_| url.scheme() == "file");
+    let directory = if url.scheme() == "file" {
+        url.to_file_path().ok()
+    } else {
+        None
+    };
     let connector = Connector::with_tls(tls);
     let store: Arc<dyn ObjectStore> = match kind {
         ObjectStoreScheme::Local => Arc::new(LocalFileSystem::new().with_fsync(true)),

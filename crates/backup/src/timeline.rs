@@ -120,10 +120,18 @@ impl<'a> Timeline<'a> {
     /// range, the end of the segments. Returns `None` if there are none.
     #[must_use]
     pub fn gap_after(&self, range: &Range) -> Option<Gap> {
-        let next = self.bases.iter().find(|it| it.revision > range.last);
-        let next = next.map(|it| (it.revision - 1, it.begun_at_ms));
-        let end = || self.segments.iter().map(|it| (it.last, it.until_ms)).max();
-        let (last, until_ms) = next.or_else(end).filter(|it| it.0 > range.last)?;
+        let next_base = self.bases.iter().find(|it| it.revision > range.last);
+        let (last, until_ms) = match next_base {
+            Some(base) => (base.revision - 1, base.begun_at_ms),
+            None => self
+                .segments
+                .iter()
+                .map(|it| (it.last, it.until_ms))
+                .max()?,
+        };
+        if last <= range.last {
+            return None;
+        }
         let first = range.last + 1;
         let mut segments = self.segments.iter().copied();
         Some(Gap {
@@ -204,9 +212,17 @@ impl<'a> Timeline<'a> {
     #[must_use]
     pub fn due(&self, auth: Option<Auth>, now_ms: u64) -> Option<Due> {
         let head = self.head?;
-        let covered = self.ranges().pop().filter(|it| it.last >= head.revision);
-        let newest = covered.and(self.bases.last());
-        let Some((newest, saved)) = newest.and_then(|it| Some((it, it.auth?))) else {
+        let is_head_covered = self
+            .ranges()
+            .pop()
+            .is_some_and(|range| range.last >= head.revision);
+        if !is_head_covered {
+            return Some(Due::Uncovered);
+        }
+        let Some(newest) = self.bases.last() else {
+            return Some(Due::Uncovered);
+        };
+        let Some(saved) = newest.auth else {
             return Some(Due::Uncovered);
         };
         // `auth` may be older than the backup, so a lower auth revision does not count as a change.

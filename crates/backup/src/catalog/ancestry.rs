@@ -143,7 +143,10 @@ pub(super) fn spans(
         origin,
     }) = service.cluster.clone()
     {
-        let previous = service.history.last().filter(|_| origin != Origin::Empty);
+        let previous = match origin {
+            Origin::Empty => None,
+            Origin::Restored(_) => service.history.last(),
+        };
         span_of(&mut spans, &id)
             .info
             .get_or_insert_with(|| TimelineInfo {
@@ -218,11 +221,12 @@ impl Catalog {
     /// may have lost its state, and the manifests may already have the entry.
     #[must_use]
     pub fn unrecorded(&self) -> Option<&TimelineInfo> {
-        self.current()
-            .filter(|current| match self.service.history.last() {
-                Some(last) => last.id != current.id,
-                None => self.listing.has_backups_listed,
-            })
+        let current = self.current()?;
+        let must_be_appended = match self.service.history.last() {
+            Some(last) => last.id != current.id,
+            None => self.listing.has_backups_listed,
+        };
+        must_be_appended.then_some(current)
     }
 
     pub(super) fn is_current(&self, timeline: &str) -> bool {

@@ -239,11 +239,10 @@ impl Catalog {
         &self,
         next_after: impl FnOnce(u64) -> Option<u64>,
     ) -> Option<u64> {
-        let cluster = self
-            .service
-            .cluster
-            .as_ref()
-            .filter(|_| self.listing.has_backups_listed)?;
+        if !self.listing.has_backups_listed {
+            return None;
+        }
+        let cluster = self.service.cluster.as_ref()?;
         match self.newest_backup() {
             Some(backup) => next_after(backup.begun_at_ms),
             None if self.is_restored() => Some(cluster.started_ms),
@@ -256,12 +255,14 @@ impl Catalog {
     #[must_use]
     pub fn full_backup_due(&self, auth: Auth) -> Option<Due> {
         let timeline = self.timeline(&self.current()?.id, View::Restorable);
-        timeline.due(Some(auth), self.now_ms).or_else(|| {
-            if timeline.bases.last()?.key_id != self.service.keys.last().copied() {
-                return Some(Due::KeyChanged);
-            }
-            self.has_apparent_successor().then_some(Due::Forked)
-        })
+        if let Some(due) = timeline.due(Some(auth), self.now_ms) {
+            return Some(due);
+        }
+        let newest = timeline.bases.last()?;
+        if newest.key_id != self.service.keys.last().copied() {
+            return Some(Due::KeyChanged);
+        }
+        self.has_apparent_successor().then_some(Due::Forked)
     }
 
     /// Returns the highest revision in any listed backup or segment. Clients may have seen this

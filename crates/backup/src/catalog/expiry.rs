@@ -203,7 +203,10 @@ impl Catalog {
     #[must_use]
     pub fn expired_segments(&self) -> Vec<(&TimelineId, i64)> {
         let superseded = self.superseded();
-        let timelines = self.listing.segments.keys().filter(|_| self.is_complete());
+        if !self.is_complete() {
+            return Vec::new();
+        }
+        let timelines = self.listing.segments.keys();
         timelines
             .filter(|id| !self.has_unknown_base(id))
             .filter_map(|id| {

@@ -199,12 +199,15 @@ impl Catalog {
     }
 
     fn doubt_after_loss(&self, new: &Manifest) -> Option<Doubt> {
-        let current = self
-            .current()
-            .filter(|info| *info.id == new.cluster_id && self.is_new())?;
-        let lost = self
-            .predecessor()
-            .filter(|lost| lost.span.started_ms() < current.started_ms)?;
+        let current = self.current()?;
+        let is_of_current_cluster = *current.id == new.cluster_id;
+        if !is_of_current_cluster || !self.is_new() {
+            return None;
+        }
+        let lost = self.predecessor()?;
+        if lost.span.started_ms() >= current.started_ms {
+            return None;
+        }
         let point = self.latest_of_lost(&lost.span.id)?.point;
         let revision = self
             .timeline(&lost.span.id, View::Stored)
@@ -328,8 +331,13 @@ impl Catalog {
                 .max()
                 .map(|until| format!("segments up to {}", super::utc(until))),
         );
-        (!files.is_empty() && !self.service.keys.is_empty())
-            .then(|| format!("Not encrypted in the backup store: {}", files.join(", ")))
+        if files.is_empty() || self.service.keys.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "Not encrypted in the backup store: {}",
+            files.join(", ")
+        ))
     }
 
     /// Warns if there are encrypted backups but no key is configured. The key is in the same file

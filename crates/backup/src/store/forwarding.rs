@@ -58,14 +58,17 @@ impl Store {
     /// The URL of the store that has the backups after `last`, if a readable note names one.
     pub async fn forwarding(&self, last: &Manifest) -> Option<String> {
         let path = self.forwarding_path(last);
-        let file = self
-            .answer(SILENT_FOR, self.store.get(&path))
-            .await
-            .ok()
-            .filter(|file| file.meta.size <= LIMIT_BYTES)?;
+        let file = self.answer(SILENT_FOR, self.store.get(&path)).await.ok()?;
+        if file.meta.size > LIMIT_BYTES {
+            return None;
+        }
         let content = self.answer(SILENT_FOR, read_whole(file)).await.ok()?;
         let note: Forwarding = serde_json::from_slice(&content).ok()?;
-        (note.format == FORMAT && last.begun_at_ms <= note.after_ms).then_some(note.to)
+        let is_obsolete = last.begun_at_ms > note.after_ms;
+        if note.format != FORMAT || is_obsolete {
+            return None;
+        }
+        Some(note.to)
     }
 }
 

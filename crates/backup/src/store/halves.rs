@@ -67,7 +67,8 @@ impl Store {
         let halves: BTreeMap<String, &Path> = halves.collect();
         seen.retain(|half, _| halves.contains_key(half));
         let old_ones = halves.into_iter().filter_map(|(half, path)| {
-            (*seen.entry(half).or_insert(now_ms) <= old).then(|| path.clone())
+            let first_seen_ms = *seen.entry(half).or_insert(now_ms);
+            (first_seen_ms <= old).then(|| path.clone())
         });
         let old_ones: Vec<Path> = old_ones.collect();
         let parts = self
