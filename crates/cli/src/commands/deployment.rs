@@ -136,12 +136,12 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
         plan: name.to_owned(),
     });
     let answer = client.ask(request).await?;
-    let Some(service) = client
-        .dcos_service()
-        .filter(|_| ROLLOUT_PLANS.contains(&name))
-    else {
+    let Some(service) = client.dcos_service() else {
         return Ok(answer);
     };
+    if !ROLLOUT_PLANS.contains(&name) {
+        return Ok(answer);
+    }
     let mut plan: PlanInfo = answer.parse()?;
     if plan.status != COMPLETE {
         return Ok(answer);

@@ -27,7 +27,10 @@ pub(super) async fn run(
         && let Ok(known) = cosmos::describe(client, service).await
         && let Some(set) = known.user_provided_options
     {
-        let mut shown = known.resolved_options.filter(|_| all).unwrap_or(set);
+        let mut shown = match known.resolved_options {
+            Some(resolved) if all => resolved,
+            _ => set,
+        };
         // Cosmos omits the options that have no default in the package, so take their values from
         // the scheduler.
         if all && let Ok(current) = client.call(request).await {
@@ -52,6 +55,9 @@ pub(super) async fn run(
         return output.print(&pretty(&shown)?);
     }
     let options = client.call(request).await?;
-    let shown = options.given.filter(|_| !all).unwrap_or(options.options);
+    let shown = match options.given {
+        Some(given) if !all => given,
+        _ => options.options,
+    };
     output.print(&pretty(&shown)?)
 }
