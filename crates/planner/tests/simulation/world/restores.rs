@@ -1,5 +1,5 @@
-//! Stand-ins for the jobs of executors and for the backup store during a restore, and the property that
-//! replaced data is deleted only after it is saved.
+//! Simulates the executors' staging and export jobs and the backup store during a restore. Also
+//! checks that the data of a replaced cluster is deleted only after it has been saved.
 
 use std::collections::BTreeSet;
 
@@ -13,29 +13,35 @@ use super::shut_out::OBEDIENT;
 use super::store::Deleter;
 use super::*;
 
-/// Executors remind the scheduler of kept and staged data every so many ticks.
+/// The interval, in ticks, at which executors report their set-aside and staged data again.
 const REMINDS_EVERY: u64 = 30;
 
 #[derive(Default)]
 pub(super) struct Restores {
-    /// For each restore by its number: the member that it begins with, if any, and the cluster that it replaces.
+    /// Maps the number of each restore to the member whose data it starts from (`None` for a
+    /// backup) and to the cluster that it replaces.
     choices: BTreeMap<u32, (Option<MemberData>, Option<ClusterId>)>,
-    /// Each task's jobs.
+    /// The staging job and the export job of each task, in that order.
     jobs: BTreeMap<TaskId, [Option<Job>; 2]>,
-    /// Replaced clusters whose writes must not be lost, and how many of them a safety backup has.
+    /// The replaced clusters whose writes must not be lost, each with the number of its writes that
+    /// are already saved.
     pub(super) protected: BTreeMap<ClusterId, u64>,
-    /// Volumes that the operator has released, after a warning that they may have unsaved data.
+    /// The volumes that the operator has released despite a warning that they may have unsaved
+    /// data.
     pub(super) warned: BTreeSet<ReservationId>,
-    /// How many writes of each cluster those volumes had.
+    /// For each cluster, the highest number of its writes on a volume that the operator has
+    /// released despite a warning.
     pub(super) released: BTreeMap<ClusterId, u64>,
-    /// The last entry in the best safety backup of each cluster.
+    /// The position of the last Raft entry in the most complete safety backup of each cluster.
     pub(super) safety_backups: BTreeMap<ClusterId, LogPosition>,
-    /// When a cluster was last given up. Without running tasks, the next one begins in the same decision.
+    /// The tick at which the scheduler last stopped a cluster in order to replace it. If no task
+    /// was running, the same decision also bootstraps the next cluster.
     pub(super) stopped_at: u64,
 }
 
 impl World {
-    /// Applies an event. Only `--discard-unsaved` can release a volume that may have unsaved data.
+    /// Applies an event to the planner's model, and records which data the operator gives up with
+    /// it. Only a command with `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
         let before = matches!(
             event,
@@ -54,7 +60,7 @@ impl World {
             }
         ) && (self.faults.restores > 0 || self.lineage.is_checked)
         {
-            // Only what `status` has named.
+            // The command gives up only the data that `status` has reported as unsaved.
             for data in self.model.state.unsaved() {
                 self.restores.protected.remove(&data.cluster_id);
             }
@@ -82,7 +88,8 @@ impl World {
         }
     }
 
-    /// The operator has given up the writes on this volume, and no others.
+    /// Records that the operator has accepted the loss of the writes on this volume. Writes on
+    /// other volumes stay protected.
     fn note_released(&mut self, volume: ReservationId) {
         let held = self
             .agents
@@ -101,8 +108,9 @@ impl World {
         self.restores.warned.insert(volume);
     }
 
-    /// If the preview promises a safety backup, volumes have every acknowledged write. From the stop on,
-    /// `check_deleted` protects them.
+    /// Checks that the volumes still have every acknowledged write whenever the preview of a
+    /// restore promises a complete safety backup. Once the restore has stopped the cluster,
+    /// `check_deleted` protects these writes.
     pub(super) fn check_promise(&self) -> Result<(), String> {
         let cluster = self.model.state.cluster();
         let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed())
@@ -112,7 +120,7 @@ impl World {
         let is_promised = self.model.state.uninstall().is_none()
             && !self.lineage.is_state_outdated
             && preview::safety_backup(&self.model, &[]) == SafetyBackup::Complete;
-        // The scheduler cannot know of a loss that nobody has reported yet.
+        // The scheduler cannot know of a lost or damaged volume before the loss has been reported.
         let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
             let slot = &state.slots()[*pod];
@@ -160,7 +168,8 @@ impl World {
         Ok(())
     }
 
-    /// The cluster that was stored when the source of the restore in progress was chosen.
+    /// Returns the cluster that the restore in progress replaces: the cluster that was in the
+    /// persisted state when the restore's source was chosen.
     pub(super) fn replaced_by_restore(
         &self,
         state: &PersistedState,
@@ -169,7 +178,8 @@ impl World {
         let member = restore.source()?.member();
         match self.restores.choices.get(&restore.number) {
             Some((chosen, replaced)) if *chosen == member => *replaced,
-            // The run has begun in the middle of this restore.
+            // The simulation started in the middle of this restore, so the stored cluster is
+            // already the restored one.
             _ if self.stored.restore() == Some(restore)
                 && self.stored.cluster().has_restored_data() =>
             {
@@ -179,7 +189,9 @@ impl World {
         }
     }
 
-    /// Notes the cluster that a decision stops for other data, whether or not it was seen to serve.
+    /// Records which cluster the state `next` stops in order to replace its data, whether or not
+    /// that cluster was ever seen serving. Its writes are then protected from deletion, unless the
+    /// restore skips the safety backup.
     pub(super) fn note_replaced(&mut self, next: &PersistedState) {
         if let Some((restore, source)) =
             next.restore().and_then(|it| Some((it, it.source()?)))
@@ -198,7 +210,8 @@ impl World {
             );
             state.cluster().reported_id().filter(|_| is_live)
         };
-        // After the loss of the state, a stopped cluster may be the one that continues.
+        // After the scheduler has lost its state, it may continue a cluster that it had stopped.
+        // That cluster no longer counts as replaced.
         self.restores
             .protected
             .retain(|cluster, _| Some(*cluster) != live(next));
@@ -206,7 +219,8 @@ impl World {
         else {
             return;
         };
-        // An adopted cluster has only got its real ID.
+        // A change from the placeholder ID 0 only means that an adopted cluster has got its real
+        // ID. No cluster was stopped.
         if cluster != ClusterId(0) {
             self.restores.stopped_at = self.tick;
             self.store.last_replaced = Some(cluster);
@@ -225,13 +239,15 @@ impl World {
         }
     }
 
-    /// Fails if a WAL that has just been deleted had acknowledged writes that nothing else has.
+    /// Fails the simulation if a WAL that has just been deleted had acknowledged writes of a
+    /// protected cluster that are neither saved nor on another volume.
     pub(super) fn check_deleted(&mut self, wal: &Wal) {
         let cluster = wal.identity.cluster_id;
         let Some(saved) = self.restores.protected.get(&cluster) else {
             return;
         };
-        // It has only what the cluster began with, or cannot be read.
+        // Nothing is lost with a WAL of term 1, which has only the cluster's initial data, or with
+        // a damaged WAL.
         if wal.term == 1 || wal.is_damaged {
             return;
         }
@@ -255,7 +271,9 @@ impl World {
         held.volumes.get_mut(&task.placement.volume_id)
     }
 
-    /// What the data gate does with a former member's data, and before the first start with staged data.
+    /// Simulates the executor's data directory check before etcd starts: sets a former member's
+    /// data aside, reseeds from it if the launch asks for that, and verifies that staged data
+    /// matches the launch.
     pub(super) fn set_aside(&mut self, id: &TaskId) {
         let spec = self.tasks[id].spec.clone();
         let is_first = self.tasks[id].seen_log.is_none();
@@ -327,7 +345,8 @@ impl World {
         }
     }
 
-    /// An executor gets a request. Each one takes its jobs a step further.
+    /// Delivers a `VolumeRequest` to an executor. Each request advances the executor's jobs by one
+    /// step, deletes the data that it releases, and is answered with a report.
     pub(super) fn ask_volume(
         &mut self,
         pod: SlotName,
@@ -335,7 +354,8 @@ impl World {
         request: &VolumeRequest,
     ) {
         let launch = self.stored.slots().get(pod).and_then(|it| it.running());
-        // A reader's task has the ID of its executor.
+        // A reader task, which only reads a volume and runs no member, has the same ID as its
+        // executor.
         let id = match launch {
             Some(launch) if launch.executor_id == *executor => launch.task_id.clone(),
             _ => TaskId(executor.0.clone()),
@@ -351,7 +371,8 @@ impl World {
             disk.guard = None;
             disk.kept.push(wal);
         }
-        // The executor also reports its free disk space.
+        // The executor also answers with its free disk space. Forgetting its last report makes it
+        // send a new one.
         self.shut_out.told.remove(&id);
         let [stage, export] = self.restores.jobs.remove(&id).unwrap_or_default();
         let had_stage = stage.is_some();
@@ -398,7 +419,8 @@ impl World {
         })
     }
 
-    /// The job after one more step, and whether that has completed it.
+    /// Advances the job with this ID by one step. Returns the job, and whether this step has
+    /// completed it.
     fn next_step(&mut self, job: Option<Job>, id: &str) -> (Job, bool) {
         let before = job.filter(|it| it.id == id).map(|it| it.state);
         let state = match before.clone() {
@@ -422,7 +444,8 @@ impl World {
         )
     }
 
-    /// The scheduler gets an upload, and the store may refuse it.
+    /// Simulates the scheduler receiving an upload of set-aside data. While faults are injected,
+    /// the backup store may refuse the upload.
     fn receive(&mut self, id: &TaskId, copy: KeptData, secret: &str) {
         let owner = copy.owner;
         let kept = self
@@ -438,7 +461,8 @@ impl World {
             *saved = log.max(*saved);
         }
         if let Some(index) = log {
-            // The temporary etcd has elected itself.
+            // The temporary etcd of the export has elected itself leader, which raises the term by
+            // one.
             let end = LogPosition {
                 term: copy.log_end.term + 1,
                 index,
@@ -452,7 +476,8 @@ impl World {
                 *best = end;
             }
         }
-        // The scheduler reads the backup back. Meanwhile, the attempt may be given up.
+        // The scheduler reads the backup back to verify it, so the result is delayed. Meanwhile,
+        // the planner may abandon the attempt.
         let verified_at = self.tick + self.chance.below(25);
         if self.is_volume_upload(secret) {
             return self.receive_volume(id, owner, log, secret, verified_at);
@@ -517,7 +542,9 @@ impl World {
         }
     }
 
-    /// Whether no running member's volume has staged or kept data but for one spare copy, and none waits to be saved.
+    /// Whether all leftovers of restores are cleaned up: no data waits to be saved, and the volumes
+    /// of running members have no staged data and no set-aside data, except for at most one spare
+    /// copy.
     pub(super) fn are_volumes_tidy(&self) -> bool {
         let mut disks = Vec::new();
         for task in self.tasks.values() {
@@ -534,7 +561,8 @@ impl World {
             && kept.next().is_none()
     }
 
-    /// The operator gives up data only if `status` has long said that the hosts with it are gone.
+    /// Simulates an operator who discards unsaved data, but only after `status` has long reported
+    /// that it cannot be saved because its hosts are gone.
     pub(super) fn discard_what_cannot_be_saved(&mut self) {
         let is_hopeless = |data: &etcd_planner::model::state::ReplacedCluster| {
             data.failures.in_a_row > 6

@@ -1,4 +1,4 @@
-//! What a rollout does to the members, as Mesos sees it.
+//! Runs a rollout, and records from the Mesos tasks which members it restarts or replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,21 +9,23 @@ use super::World;
 
 const ENDS_WITHIN_TICKS: u64 = 1_500;
 
-/// Longer than any pause between the steps of a rollout in a world that looks well.
+/// A rollout counts as finished once the cluster has looked healthy for this many ticks, which is
+/// longer than any pause between two rollout steps.
 const QUIET_TICKS: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(crate) struct ObservedRollout {
-    /// The pods that had a task and got another one, in that order.
+    /// The pods that were running and got a new task, in the order of their first new task.
     pub(crate) order: Vec<SlotName>,
-    /// Those that got another member.
+    /// The pods whose member was replaced by a new member.
     pub(crate) replaced: Vec<SlotName>,
-    /// The most restarts of one member.
+    /// The highest number of restarts of any single member.
     pub(crate) restart_rounds: usize,
 }
 
 impl World {
-    /// Runs until the model's target is reached.
+    /// Runs the simulation until the cluster has reached the target configuration, and returns what
+    /// happened to the members.
     pub(crate) fn roll_out(&mut self) -> Result<ObservedRollout, String> {
         let pods: BTreeSet<SlotName> =
             self.tasks.values().map(|task| task.spec.pod).collect();

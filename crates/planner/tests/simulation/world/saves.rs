@@ -1,5 +1,5 @@
-//! Saves of retained volumes: a stand-in for their part of the backup catalog, and the property that "saved" and "empty"
-//! are true.
+//! Simulates backups of retained volumes and their entries in the backup catalog. Also checks that
+//! a volume which is reported as "saved" or "empty" really has no unsaved writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,11 @@ use crate::etcd::Wal;
 
 const RETENTION_EVERY: u64 = 9;
 
-/// While faults happen, somebody deletes a backup once in so many ticks.
+/// While faults are injected, a backup is deleted by mistake with a chance of one in this many per
+/// tick.
 const DELETED_ONCE_IN: u64 = 60;
 
-/// What a backup has of a volume.
+/// A simulated backup of one member's data on a retained volume.
 struct Backup {
     volume: ReservationId,
     member: SupersededIdentity,
@@ -28,19 +29,21 @@ struct Backup {
 #[derive(Default)]
 pub(super) struct Saves {
     catalog: BTreeMap<String, Backup>,
-    /// How many safety backups the restores have made.
+    /// The number of safety backups that restores have made so far.
     safety_backups: u64,
     next_id: u64,
-    /// Uploads that are being read back: until which tick, their secrets, and what they have.
+    /// The uploads that the scheduler is still verifying. Each has the tick at which verification
+    /// ends, the upload's secret, and the resulting backup, or `None` if the upload has failed.
     uploads: Vec<(u64, String, Option<Backup>)>,
 
-    /// The volumes whose data is too damaged for any backup.
+    /// The volumes whose data is too damaged to be backed up.
     unreadable: BTreeSet<ReservationId>,
-    /// The kinds of results that the checks have seen.
+    /// The outcomes ("saved", "empty", "failed") that `check_saves` has seen in this run.
     seen: BTreeSet<&'static str>,
 }
 
-/// Whether a copy is shown as unsaved although it has had a backup.
+/// Whether the volume has a copy of the data that was backed up once, but is shown as unsaved
+/// again.
 fn has_lost_backup(row: &volumes::Row) -> bool {
     let mut copies = row.volume.contents().copies.iter().zip(&row.copies);
     copies.any(|(copy, shown)| {
@@ -49,7 +52,8 @@ fn has_lost_backup(row: &volumes::Row) -> bool {
 }
 
 impl World {
-    /// `backup create --retained`. Returns whether it is accepted.
+    /// Simulates `backup create --retained` for a pod. Returns whether the scheduler accepts the
+    /// command.
     pub(super) fn save_volumes(&mut self, pod: SlotName) -> bool {
         if let Some(digest) = &mut self.digest {
             digest.add_command();
@@ -68,7 +72,8 @@ impl World {
                 .any(|row| row.state.is_in_progress())
     }
 
-    /// The retained volumes of which the operator is told that they may have data that is in no backup.
+    /// Returns the retained volumes for which the operator is warned that they may have data that
+    /// is in no backup.
     pub(super) fn shown_as_unsaved(&self) -> BTreeSet<ReservationId> {
         if self.model.state.left_volumes().is_empty() {
             return BTreeSet::new();
@@ -84,7 +89,8 @@ impl World {
         unsaved.map(|row| row.volume.id().clone()).collect()
     }
 
-    /// Whether the scheduler expects this upload from a retained volume.
+    /// Whether `secret` identifies the upload that the scheduler currently expects from a retained
+    /// volume.
     pub(super) fn is_volume_upload(&self, secret: &str) -> bool {
         let export = self.model.state.export();
         export.is_some_and(|export| {
@@ -92,7 +98,7 @@ impl World {
         })
     }
 
-    /// Enters the safety backup of a restore into the catalog.
+    /// Adds the safety backup of a restore to the simulated backup store, as a pinned backup.
     pub(super) fn store_safety_backup(
         &mut self,
         cluster: ClusterId,
@@ -107,7 +113,8 @@ impl World {
         }
     }
 
-    /// `writes` is `None` if the upload has failed.
+    /// Records an upload from a retained volume, whose result the planner gets at the tick
+    /// `verified_at`. `writes` is `None` if the upload has failed.
     pub(super) fn receive_volume(
         &mut self,
         task: &TaskId,
@@ -130,7 +137,8 @@ impl World {
             .push((verified_at, secret.to_owned(), backup));
     }
 
-    /// Whether a save of the pod's volumes has failed without a fault that could end. The operator then gives them up.
+    /// Whether saving one of the pod's retained volumes has failed although no temporary fault was
+    /// active. The simulated operator then discards the pod's volumes.
     pub(super) fn has_unreadable_volume(&self, pod: SlotName) -> bool {
         let mut volumes = self.model.state.left_volumes().iter();
         volumes.any(|volume| {
@@ -138,12 +146,13 @@ impl World {
         })
     }
 
-    /// A scheduler starts, and has only what the state store has.
+    /// Simulates a scheduler restart, which loses the uploads that were still being verified.
     pub(super) fn resume_saves(&mut self) {
         self.saves.uploads.clear();
     }
 
-    /// What the operator, the scheduler's backup workers and the store do in one tick.
+    /// Simulates one tick of backups of retained volumes: the operator's commands, accidental
+    /// deletions, finished uploads and retention.
     pub(super) fn saves_step(&mut self) {
         let former = self.model.state.left_volumes();
         if self.faults.saves > 0 && !former.is_empty() && self.faulty() {
@@ -199,7 +208,8 @@ impl World {
         }
     }
 
-    /// The results that the API reports, and `status` with it, are true.
+    /// Checks that a volume which the API and `status` report as saved or empty has no writes that
+    /// its backups lack.
     pub(super) fn check_saves(&mut self) -> Result<(), String> {
         if self.model.state.left_volumes().is_empty() {
             return Ok(());
@@ -228,7 +238,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether the catalog has all writes on the pod's retained volumes.
+    /// Whether the backups in the catalog contain all writes on the pod's retained volumes.
     pub(super) fn has_saved_volumes_of(&self, pod: SlotName) -> bool {
         let backups: Vec<&Backup> = self.saves.catalog.values().collect();
         let mut retained = self.model.state.left_volumes().iter();
@@ -239,7 +249,7 @@ impl World {
         })
     }
 
-    /// A WAL on the volume with writes that none of these backups has.
+    /// Returns a WAL on the volume with writes that none of `backups` contains, if there is one.
     fn unsaved_wal(&self, volume: &ReservationId, backups: &[&Backup]) -> Option<&Wal> {
         let held = self
             .agents
@@ -247,7 +257,8 @@ impl World {
             .filter_map(|agent| agent.reserved.get(volume));
         let disks = held.flat_map(|held| held.volumes.values());
         let wals = disks.flat_map(|disk| disk.wal.iter().chain(&disk.kept));
-        // A member that has seen no leader has only what its cluster began with.
+        // A WAL that is still in term 1 has never seen a leader, so it has only the cluster's
+        // initial data.
         wals.filter(|wal| wal.term > 1).find(|wal| {
             !backups.iter().any(|backup| {
                 (&backup.volume, backup.member)

@@ -1,4 +1,5 @@
-//! The property that an intact cluster starts by itself, and that an older state of the scheduler leaves it alone.
+//! Checks that a cluster with intact volumes starts without an operator, and that a scheduler with
+//! an outdated copy of its state does not disturb the running cluster.
 
 use std::collections::BTreeSet;
 
@@ -12,20 +13,23 @@ use etcd_planner::model::state::PersistedState;
 use super::lineage::wals;
 use super::{TaskPhase, World};
 
-/// An adoption waits for evidence for a minute, and again whenever a host returns.
+/// The number of ticks within which an intact cluster must serve. An adoption waits a minute for
+/// evidence of other clusters, and waits again whenever a host returns.
 const SERVES_WITHIN: u64 = 240;
 
-/// Longer than every wait of a scheduler that has just started.
+/// How many ticks the scheduler runs with an outdated state. This exceeds every delay that a newly
+/// started scheduler observes.
 const OLDER_STATE_RUNS: u64 = 200;
 
-/// A copy of the state store.
+/// A copy of the scheduler's state store, which a test puts back later.
 pub(super) struct OlderState {
     state: PersistedState,
     target: Target,
 }
 
 impl World {
-    /// Returns whether the newest cluster has to start by itself, so that the operator types nothing meanwhile.
+    /// Fails if the newest cluster could have started by itself for too long. Returns whether such
+    /// a start is pending, in which case the simulated operator must not give commands.
     pub(super) fn check_self_start(&mut self) -> Result<bool, String> {
         let Some(cluster) = self.cluster_to_start() else {
             self.lineage.startable_since = None;
@@ -40,7 +44,8 @@ impl World {
         Ok(true)
     }
 
-    /// The newest cluster, if it has no leader although nothing speaks against its start.
+    /// Returns the newest cluster if it has no leader although it could start: a majority of its
+    /// voters have intact, reachable volumes, and nothing suggests that it has been replaced.
     fn cluster_to_start(&self) -> Option<ClusterId> {
         let id = *self.lineage.clusters.last()?;
         let cluster = &self.etcd.clusters[&id];
@@ -57,13 +62,15 @@ impl World {
             .flat_map(|agent| wals(&self.agents[agent], false))
             .filter(|wal| wal.identity.cluster_id == id && !wal.is_damaged)
             .filter(|wal| voters.contains(&wal.identity.member_id));
-        // A cluster that has yet to grow to its size looks like the leftovers of an earlier one.
+        // Require a majority of the target size too, since a cluster that has not yet grown to that
+        // size looks like the leftovers of an earlier cluster.
         let size = voters.len().max(self.model.target.members.into());
         let has_majority = intact.count() >= quorum::majority(size);
         (has_majority && !self.suggests_newer_cluster()).then_some(id)
     }
 
-    /// Whether a task or a volume is of a cluster that has not served yet, or could be for all that Mesos shows.
+    /// Whether there are signs of a newer cluster: a task or a volume belongs to a cluster that has
+    /// not served yet, or an unlabelled task on a dead host might belong to one.
     fn suggests_newer_cluster(&self) -> bool {
         let is_new = |cluster: ClusterId| !self.lineage.clusters.contains(&cluster);
         let by_task = self.tasks.values().any(|task| match task.label {
@@ -85,7 +92,8 @@ impl World {
         }
     }
 
-    /// The scheduler runs for a while with a copy of its state from before some operations. The options are then those of
+    /// Runs the scheduler for a while with an outdated copy of its state, and checks that it
+    /// neither stops a serving member nor starts another cluster. The options are either those of
     /// the copy, as on plain Mesos, or the current ones, as on DC/OS.
     pub(super) fn run_with_older_state(
         &mut self,
@@ -106,7 +114,8 @@ impl World {
             let mut slots = copy.state.slots().values();
             slots.any(|slot| slot.membership().member_id() == Some(member))
         };
-        // After a shrink alone, nothing runs that the copy lacks, and the scheduler carries on.
+        // The scheduler must halt only if a member runs that the outdated state does not know. If
+        // the cluster has merely shrunk since the copy, the scheduler carries on.
         let must_hold = serving.iter().any(|(_, member)| !is_known(*member));
 
         let current = (self.model.target_id.clone(), self.model.target.clone());

@@ -1,4 +1,5 @@
-//! The scheduler is shut out while clients are served, and an operator who types what the status says.
+//! Simulates faults that cut the scheduler off from members which still serve clients, and an
+//! operator who runs the commands that `status` advises.
 
 use etcd_conditions::{Action, Subject};
 use etcd_launch::LogPosition;
@@ -10,33 +11,39 @@ use etcd_planner::status::command_for;
 
 use super::*;
 
-/// In a tick, as long as the scheduler may be shut out.
+/// The scheduler is cut off with a chance of one in this many per tick, while the run still allows
+/// that fault.
 pub(super) const SHUT_OUT_ONCE_IN: u64 = 60;
 const BACKUP_EVERY: u64 = 3;
-/// The operator who types only what the status advises.
+/// The user name of the simulated operator who runs only the commands that `status` advises.
 pub(super) const OBEDIENT: &str = "bob";
 
-/// What keeps the scheduler from members that serve.
+/// The faults that keep the scheduler from reaching serving members, and the scheduled backups that
+/// the operator can restore.
 #[derive(Default)]
 pub(super) struct ShutOut {
-    /// A firewall lets it not reach etcd on these agents, until these ticks.
+    /// Maps each agent on which a firewall blocks the scheduler's connections to etcd to the tick
+    /// at which the block ends.
     pub(super) walls: BTreeMap<usize, u64>,
-    /// What executors tell is lost, too, until this tick.
+    /// Until this tick, the executors' messages to the scheduler are lost too.
     deaf_until: u64,
-    /// Somebody has switched on etcd's users.
+    /// Whether somebody has enabled etcd's authentication, so that members reject the scheduler's
+    /// requests.
     users_are_on: bool,
-    /// The last write in the newest backup of each cluster.
+    /// The position of the last write in the newest scheduled backup of each cluster.
     pub(super) backups: BTreeMap<ClusterId, LogPosition>,
-    /// When each of them was taken.
+    /// When the newest scheduled backup of each cluster was taken.
     backed_up_at: BTreeMap<ClusterId, Timestamp>,
-    /// Whether the operator believes the worst at times.
+    /// Whether the operator sometimes ignores the advice of `status` and restores a backup at once.
     pub(super) panics: bool,
-    /// Whether etcd serves, as each executor last saw.
+    /// Whether each task's etcd was serving when its executor last checked.
     pub(super) told: BTreeMap<TaskId, bool>,
 }
 
 impl World {
-    /// One member, some of them or all. Reports of executors still come, since Mesos brings them.
+    /// Cuts the scheduler off from one, several or all members, by a firewall or by enabling
+    /// authentication. Executors' reports travel through Mesos and still arrive, except in half of
+    /// the firewall cases.
     pub(super) fn shut_the_scheduler_out(&mut self) {
         self.faults.shut_outs -= 1;
         if self.chance.once_in(3) {
@@ -59,12 +66,13 @@ impl World {
         }
     }
 
-    /// Whether the scheduler hears executors.
+    /// Whether messages between the scheduler and the executors are currently lost.
     pub(super) fn is_deaf(&self) -> bool {
         self.shut_out.deaf_until > self.tick
     }
 
-    /// Why the scheduler does not hear a member on this agent.
+    /// Returns the error with which the scheduler's probes of a member on this agent fail, or
+    /// `None` if nothing blocks them.
     pub(super) fn why_unheard(&self, agent: usize) -> Option<NoAnswer> {
         if self.hidden.expired.contains(&agent) {
             return Some("invalid peer certificate: Expired".into());
@@ -89,7 +97,8 @@ impl World {
         })
     }
 
-    /// Logs of the present cluster on hosts that are not lost for good.
+    /// Returns the undamaged WALs of `cluster`, including set-aside ones, on hosts that are not
+    /// permanently lost.
     pub(super) fn logs_left(&self, cluster: ClusterId) -> impl Iterator<Item = &Wal> {
         let alive = self.agents.iter().filter(|it| !it.gone && !it.is_dead);
         let disks = alive.flat_map(|agent| agent.reserved.values());
@@ -107,7 +116,8 @@ impl World {
             .map_or(0, |end| end.index)
     }
 
-    /// What clients were promised is in the new cluster, in a backup, or on no disk any more.
+    /// Checks that the restore or reseed in progress loses no acknowledged write needlessly: each
+    /// write must be in the new cluster, in a backup, or already gone from every disk.
     pub(super) fn check_replaced(&self) -> Result<(), String> {
         let restore = self.stored.restore().filter(|it| !it.is_saved);
         let Some(RestoreStage::Restoring(from)) = restore.map(|it| &it.stage) else {
@@ -121,7 +131,7 @@ impl World {
         else {
             return Ok(());
         };
-        // The operator may give up what no client is served from.
+        // The operator may replace a cluster without a safety backup only if it serves no clients.
         let cluster = self.etcd.clusters.get(&replaced);
         if restore.is_some_and(|it| it.without_saving && it.by.to_string() != OBEDIENT) {
             let serves = cluster.is_some_and(|it| it.leader.is_some());
@@ -130,7 +140,8 @@ impl World {
                 false => Ok(()),
             };
         }
-        // Each deletion of a protected cluster's data is checked. Beyond that, advice has to name the newest data.
+        // `check_deleted` covers each deletion of a protected cluster's data. In addition, a source
+        // that `status` has advised must have the newest data.
         let is_protected = self.restores.protected.contains_key(&replaced);
         let is_advised =
             restore.is_some_and(|restore| restore.by.to_string() == OBEDIENT);
@@ -141,14 +152,16 @@ impl World {
             RestoreSource::Reseed(MemberData { identity, .. })
             | RestoreSource::Rollback(MemberData { identity, .. }) => {
                 let is_source = |wal: &&Wal| wal.identity.member_id == identity.member_id;
-                // Its host may be off for a while.
+                // The host of the source member may be switched off only temporarily, so its WALs
+                // count too.
                 let off = self
                     .agents
                     .iter()
                     .filter(|agent| agent.is_dead && self.lineage.is_checked);
                 let off = off.flat_map(|agent| lineage::wals(agent, true));
                 let own = self.logs_left(replaced).chain(off).find(is_source);
-                // It has just vanished, and another copy has to be the source.
+                // The source's data has vanished too recently for the scheduler to know. It will
+                // have to choose another copy as the source.
                 if own.is_none()
                     && is_protected
                     && !self.hidden.is_seen(None, self.restores.stopped_at)
@@ -171,7 +184,8 @@ impl World {
         }
     }
 
-    /// The operator reads the status, and types the command that it names. Nothing else.
+    /// Simulates an operator who reads `status` and applies the remedies that it names, and does
+    /// nothing else.
     pub(super) fn obey(&mut self) {
         let mut conditions = self.conditions();
         conditions.retain(|condition| {
@@ -231,7 +245,8 @@ impl World {
         }
     }
 
-    /// Tells the planner of the best backup of each cluster, while the state knows none that serves.
+    /// Reports the most complete backup of each cluster to the planner, unless the persisted state
+    /// has a formed cluster whose serving members the scheduler can reach.
     pub(super) fn list_backups(&mut self) {
         if self.stored.cluster().is_formed() && self.reaches_the_cluster() {
             return;
@@ -253,14 +268,16 @@ impl World {
         self.observe(Observation::Backups(listed));
     }
 
-    /// How many writes the best backup of a cluster has, a safety backup included.
+    /// Returns the number of writes in the most complete backup of a cluster, whether scheduled or
+    /// a safety backup.
     pub(super) fn best_backup(&self, cluster: ClusterId) -> u64 {
         let safety = self.restores.safety_backups.get(&cluster);
         self.backed_up(cluster)
             .max(safety.map_or(0, |end| end.index))
     }
 
-    /// An operator who believes the worst: everything is restored as soon as it is allowed.
+    /// Simulates an operator who assumes the worst and requests a restore of the latest backup,
+    /// whatever `status` advises.
     pub(super) fn panic(&mut self) {
         let without_saving = self.chance.once_in(2);
         self.note(|| format!("restore, without saving: {without_saving}"));

@@ -1,4 +1,5 @@
-//! An operator stops and starts the cluster, and nothing happens to it in between.
+//! Simulates an operator who stops and starts the cluster, and checks that the scheduler leaves a
+//! stopped cluster untouched.
 
 use etcd_conditions::Code;
 use etcd_planner::Decision;
@@ -8,7 +9,8 @@ use etcd_planner::model::effect::Effect;
 use super::{TaskPhase, World};
 
 impl World {
-    /// While faults happen, either command may come at any moment. Afterwards the operator follows `status`.
+    /// Randomly sends a command to stop or start the cluster while faults are injected. After that
+    /// period, starts a stopped cluster, as `status` advises.
     pub(super) fn stop_or_start(&mut self) {
         if self.faults.shutdowns == 0 {
             return;
@@ -34,7 +36,8 @@ impl World {
         self.send_command(command, "carol");
     }
 
-    /// A stopped cluster gets no task, loses no volume, and keeps its members.
+    /// Checks that a decision about a stopped cluster launches no task, destroys no volume and
+    /// changes no membership.
     pub(super) fn check_stopped(&self, decision: &Decision) -> Result<(), String> {
         if !decision.state.is_stopped() {
             return Ok(());
@@ -65,7 +68,8 @@ impl World {
         Ok(())
     }
 
-    /// The state is put back from the time of a stop, after the cluster was started again. No member is killed for it.
+    /// Stops and starts the cluster, then restores the scheduler's state from the time of the stop.
+    /// Checks that this outdated state makes the scheduler kill no running member.
     pub(crate) fn put_back_stopped_state(&mut self) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
@@ -92,7 +96,8 @@ impl World {
         }
         self.send_command(Command::StartCluster, "alice")
             .ok_or("the start is refused")?;
-        // An agent may be slow to launch a member, and a quorum that is late is worth an alarm.
+        // Faults are tolerated from 15 s after the start until the last second: an agent may be
+        // slow to launch a member, and a late quorum deserves an alarm.
         for seconds in 1..=240 {
             self.step()?;
             if !(15..240).contains(&seconds)

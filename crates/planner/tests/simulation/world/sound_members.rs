@@ -1,4 +1,5 @@
-//! No remedy stops or replaces a member that is sound, and that a witness sees serve.
+//! Checks that `status` never advises restarting or replacing a healthy member that a probe, a
+//! follower or its executor sees serving.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,12 @@ use etcd_planner::model::offer::TaskId;
 use super::sources::Source;
 use super::{Task, TaskPhase, World};
 
-/// A witness that has worked for so many ticks has told the scheduler what it sees.
+/// The number of ticks within which a working source of observations has reported a member's state
+/// to the scheduler.
 const REPORTED_WITHIN: u64 = 15;
 
-/// Since which tick each task's member has been sound and seen, under the eyes of one scheduler.
+/// Tracks since which tick each task's member has been both healthy and observable. The tracking
+/// starts over when the scheduler restarts.
 #[derive(Default)]
 pub(super) struct SoundMembers {
     epoch: u64,
@@ -42,7 +45,8 @@ impl World {
             }
             let since = before.get(id).copied().unwrap_or(self.tick);
             self.sound.since.insert(id.clone(), since);
-            // Listing the conditions is expensive, and a member that everybody reaches has other checks.
+            // Computing the conditions is expensive, so skip members that both Mesos and the
+            // scheduler consider running. Other checks cover them.
             let state = self.model.seen(pod).task.as_ref().map(|task| task.state);
             let is_reached = state == Some(TaskState::Running)
                 && member_status::of(&self.model, pod).is_serving();
@@ -56,7 +60,8 @@ impl World {
         let faults = self.injected_faults();
         doubted.retain(|pod| !faults.iter().any(|fault| fault.pod() == Some(*pod)));
         let conditions = self.conditions();
-        // A member whose agent is too small for new options has to move, however well it is.
+        // `NoRoomToGrow` is exempt: a member whose agent is too small for new options has to move
+        // even if it is healthy.
         let mut faults = conditions.iter().filter(|condition| {
             condition.is_fault() && condition.code != Code::NoRoomToGrow
         });
@@ -80,7 +85,7 @@ impl World {
             && self.answer_of(identity).is_some_and(|answer| answer.linearizable)
             && !self.permanent.has_fault(task.agent)
             && !self.sources.is_silent(Source::Executor, task.agent)
-            // No witness can be believed while one repeats itself.
+            // While one source repeats a stale value, the scheduler cannot trust any source.
             && self.sources.fault.is_none_or(|fault| !fault.repeats);
         let is_probed = |agent| {
             self.why_unheard(agent).is_none()

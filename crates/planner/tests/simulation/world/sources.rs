@@ -1,4 +1,5 @@
-//! The scheduler's sources of observations, and their faults: one goes silent, or repeats its last value.
+//! Simulates faults in the scheduler's sources of observations: a source either goes silent or
+//! keeps repeating a stale value.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ pub(super) enum Source {
     Probe,
     ClientCheck,
     Executor,
-    /// Its heartbeats, and the executors' messages that it forwards.
+    /// The Mesos master: its heartbeats, and the executors' messages that it forwards.
     Master,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SourceFault {
     pub(super) source: Source,
-    /// `None` for all agents.
+    /// The agent that the fault affects, or `None` for all agents.
     pub(super) agent: Option<usize>,
     pub(super) repeats: bool,
     pub(super) until: u64,
@@ -31,9 +32,10 @@ pub(super) struct SourceFault {
 
 #[derive(Default)]
 pub(super) struct Sources {
-    /// Only one source fails at a time.
+    /// The current fault, if any. Only one source fails at a time.
     pub(super) fault: Option<SourceFault>,
-    /// What each source has first said about each agent since it began to repeat itself.
+    /// For each agent, the first observation since the fault began, which the faulty source keeps
+    /// repeating.
     repeated: BTreeMap<usize, Input>,
 }
 
@@ -50,7 +52,8 @@ impl Sources {
             .is_some_and(|fault| !fault.repeats)
     }
 
-    /// What reaches the scheduler of an observation about this agent.
+    /// Applies the current fault to an observation about this agent. Returns the observation
+    /// itself, a stale one, or `None` if the source is silent.
     pub(super) fn deliver(
         &mut self,
         source: Source,
@@ -74,7 +77,7 @@ impl World {
             Source::Executor,
             Source::Master,
         ];
-        // A heartbeat has no value to repeat.
+        // `Source::Master` can only go silent, since a heartbeat has no value to repeat.
         let source = all[self.pick(if repeats { 3 } else { 4 })];
         let fault = SourceFault {
             source,
@@ -106,7 +109,8 @@ impl World {
     }
 }
 
-/// A request through Raft succeeds wherever a linearizable read does.
+/// Simulates the scheduler's client check. Its request through Raft succeeds exactly if the member
+/// serves linearizable reads.
 pub(super) fn client_check(serves: bool) -> Result<(), ClientCheckError> {
     if serves {
         Ok(())

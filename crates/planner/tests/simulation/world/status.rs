@@ -1,4 +1,5 @@
-//! What `status` says is true of the world, and its next step leads to a healthy cluster.
+//! Checks that `status` describes the simulated cluster correctly, and simulates an operator who
+//! follows its advice until the cluster is healthy.
 
 use std::collections::BTreeMap;
 
@@ -20,23 +21,27 @@ use super::sources::Source;
 const READS_EVERY: u64 = 10;
 const CHECK_EVERY: u64 = 7;
 
-/// The scheduler has observed a state after so many looks, in which all reports have reached it.
+/// The number of consecutive checks within which the scheduler must have noticed a lower fault
+/// tolerance, provided that all reports reach it.
 const OBSERVED_AFTER_LOOKS: u32 = 3;
 
-/// The same for a fault. A link counts as failed only after half a minute.
+/// The number of consecutive checks within which an injected fault must have a condition. This is
+/// generous because a peer link counts as failed only after half a minute.
 const REPORTED_AFTER_LOOKS: u32 = 7;
 
 #[derive(Default)]
 pub(super) struct Reader {
-    /// The subscription of the last look.
+    /// The epoch of the scheduler's Mesos subscription at the last check. A new epoch resets the
+    /// counters.
     epoch: u64,
-    /// How often in a row more failures were said to be tolerated than are.
+    /// The number of consecutive checks in which `status` claimed to tolerate more failures than
+    /// the cluster really does.
     overstated: u32,
-    /// How often in a row each fault had no condition.
+    /// For each injected fault, the number of consecutive checks in which no condition reported it.
     missed: BTreeMap<Injected, u32>,
-    /// After a command, the operator gives it time until this tick.
+    /// The tick until which the operator waits for the last command to take effect.
     pub(super) waits_until: u64,
-    /// Whether the operator expects the hosts that are off to return.
+    /// Whether the operator expects the hosts that are switched off to return.
     pub(super) waits_for_hosts: bool,
 }
 
@@ -50,7 +55,7 @@ impl World {
         self.status_after(&decision).conditions
     }
 
-    /// What the API would show after this decision.
+    /// Returns the status that the API would show after this decision.
     pub(super) fn status_after(&self, decision: &Decision) -> Status {
         let mut components = ComponentFacts {
             backups: self.store_facts(),
@@ -67,7 +72,8 @@ impl World {
         status(&self.model, &facts)
     }
 
-    /// No pass of a history with only planned work reports a fault.
+    /// Records the status after one planner pass. In a run with only planned maintenance and no
+    /// faults, fails if the status reports a fault.
     pub(super) fn check_pass(&mut self, facts: &SchedulerFacts) -> Result<(), String> {
         let Status {
             conditions, plans, ..
@@ -103,7 +109,8 @@ impl World {
             self.do_what_it_says(why);
         }
         if decision.state != self.model.state {
-            // The scheduler publishes these reasons only together with the next state.
+            // The scheduler publishes a decision's waiting reasons only together with its new
+            // state, so no operator would see them with the current state.
             return Ok(());
         }
         for pod in decision.waiting.keys() {
@@ -112,7 +119,8 @@ impl World {
         let conditions = self.status_after(&decision).conditions;
         self.check_symptoms(&conditions)?;
         self.check_deadlines(&conditions)?;
-        // With a source that fails, the others need some time. `check_symptoms` bounds it.
+        // If probes are faulty, the other sources need time to reveal a problem, so the verdict may
+        // lag. `check_symptoms` limits that delay.
         let is_informed = self
             .sources
             .fault
@@ -135,7 +143,8 @@ impl World {
             && !self.has_expired_certificate()
     }
 
-    /// Each lasting fault has its condition, and no more failures are said to be tolerated than are.
+    /// Checks that each lasting injected fault is reported by a condition, and that `status` does
+    /// not overstate how many failures the cluster tolerates.
     pub(super) fn check_faults(&mut self) -> Result<(), String> {
         if !self.tick.is_multiple_of(READS_EVERY) {
             return Ok(());
@@ -160,7 +169,8 @@ impl World {
             && cluster.is_some_and(|cluster| {
                 !cluster.tolerates(claimed, &self.etcd.blocks, self.tick)
             });
-        // Links count as failed only some seconds after the start of either end.
+        // A peer link counts as failed only some seconds after both of its members have started, so
+        // recent starts get a grace period.
         let started_at = cluster.and_then(|cluster| {
             cluster
                 .members
@@ -179,7 +189,8 @@ impl World {
         }
 
         let before = std::mem::take(&mut self.reader.missed);
-        // The pods of an outdated state are not those that serve.
+        // An outdated state describes other pods than the serving ones, so it cannot be expected to
+        // report their faults.
         let hears_all = hears_all && !self.lineage.is_state_outdated;
         for fault in self.injected_faults().into_iter().filter(|_| hears_all) {
             if conditions
@@ -201,9 +212,11 @@ impl World {
         Ok(())
     }
 
-    /// While faults happen, the operator looks only at times, so that they pile up.
+    /// Simulates an operator who reads `status` and follows its most urgent advice. While faults
+    /// are injected, the operator reads it only occasionally, so that faults accumulate.
     pub(super) fn follow_status(&mut self) {
-        // In the tick after the executors' reports.
+        // The operator reads `status` one tick after the executors have sent their periodic
+        // reports.
         if self.tick % READS_EVERY != 1
             || self.tick < self.reader.waits_until
             || self.faulty() && !self.chance.once_in(8)
@@ -219,7 +232,8 @@ impl World {
                 next_step.map(ToString::to_string)
             )
         });
-        // It needs no next step, since it only takes up space.
+        // A retained volume only takes up space, so `status` does not name it as the next step. The
+        // operator releases it once the cluster is healthy.
         if conditions
             .iter()
             .any(|condition| condition.code == Code::VolumeKept)

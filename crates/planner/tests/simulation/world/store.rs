@@ -1,8 +1,10 @@
-//! The backup store, its listings and its faults, and the property that a deletion which rests on a backup loses no write.
+//! Simulates the backup store, its listings and its faults. Checks that no write is lost when the
+//! scheduler deletes data because a backup has it.
 //!
-//! No scheduler can know of a loss after the start of its last listing. So a lost backup counts as a copy if that listing
-//! has shown it and is less than 60 s old, and in no other case. Whether the backup is lost or not, the listing must have
-//! begun after the backup was stored, and after the agent had offered the volume or reported the copy.
+//! No scheduler can know of a backup that was lost after its last listing began. A lost backup
+//! therefore counts as a copy only if that listing showed it and is less than 60 s old. Whether the
+//! backup is lost or not, the listing must have begun after the backup was stored, and after the
+//! agent offered the volume or its executor reported the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,24 +21,26 @@ use super::World;
 use super::lineage::wals;
 use crate::etcd::Wal;
 
-/// A proof lasts for so many seconds from the start of its listing.
+/// How long a listing counts as proof that a backup exists, measured from the start of the listing.
 const PROOF_SECONDS: u64 = 60;
 
-/// The scheduler lists a sandbox, and a store on the network, every so many seconds.
+/// The interval, in seconds, at which the scheduler lists a backup store in its sandbox.
+/// `STORE_LISTED_EVERY` applies to a store on the network.
 const SANDBOX_LISTED_EVERY: u64 = 50;
 const STORE_LISTED_EVERY: u64 = 600;
 
-/// It repeats a failed listing after so many seconds.
+/// How long the scheduler waits before it retries a failed listing.
 const RETRY_SECONDS: u64 = 4;
 
-/// The free space of a volume that is short of space.
+/// The free space that the simulation reports for a volume that is short of space.
 pub(super) const SHORT_FREE_BYTES: u64 = 400 << 20;
 
 struct Backup {
     cluster: ClusterId,
     writes: u64,
     stored_at: Timestamp,
-    /// Whether a restore has made it, and its pin has not ended.
+    /// Whether this is the safety backup of a restore, and its pin (the exemption from retention)
+    /// has not expired.
     is_pinned: bool,
     fate: Fate,
 }
@@ -44,11 +48,11 @@ struct Backup {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Stored,
-    /// The store has lost it at this time, which only a listing shows.
+    /// The store silently lost the backup at this time. The scheduler finds out only by a listing.
     Lost(Timestamp),
-    /// It is gone by mistake, and the scheduler knows that.
+    /// The backup was deleted by mistake, and the scheduler knows that it is gone.
     Missing,
-    /// An operator or the retention has deleted it.
+    /// An operator or the retention policy has deleted the backup on purpose.
     Deleted,
 }
 
@@ -59,33 +63,33 @@ struct Listing {
     has_failed: bool,
 }
 
-/// What deletes a WAL.
+/// The component that deletes a WAL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deleter {
     Executor,
-    /// Mesos destroys its volume.
+    /// The Mesos agent, by destroying the volume with the WAL.
     Agent,
 }
 
 #[derive(Default)]
 pub(super) struct Store {
-    /// Every backup that was ever made of a volume, by its ID.
+    /// Every backup that was ever made of a volume, by backup ID.
     backups: BTreeMap<String, Backup>,
     unlistable_until: u64,
     running: Option<Listing>,
-    /// The last listing of this scheduler that has ended.
+    /// The last completed listing since the scheduler started.
     last: Option<Listing>,
-    /// The volumes that have been short of space, and until when.
+    /// Maps each volume that has been short of space to the tick at which the shortage ends.
     short_of_space: BTreeMap<ReservationId, u64>,
-    /// When this scheduler was first offered each volume since a member has run on it.
+    /// When the current scheduler was first offered each volume after a member last ran on it.
     offered_at: BTreeMap<ReservationId, Timestamp>,
-    /// When an executor first told this scheduler of a cluster's data on a volume.
+    /// When an executor first reported a cluster's data on a volume to the current scheduler.
     reported_at: BTreeMap<(ReservationId, ClusterId), Timestamp>,
-    /// The cluster that a restore has stopped last.
+    /// The cluster that a restore has stopped most recently.
     pub(super) last_replaced: Option<ClusterId>,
-    /// The number of that restore.
+    /// The number of the restore that stopped `last_replaced`.
     pub(super) last_restore: Option<u32>,
-    /// The situations that the checks have seen.
+    /// The situations, such as "lost" or "unlistable", that have occurred in this run.
     seen: BTreeSet<&'static str>,
 }
 
@@ -122,7 +126,7 @@ impl Store {
         }
     }
 
-    /// A scheduler starts, and has not listed the store.
+    /// Simulates a scheduler restart, which forgets all listings, offers and reports.
     pub(super) fn forget_listings(&mut self) {
         (self.running, self.last) = (None, None);
         self.offered_at.clear();
@@ -137,7 +141,7 @@ impl Store {
         }
     }
 
-    /// A member runs on the volume, so its earlier offers no longer count.
+    /// Forgets the earlier offers of a volume, which no longer count once a member runs on it.
     pub(super) fn forget_offers(&mut self, volume: &ReservationId) {
         self.offered_at.remove(volume);
     }
@@ -161,7 +165,7 @@ impl Store {
 }
 
 impl World {
-    /// What the backup service would tell `status`.
+    /// Returns the facts about the store that the backup service would publish for `status`.
     pub(super) fn store_facts(&self) -> BackupStoreFacts {
         let stored = self
             .store
@@ -181,7 +185,8 @@ impl World {
         }
     }
 
-    /// What happens to the store in one tick, and what the scheduler learns of it.
+    /// Simulates one tick of the backup store: injects faults, runs listings, and reports their
+    /// results to the planner.
     pub(super) fn store_step(&mut self) {
         if self.faults.store > 0
             && self.faulty()
@@ -206,7 +211,8 @@ impl World {
         }
     }
 
-    /// The scheduler knows of its own deletions before its first listing has ended.
+    /// Reports deleted and missing backups to the planner. The scheduler knows of its own deletions
+    /// even before its first listing has finished.
     fn report_deletions(&mut self) {
         let mut checks = BackupChecks::new();
         for id in self.model.state.backups_of_copies() {
@@ -313,7 +319,7 @@ impl World {
         self.observe(Observation::BackupProof(proof));
     }
 
-    /// What the scheduler's catalog says of a backup after this listing.
+    /// Returns the state in which the scheduler's catalog shows a backup after this listing.
     fn check_backup(&self, id: &str, listing: Listing) -> BackupCheck {
         if listing.has_failed {
             return BackupCheck::Unconfirmed("the store cannot be listed".to_owned());
@@ -335,7 +341,8 @@ impl World {
         }
     }
 
-    /// Whether a volume may keep this WAL although all is well, since its only backup is in a sandbox.
+    /// Whether a healthy cluster may still keep this WAL as a spare copy, because its backup is
+    /// only in the scheduler's sandbox and is still pinned.
     pub(super) fn may_be_spare(&self, wal: &Wal) -> bool {
         let mut backups = self.store.backups.values();
         self.faults.is_store_in_sandbox
@@ -346,8 +353,9 @@ impl World {
             })
     }
 
-    /// Fails if a WAL that has just been deleted had acknowledged writes that no volume has, and only backups that do not
-    /// count. `check_not_last_copy` and `check_deleted` cover the writes that have never been in a backup.
+    /// Fails the simulation if a WAL that has just been deleted had acknowledged writes that are on
+    /// no other volume, and only in backups that the scheduler must not rely on.
+    /// `check_not_last_copy` and `check_deleted` cover writes that have never been in a backup.
     pub(super) fn check_backed_up(
         &mut self,
         volume: &ReservationId,
@@ -401,8 +409,9 @@ impl World {
         }
     }
 
-    /// Whether the deletion of a cluster's data rests on a backup, and the last listing has failed, has expired, or began
-    /// before that deletion had become possible.
+    /// Whether the deletion of a cluster's data relies on a backup that no recent listing confirms.
+    /// That is the case if the last listing has failed, has expired, or began before the deletion
+    /// became possible.
     fn lacks_fresh_listing(
         &self,
         volume: &ReservationId,
@@ -413,7 +422,8 @@ impl World {
             return false;
         };
         let copies = row.contents().copies.iter();
-        // The earliest backup counts, since a volume can have several copies of one cluster.
+        // A volume can have several copies of one cluster's data. Use the earliest of their
+        // backups.
         let stored_at = copies
             .filter(|copy| copy.cluster_id == cluster)
             .map(|copy| Some(self.store.backups.get(copy.backup_id()?)?.stored_at))
@@ -434,10 +444,11 @@ impl World {
             || self.now.since(listing.began_at).as_secs() >= PROOF_SECONDS
     }
 
-    /// Whether the member on a volume, or a later restore than the one that has replaced the data, may take the space of
-    /// the spare copy.
+    /// Whether the spare copy on a volume may be deleted to free space: the volume is short of
+    /// space, or a later restore than the one that replaced the data is in progress.
     fn is_space_needed(&self, volume: &ReservationId) -> bool {
-        // The scheduler learns of the end of a shortage only from the executor's next report.
+        // The scheduler learns that a shortage has ended only from the executor's next report, so
+        // the last report counts too.
         let pod = self.stored.slot_with(volume);
         let reported = pod.and_then(|pod| self.model.seen(pod).disk_room);
         let is_short = self.store.is_short_of_space(volume, self.tick)
@@ -448,7 +459,8 @@ impl World {
         is_short || is_later_restore
     }
 
-    /// The situations that this run has had.
+    /// Returns the labels of the store situations that have occurred in this run, so that a test
+    /// can check their coverage.
     pub(crate) fn store_situations(&self) -> impl Iterator<Item = &'static str> {
         let has_spare = self
             .agents

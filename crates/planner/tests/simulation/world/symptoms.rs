@@ -1,4 +1,5 @@
-//! No missed fault, whatever its name: the verdict follows what clients would see.
+//! Checks that `status` misses no fault, whatever its cause: the verdict must reflect what etcd's
+//! clients would experience.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +13,28 @@ use super::World;
 use super::sources::Source;
 use crate::etcd::Cluster;
 
-/// The verdict is true after so many ticks.
+/// The number of ticks within which the verdict of `status` must reflect a symptom.
 const REPORTED_WITHIN: u64 = 20;
 
-/// There is a next step after so many.
+/// The number of ticks within which `status` must advise a next step for a symptom.
 const ADVISED_WITHIN: u64 = 45;
 
-/// Since which tick each symptom has lasted, under the eyes of one scheduler.
+/// Tracks since which tick each client-visible symptom has lasted. The tracking starts over when
+/// the scheduler restarts.
 #[derive(Default)]
 pub(super) struct Symptoms {
     epoch: u64,
     outage_since: Option<u64>,
-    /// An outage with a leader is an alarm, and another fault than one without.
+    /// Whether the cluster has a leader. An outage with a leader is caused by an etcd alarm, and is
+    /// timed as a separate fault from an outage without a leader.
     has_leader: bool,
-    /// Voters that take no write, and whether they have served since their start.
+    /// The voters that accept no writes, each with the tick since when, its pod, and whether it has
+    /// served since its start.
     unavailable_since: BTreeMap<MemberId, (u64, SlotName, bool)>,
-    /// Serving voters of which a source is silent. Each new task has time for its first reports.
+    /// For each serving voter with a silent source of observations, the tick at which the silence
+    /// began. The key is the task, so that each new task gets time for its first reports.
     silent_source_since: BTreeMap<TaskId, u64>,
-    /// Whether the probes repeat an old answer.
+    /// Whether the probes are repeating a stale answer.
     is_misled: bool,
     /// Members that are being defragmented.
     busy: BTreeSet<MemberId>,
@@ -42,7 +47,9 @@ impl World {
         self.etcd.clusters.get(&formed.cluster_id)
     }
 
-    /// Whether a member answers the scheduler, or an executor reports to it. Executors know no alarms.
+    /// Whether the scheduler can observe an outage at all, because a voter answers its probes or an
+    /// executor reports to it. Executors do not see etcd's alarms, so they count only if the
+    /// cluster has no leader.
     fn is_anything_heard(&self, cluster: &Cluster) -> bool {
         let voters = self
             .model
@@ -63,7 +70,7 @@ impl World {
         })
     }
 
-    /// Called in each tick in which the scheduler runs.
+    /// Updates how long each symptom has lasted. Called in each tick in which the scheduler runs.
     pub(super) fn track_symptoms(&mut self) {
         let tick = self.tick;
         let mut before = std::mem::take(&mut self.symptoms);
@@ -79,7 +86,8 @@ impl World {
         else {
             return;
         };
-        // Nobody can know more than its sources tell.
+        // While the probes repeat a stale answer, the scheduler cannot be expected to notice an
+        // outage.
         let is_misled = self
             .sources
             .fault
@@ -87,7 +95,8 @@ impl World {
         let is_outage =
             !cluster.takes_writes() && self.is_anything_heard(cluster) && !is_misled;
         if before.is_misled && !is_misled {
-            // The scheduler counts from its first true answer. Until then the client check has stood in.
+            // Restart the timers, because the scheduler counts from the first fresh probe answer.
+            // Until then, it relied on the client check.
             before.unavailable_since.clear();
         }
         let members = cluster.members.iter();
@@ -95,7 +104,8 @@ impl World {
             .filter(|(_, member)| member.is_busy(tick))
             .map(|(id, _)| *id)
             .collect();
-        // A defragmentation may begin in the very tick in which its member serves again.
+        // Restart the timer of a member that begins to defragment, since that can happen in the
+        // very tick in which the member would serve again.
         for id in busy.difference(&before.busy) {
             before.unavailable_since.remove(id);
         }
@@ -110,7 +120,8 @@ impl World {
             else {
                 continue;
             };
-            // Only a probe tells of a promotion, and learners get no client check.
+            // Skip learners, which get no client check. While probes are stale, also skip members
+            // that the scheduler still takes for learners, since only a probe reveals a promotion.
             if member.is_learner || is_misled && !slot.membership().has_vote() {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! The stand-in for the master's list of tasks, which has their labels.
+//! Simulates the Mesos master's task list, from which the scheduler reads the tasks' labels.
 
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::task_list::{LabelledTask, TaskList};
@@ -6,11 +6,12 @@ use etcd_planner::{is_unknown_member_task, needs_task_list};
 
 use super::World;
 
-/// In a world with a past, the master answers only in every third tick.
+/// In runs that involve earlier, replaced clusters, the master answers only every this many ticks.
 const ANSWERS_EVERY: u64 = 3;
 
 impl World {
-    /// Answers the scheduler, if that has asked.
+    /// Gives the planner the master's task list, if the planner needs it and the master answers in
+    /// this tick.
     pub(super) fn list_tasks(&mut self) {
         if std::mem::take(&mut self.is_scheduler_new) {
             self.observe(Observation::Tasks(TaskList::Pending));

@@ -1,4 +1,5 @@
-//! Precedes an update or its cancel by a dry run, and compares each claim of that with what Mesos and etcd then see.
+//! Runs a dry run before an update or its cancellation, and compares each of the dry run's
+//! predictions with what then happens in Mesos and etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};
@@ -20,23 +21,25 @@ use super::{TaskPhase, World};
 
 const ENDS_WITHIN: u64 = 1_500;
 
-/// An update that fits on no agent has said so within this time.
+/// The number of ticks within which `status` must report that an update fits on no agent.
 const STUCK_AFTER: u64 = 300;
 
-/// Longer than any pause between the steps of a rollout in a world that looks well.
+/// A rollout counts as finished once the cluster has looked healthy for this many ticks, which is
+/// longer than any pause between two rollout steps.
 const QUIET_TICKS: u64 = 8;
 
-/// What has happened since a preview.
+/// What really happened during an update, for comparison with its preview.
 #[derive(Debug, Default)]
 struct History {
     has_ended: bool,
     voters_before: BTreeMap<SlotName, MemberId>,
     voters_after: BTreeMap<SlotName, MemberId>,
-    /// The pods of the new tasks, in the order of their first.
+    /// The pods that got new tasks, in the order of their first new task.
     order: Vec<SlotName>,
-    /// The members that got another task.
+    /// The members that were launched again with a new task.
     relaunched: BTreeSet<MemberId>,
-    /// The tasks of each member that were not stopping at the time of the preview.
+    /// The tasks of each member during the update, except those that were already stopping at the
+    /// time of the preview.
     tasks: BTreeMap<MemberId, BTreeSet<TaskId>>,
     has_lacked_quorum: bool,
     has_taken_backup: bool,
@@ -56,7 +59,8 @@ fn expect_equal<T: PartialEq + Debug>(
 }
 
 impl World {
-    /// The master's list as a preview gets it, which also has the ports that nobody has reserved.
+    /// Returns the master's list of agents as a preview gets it, with each agent's total resources.
+    /// Unlike `agent_facts`, it includes the unreserved ports.
     pub(crate) fn agents_with_totals(&self) -> (Vec<AgentFacts>, AgentTotals) {
         let (mut agents, mut totals) = (self.agent_facts(), AgentTotals::new());
         for agent in &mut agents {
@@ -74,7 +78,7 @@ impl World {
     }
 
     pub(crate) fn compare_previews(&mut self, case: &Case) -> Result<(), String> {
-        // Earlier patch releases cannot be upgraded to 3.6.
+        // Start from 3.5.32, because earlier patch releases cannot be upgraded to 3.6.
         self.model.target.program.version = Some(EtcdVersion::new(3, 5, 32));
         self.roll_out()?;
         let previous = self.model.target.clone();
@@ -98,7 +102,8 @@ impl World {
         Ok(())
     }
 
-    /// With a new scheduler as on DC/OS, or to the running one.
+    /// Sets a new target in one of two ways, chosen at random: by starting a new scheduler, as
+    /// DC/OS does, or by a command to the running scheduler.
     fn submit(&mut self, target: Target) {
         if self.chance.once_in(2) {
             return self.start_with(target);
@@ -118,7 +123,8 @@ impl World {
         );
     }
 
-    /// Runs until the member slots have changed so many times. Returns whether the update has ended before.
+    /// Runs the simulation until the persisted progress of the member slots has changed `stage`
+    /// times. Returns whether the update has finished by then.
     fn run_to_stage(&mut self, stage: usize) -> Result<bool, String> {
         let (mut reached, mut last) = (0, self.stage());
         for _ in 0..ENDS_WITHIN {
@@ -133,7 +139,8 @@ impl World {
         Err(format!("the update does not end:\n{}", self.decide()))
     }
 
-    /// The persisted progress of each member slot, without its times.
+    /// Returns a text that describes the persisted progress of all member slots. It has no
+    /// timestamps, so it changes only when the update advances.
     fn stage(&self) -> String {
         let mut text = String::new();
         for (name, slot) in self.stored.slots().iter() {
@@ -155,7 +162,8 @@ impl World {
         text
     }
 
-    /// As the scheduler's API does it: on a model without the members' probes.
+    /// Previews the update to `target` as the scheduler's API does, on a model that lacks the
+    /// members' probe results.
     pub(super) fn preview_of(&self, target: &Target) -> Rollout {
         let id = TargetId("previewed".into());
         let mut model = Model::new(id, target.clone(), self.model.state.clone());
@@ -187,7 +195,8 @@ impl World {
         result.map_err(|error| format!("{error}\n{preview:?}\n{history:?}"))
     }
 
-    /// While a pod has two voters, its old one counts.
+    /// Returns the voting member of each pod. While a pod has two voters during a replacement, the
+    /// old voter is returned.
     pub(super) fn voters_by_pod(&self) -> BTreeMap<SlotName, MemberId> {
         let slots = self.model.state.slots().values();
         let voters = slots.filter(|slot| {
@@ -220,7 +229,8 @@ impl World {
                 history.tasks.entry(member).or_default().insert(id.clone());
             }
         }
-        // An outage that the last update has begun is not one of this update.
+        // An outage counts only after the cluster has served once, so that an outage begun by the
+        // previous update is not blamed on this one.
         let mut has_served = false;
         let mut quiet_ticks = 0;
         for _ in 0..ticks {
@@ -251,7 +261,8 @@ impl World {
         Ok(history)
     }
 
-    /// An update ends unless the preview has warned, and `status` then confirms a warning about the constraint.
+    /// Checks that an update gets stuck exactly if the preview warned that it does not fit, and
+    /// that `status` confirms a warning about too few agents.
     fn compare_misfits(
         &mut self,
         preview: &Rollout,
@@ -276,7 +287,8 @@ impl World {
         history: &History,
         is_at_rest: bool,
     ) -> Result<(), String> {
-        // A member that is restarting already needs no second outage.
+        // If a member is already restarting for the previous update, the predicted outage may not
+        // happen a second time.
         let may_be_spared = !is_at_rest && preview.outage == Outage::Certain;
         if preview.outage != Outage::Possible && !may_be_spared {
             expect_equal(
@@ -346,9 +358,12 @@ fn compare_members(
                 before.get(pod),
             )?;
         }
-        // Which successor has to restart for another etcd depends on the order, so only the rounds are claimed.
+        // Restarts of replaced members are not compared per pod. Which successor has to restart for
+        // another etcd version depends on the order, so the preview predicts only the number of
+        // rounds.
         if !is_replaced {
-            // A member that the last update has stopped starts again in any case.
+            // A member that the previous update had already stopped is launched again without
+            // another stop, which counts as its restart.
             let completes_restart =
                 change.is_some() && history.relaunched.contains(member);
             let restarts = stops > 0 || completes_restart;
@@ -356,10 +371,12 @@ fn compare_members(
         }
     }
 
-    // A sole member is the last of each round, and may pass several with one restart.
+    // The only member of a one-member cluster is the last of each restart round, so one restart may
+    // complete several rounds.
     let most = preview.restart_rounds();
     let fewest = if after.len() == 1 { most.min(2) } else { most };
-    // A restart that has begun can take the member back at once.
+    // When an update is cancelled midway, a restart that is in progress can already revert the
+    // member, which saves one round.
     let fewest = fewest.saturating_sub(usize::from(!is_at_rest));
     if !(fewest..=most).contains(&rounds) {
         return Err(format!(

@@ -1,4 +1,5 @@
-//! The updates whose previews are compared with their rollouts. Any 1,000 seeds in a row from 0 have every row.
+//! The table of updates whose previews are compared with their real rollouts. Each block of 1,000
+//! seeds, counted from 0, covers every row.
 
 use etcd_config::DeployStrategy;
 use etcd_launch::TlsStage;
@@ -6,11 +7,13 @@ use etcd_planner::Target;
 
 use super::updates::{Change, RESOURCES, Resize, TOO_MANY_STEPS, TRIED, UNTRIED};
 
-/// Of 1,000 seeds, half have a pair of options, a quarter one option, and a quarter a cancel.
+/// Of every 1,000 seeds, half change a pair of options, a quarter change one option, and a quarter
+/// cancel an update.
 const PAIR_SEEDS: usize = 500;
 const OTHER_SEEDS: usize = 250;
 
-/// One seed cancels an update at every so many stages, and the next seeds of that update at the stages between.
+/// One seed cancels an update at every `STAGE_STRIDE`-th stage of its progress. Other seeds of the
+/// same update cover the stages in between.
 pub(super) const STAGE_STRIDE: usize = 12;
 
 /// A change of one option.
@@ -37,7 +40,7 @@ const TWO_HOSTS: Edit = Edit::Set("a constraint for two hosts", |target| {
     target.placement = "hostname:LIKE:10.0.0.[01]".parse().unwrap();
 });
 
-/// One update for each way in which members change.
+/// The updates that are cancelled midway: one for each way in which an update can change members.
 const CANCELLED: [&[Edit]; 10] = [
     &[RESTART],
     &[MEMORY],
@@ -51,12 +54,12 @@ const CANCELLED: [&[Edit]; 10] = [
     &[CANARY, RESTART],
 ];
 
-/// Every option that changes members, with a value that works.
+/// Returns a valid edit for every option that changes members.
 fn options() -> Vec<Edit> {
-    // The last row of `TRIED` is a pair already.
+    // Skip the last row of `TRIED`, which already changes two options.
     let settings = TRIED[..TRIED.len() - 1].iter().chain(&UNTRIED);
     let settings = settings.map(|(name, change)| Edit::Set(name, *change));
-    // With these steps, no two ports become equal.
+    // The step counts are chosen so that no two ports end up equal.
     let resources = RESOURCES.iter().enumerate().map(|(row, (name, resize))| {
         Edit::Resize(name, *resize, if row == 0 { 1 } else { 2 })
     });
@@ -77,9 +80,10 @@ fn pairs() -> Vec<Vec<Edit>> {
     pairs
 }
 
-/// Each option alone, what fits no agent, and combinations that need every size of the cluster.
+/// Returns the updates other than pairs: each option alone, changes that fit on no agent, and a few
+/// combinations that must run with every cluster size.
 fn singles() -> Vec<Vec<Edit>> {
-    // The rows of the disk types ignore their steps.
+    // The `node.disk_type` rows ignore the step count, so they cannot be made too large.
     let too_large = RESOURCES
         .iter()
         .filter(|(name, _)| *name != "node.disk_type");
@@ -99,12 +103,12 @@ fn singles() -> Vec<Vec<Edit>> {
     rows
 }
 
-/// What one seed does.
+/// The cluster size and the update that one seed tests.
 pub(crate) struct Case {
     pub(crate) members: u16,
     pub(crate) spare_agents: usize,
     edits: Vec<Edit>,
-    /// The first stage at which the update is cancelled, if it is.
+    /// The first stage at which the update is cancelled, or `None` if it runs to its end.
     pub(super) cancel_at: Option<usize>,
 }
 
@@ -112,7 +116,8 @@ impl Case {
     pub(crate) fn of(seed: u64) -> Self {
         let seed = usize::try_from(seed).unwrap();
         let (lap, seed) = (seed / 1000, seed % 1000);
-        // A factor without a common divisor spreads a few seeds over the table, and skips no row.
+        // 37 is coprime to the number of slots, so even a few seeds are spread over the whole
+        // table, and no row is skipped.
         let spread = |index: usize, slots: usize| index * 37 % slots;
         let (edits, size, cancel_at) = match seed % 4 {
             0 | 1 => {

@@ -1,4 +1,5 @@
-//! Each option that changes members, with a value that works, one that fails, and one that fits on no agent.
+//! Simulates an update of each option that changes members, with a value that works, a value that
+//! fails, and a value that fits on no agent.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,13 @@ use etcd_planner::{Target, restart_order};
 
 use super::{Task, TaskPhase, World};
 
-/// Three failed launches and a rollback take less, also if each start is slow.
+/// The time limit in ticks for a failing update. It allows for three failed launches and a
+/// rollback, even if each start is slow.
 const ENDS_WITHIN: u64 = 900;
 
 pub(super) type Change = fn(&mut Target);
 
-/// The options that an executor tries beside its member.
+/// The option changes that an executor first tests in a trial, beside its running member.
 pub(super) const TRIED: [(&str, Change); 15] = [
     ("service.user", |target| target.user = "etcd".into()),
     ("etcd.heartbeat_interval", |target| {
@@ -82,7 +84,8 @@ pub(super) const UNTRIED: [(&str, Change); 4] = [
     }),
 ];
 
-/// Changes a resource by so many steps. Every agent has enough for one step, and none for [`TOO_MANY_STEPS`].
+/// Increases a resource by a number of steps. Every agent has enough capacity for one step, and no
+/// agent has enough for [`TOO_MANY_STEPS`].
 pub(super) type Resize = fn(&mut Target, u16);
 
 pub(super) const TOO_MANY_STEPS: u16 = 400;
@@ -142,16 +145,18 @@ pub(super) enum Value {
     FitsNowhere,
 }
 
-/// How the agents take the new options.
+/// How the simulated agents and executors react to the new options of the update under test.
 #[derive(Default)]
 pub(super) struct Updates {
     pub(super) value: Value,
     target: Option<Target>,
-    /// The pods on which a value that fails at the launch works nonetheless.
+    /// The pods on which a `Value::FailsAtLaunch` works nonetheless, so that the update fails
+    /// partway through.
     spared: Vec<SlotName>,
-    /// The pods whose executors have answered a trial.
+    /// The pods whose executors have answered a trial of the new options.
     pub(super) tried: BTreeSet<SlotName>,
-    /// The tasks that must not stop without a trial.
+    /// The tasks that must not be stopped before a trial of the new options has passed on their
+    /// pod.
     guarded: Vec<(SlotName, TaskId)>,
 }
 
@@ -176,7 +181,9 @@ impl Updates {
     }
 }
 
-/// Changes one option. Any 8 seeds in a row have each kind of option with each kind of value.
+/// Changes the option that the seed selects. Returns its name, the kind of value, and whether the
+/// change gets a trial. Any 8 consecutive seeds combine each kind of option with each kind of value
+/// that applies to it.
 fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) {
     let (row, kind) = (usize::try_from(seed / 8).unwrap(), seed % 8);
     let value = match kind {
@@ -206,7 +213,7 @@ fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) 
 }
 
 impl World {
-    /// Sets a target as DC/OS does: by starting a new scheduler with it.
+    /// Sets a new target as DC/OS does, by starting a new scheduler with it.
     pub(super) fn start_with(&mut self, target: Target) {
         let id = TargetId(format!("t{}-{}", self.tick, self.model.target_id.0));
         self.store_target_of_start(id.clone());
@@ -214,7 +221,8 @@ impl World {
         self.restart_scheduler();
     }
 
-    /// No member stops or leaves before its executor has answered the trial.
+    /// Checks that no member is stopped or replaced before the trial of the new options has passed
+    /// on its executor.
     pub(super) fn check_trials(&self) -> Result<(), String> {
         for (pod, id) in &self.updates.guarded {
             let runs = self
@@ -231,9 +239,10 @@ impl World {
         Ok(())
     }
 
-    /// Updates the option that the seed chooses. If that fails, follows the next step.
+    /// Updates the option that the seed selects, and checks the rollout. If the update is meant to
+    /// fail, also checks that cancelling it, as `status` advises, restores a healthy cluster.
     pub(crate) fn update_option(&mut self, seed: u64) -> Result<(), String> {
-        // Earlier patch releases cannot be upgraded to 3.6.
+        // Start from 3.5.32, because earlier patch releases cannot be upgraded to 3.6.
         self.model.target.program.version = Some(EtcdVersion::new(3, 5, 32));
         self.roll_out()?;
         let previous = self.model.target.clone();
@@ -282,14 +291,15 @@ impl World {
         Ok(())
     }
 
-    /// The update has to fail at the first of the `remaining` pods, and leave the others alone.
+    /// Checks that the update fails at the first of the `remaining` pods and leaves the other pods
+    /// alone, and that the cluster then recovers.
     fn check_failure(
         &mut self,
         option: &str,
         remaining: &[SlotName],
         previous: Target,
     ) -> Result<(), String> {
-        // No operator retries what has failed.
+        // Keep the simulated operator from retrying the failed update.
         self.only_obeys = true;
         let tasks_of_others = |world: &World| -> Vec<TaskId> {
             let tasks = world
@@ -302,7 +312,8 @@ impl World {
         let target = self.model.target.clone();
         let minor = |target: &Target| target.program.version.map(|version| version.minor);
         let has_launched = self.updates.value == Value::FailsAtLaunch;
-        // The cluster may adopt the newer version when its last older member stops.
+        // A minor upgrade that fails at the last member may be irreversible: etcd can raise the
+        // cluster version as soon as the last old member stops.
         let is_irreversible =
             has_launched && remaining.len() == 1 && minor(&target) != minor(&previous);
         let may_halt = is_irreversible || (has_launched && !target.update_rollback);
@@ -332,13 +343,15 @@ impl World {
             next.tuning.snapshot_count += 1;
         }
         self.start_with(next);
-        // The way back from a TLS switch needs an approval.
+        // Reverting a switch to TLS needs an approval, so in that case the operator may do more
+        // than `status` advises.
         self.only_obeys = target.tls == TlsStage::Off;
         self.roll_out()?;
         self.run_until(ENDS_WITHIN, World::is_called_healthy)
     }
 
-    /// Whether `status` has the failure, with `update cancel`. It is the next step unless the quorum is lost.
+    /// Whether the most urgent condition in `status` is the failed update of `option`, with `update
+    /// cancel` as a remedy. While no voter serves, the more urgent loss of quorum is ignored.
     fn advises_cancel(&mut self, option: &str) -> bool {
         let mut conditions = self.conditions();
         if self.serving_voters() == 0 {

@@ -1,5 +1,5 @@
-//! A year in a data centre with three zones. The operator types only what `status` names. Between two
-//! events the clock jumps.
+//! Simulates a year of operation in a data centre with three zones. The operator runs only the
+//! commands that `status` advises. The clock jumps ahead between events.
 
 use etcd_planner::status::{SchedulerFacts, status};
 
@@ -7,7 +7,8 @@ use super::*;
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// In ticks, from the return of the last host. Three slow starts fit in, each with a minute to spare.
+/// The number of ticks within which the cluster must recover after the last host has returned. It
+/// allows for three slow starts, each with a minute to spare.
 const WELL_WITHIN: u64 = 240;
 
 impl World {
@@ -33,7 +34,8 @@ impl World {
         self.check_end_state()
     }
 
-    /// The script deletes the oldest host, and adds one in its zone.
+    /// Simulates a host replacement script, which deletes the oldest host and adds a new host in
+    /// the same zone.
     fn new_hosts(&mut self) -> Result<(), String> {
         let oldest = self.faults.old_hosts;
         self.faults.old_hosts += 1;
