@@ -13,11 +13,11 @@ use std::net::{IpAddr, SocketAddr};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
 
-/// The addresses of `host`, which may itself be an IP address, with or without brackets.
+/// Resolves `host` to socket addresses. `host` may also be an IP address, with or without brackets.
 ///
 /// # Errors
 ///
-/// If the name has no address, or no name server answers.
+/// Fails if the name has no address, or if no name server answers.
 pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -34,11 +34,11 @@ pub async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
 }
 
-/// The addresses of `HOST:PORT`.
+/// Resolves an address of the form `HOST:PORT`.
 ///
 /// # Errors
 ///
-/// As [`lookup`], and if there is no port.
+/// Fails if the address has no valid port, or if [`lookup`] fails.
 pub async fn lookup_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = address
         .rsplit_once(':')
@@ -52,18 +52,20 @@ pub async fn lookup_address(address: &str) -> io::Result<Vec<SocketAddr>> {
     lookup(host, port).await
 }
 
-/// Connects to the first address of `host` that accepts, with `TCP_NODELAY`.
+/// Connects to the first address of `host` that accepts the connection, and sets `TCP_NODELAY`.
 ///
 /// # Errors
 ///
-/// As [`lookup`], or the error of the last address.
+/// Fails if [`lookup`] fails. If no address accepts the connection, returns the error of the last
+/// address.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(&*lookup(host, port).await?).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-/// Replaces `reqwest::Client::builder`.
+/// Returns a `reqwest` client builder that uses this crate's resolver. Use it instead of
+/// `reqwest::Client::builder`.
 pub fn http_client() -> reqwest::ClientBuilder {
     reqwest::Client::builder().dns_resolver(HttpResolver)
 }

@@ -1,7 +1,8 @@
-//! `/etc/hosts`, then DNS as `resolv.conf(5)` describes it.
+//! Name resolution on Linux: first `/etc/hosts`, then DNS as `resolv.conf(5)` describes it.
 //!
-//! Nothing is cached: the names of members appear and move at any time. glibc waits 5 s for a silent server, and our
-//! callers only 1 to 5 s. So the next server is asked sooner, and `timeout` and `attempts` are ignored.
+//! Nothing is cached, because the names of members can appear and move at any time. glibc waits 5 s
+//! for an unresponsive server, but this crate's callers time out after only 1 to 5 s. The next
+//! server is therefore queried sooner, and the options `timeout` and `attempts` are ignored.
 
 mod config;
 mod query;
@@ -19,11 +20,12 @@ pub(crate) use config::Config;
 
 const NEXT_SERVER_AFTER: Duration = Duration::from_millis(300);
 
-/// Less than most callers allow for a connection, so that their error names DNS.
+/// The time limit of a whole lookup. It is shorter than most callers' connection timeout, so that
+/// their error blames DNS.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Config {
-    /// At least one address, IPv4 first.
+    /// Resolves `host`. On success, returns at least one address, with IPv4 addresses first.
     pub(crate) async fn lookup(self, host: &str) -> io::Result<Vec<IpAddr>> {
         let mut addresses = self.static_addresses(host);
         if addresses.is_empty() {
@@ -45,7 +47,12 @@ impl Config {
         Ok(addresses)
     }
 
-    /// Addresses count at once. That there are none counts only after all earlier servers have failed.
+    /// Queries the name servers in their configured order, starting the next one when a server
+    /// fails or is slow.
+    ///
+    /// An answer with addresses is returned at once. A negative answer is accepted only after no
+    /// earlier server is pending any more, so that a public server's NXDOMAIN cannot beat
+    /// Mesos-DNS.
     async fn ask_servers(&self, names: &[Name]) -> io::Result<Vec<IpAddr>> {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         let ask = |rank: usize| async move {
@@ -88,7 +95,8 @@ impl Config {
         }
     }
 
-    /// The addresses of the first name that has any. A failure for one name does not end the search.
+    /// Queries one server for each name in order, and returns the addresses of the first name that
+    /// has any. An error for one name does not end the search.
     async fn search_at(
         &self,
         server: SocketAddr,
@@ -118,10 +126,10 @@ mod tests {
 
     const LEADER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 
-    /// What a stand-in for a name server does.
+    /// The behavior of a fake name server.
     #[derive(Clone, Copy)]
     enum Server {
-        /// Knows only `leader.mesos`, and answers late.
+        /// Resolves only `leader.mesos`, and answers that query after a delay.
         MesosDns,
         Responds(ResponseCode),
         Silent,

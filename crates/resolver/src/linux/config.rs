@@ -1,4 +1,5 @@
-//! Reads `hosts(5)` and `resolv.conf(5)`. As in glibc, whatever is invalid is skipped by itself.
+//! Parses `hosts(5)` and `resolv.conf(5)`. As in glibc, an invalid entry is skipped without
+//! affecting the other entries.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
@@ -22,7 +23,8 @@ impl Config {
         let hostname = read("/proc/sys/kernel/hostname");
         let (_, domain) = hostname.split_once('.').unwrap_or_default();
         let variable = |name| std::env::var(name).unwrap_or_default();
-        // Later lines override earlier ones.
+        // Later lines override earlier ones: `resolv.conf` overrides the host's own domain, and the
+        // environment variables override both.
         let settings = format!(
             "domain {domain}\n{}\nsearch {}\noptions {}",
             read("/etc/resolv.conf"),
@@ -77,14 +79,16 @@ impl Config {
             address.parse::<IpAddr>().ok().filter(|_| is_listed)
         });
         let listed: Vec<IpAddr> = listed.collect();
-        // RFC 6761, section 6.3. A container image may have no hosts file.
+        // `localhost` always resolves to the loopback address (RFC 6761, section 6.3), even in a
+        // container image without a hosts file.
         if listed.is_empty() && host.rsplit('.').next() == Some("localhost") {
             return vec![Ipv4Addr::LOCALHOST.into()];
         }
         listed
     }
 
-    /// The fully qualified names to try, in order.
+    /// Returns the fully qualified names to query for `host`, in the order that the search domains
+    /// and `ndots` prescribe.
     pub(super) fn candidates(&self, host: &str) -> Vec<Name> {
         let domains = self.search.iter().filter(|_| !host.ends_with('.'));
         let mut names: Vec<String> = domains
@@ -102,7 +106,7 @@ impl Config {
     }
 }
 
-/// A file that cannot be read counts as empty.
+/// Returns the content of a file, or an empty string if it cannot be read.
 fn read(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
@@ -112,7 +116,8 @@ fn fields(line: &str) -> Vec<&str> {
     content.split_whitespace().collect()
 }
 
-/// A link-local address has its interface after `%`, by name or index.
+/// Parses the address of a `nameserver` line. A link-local IPv6 address has its interface after
+/// `%`, as a name or an index.
 fn parse_server(text: &str) -> Option<SocketAddr> {
     let Some((address, zone)) = text.split_once('%') else {
         return Some(SocketAddr::new(text.parse().ok()?, DNS_PORT));

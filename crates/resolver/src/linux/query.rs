@@ -1,4 +1,5 @@
-//! Asks one name server for one name. The caller limits the time.
+//! Queries one name server for one name. The functions here have no overall timeout, so the caller
+//! must set one.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,17 +15,19 @@ use tokio::time::{interval, timeout};
 
 const RESEND_AFTER: Duration = Duration::from_millis(700);
 
-/// Some servers and firewalls drop the queries for one address family (RFC 4074).
+/// How long to wait for the second address family once the first has returned addresses. Some
+/// servers and firewalls drop the queries for one family (RFC 4074).
 const OTHER_FAMILY_WITHIN: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transport {
-    /// With TCP for an answer that is truncated.
+    /// UDP, with a retry over TCP if the answer is truncated.
     Udp,
     Tcp,
 }
 
-/// Empty if the server says that the name has no address.
+/// Queries the A and AAAA records of `name`. Returns an empty list if the server answers that the
+/// name has no address.
 pub(super) async fn addresses(
     server: SocketAddr,
     name: &Name,
@@ -67,7 +70,7 @@ async fn records(
         },
     };
     match response.metadata.response_code {
-        // A recursive server has followed any CNAME.
+        // A recursive server has already followed any CNAME, so only the address records matter.
         ResponseCode::NoError | ResponseCode::NXDomain => Ok(response
             .answers
             .iter()
@@ -77,7 +80,8 @@ async fn records(
     }
 }
 
-/// A connected socket learns at once that the port is closed.
+/// Sends the request over UDP, and resends it until a matching response arrives. The socket is
+/// connected, so that a closed port causes an error at once.
 async fn over_udp(server: SocketAddr, request: &Message) -> io::Result<Message> {
     let any: IpAddr = if server.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
