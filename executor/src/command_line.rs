@@ -1,4 +1,4 @@
-//! The command line, and the runtime of each mode.
+//! The executor's command line, and the entry point of each of its modes.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -61,7 +61,7 @@ enum Mode {
     },
 }
 
-/// Runs the mode that the process' arguments name.
+/// Parses the process's arguments, and runs the mode that they select.
 pub fn run() -> ExitCode {
     let command_line = CommandLine::parse();
     let result = match command_line.mode {
@@ -90,22 +90,27 @@ pub fn run() -> ExitCode {
     }
 }
 
-/// Unlike `eprintln!`, this does not panic if standard error cannot be written.
+/// Prints an error message to stderr. Unlike `eprintln!`, this does not panic if stderr cannot be
+/// written.
 fn complain(message: &str) {
     let _ = writeln!(std::io::stderr(), "etcd-executor: {message}");
 }
 
-/// Runs everything on the main thread. etcd gets SIGKILL when the thread that started it
-/// ends, and the main thread ends last. One thread is enough for an executor.
+/// Sets up logging and TLS, and runs `work` on a single-threaded runtime on the main thread.
+///
+/// etcd gets SIGKILL when the thread that started it exits, so it must be started from the main
+/// thread, which exits last. One thread is enough for an executor.
 fn on_main_thread(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_ansi(false)
         .with_target(false)
-        // If the disk for the log is full, the executor and etcd must continue.
+        // Ignore errors in writing the log, so that the executor and etcd keep running if the log's
+        // disk is full.
         .log_internal_errors(false)
         .init();
-    // One TLS provider for the whole process. A second call fails without harm.
+    // Install one TLS crypto provider for the whole process. The call fails harmlessly if one is
+    // already installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

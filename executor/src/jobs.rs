@@ -1,4 +1,5 @@
-//! Work with a temporary etcd or `etcdutl`: restore, export, verification and the trial of options.
+//! Jobs that run a temporary etcd or `etcdutl`: restores, exports, backup verification and trials
+//! of new options.
 
 pub(crate) mod download;
 pub(crate) mod error;

@@ -1,4 +1,4 @@
-//! etcd's process: its binaries, arguments and limits.
+//! The etcd process: its binaries, arguments and resource limits.
 
 pub(crate) mod certificate_check;
 pub(crate) mod closed_directory;

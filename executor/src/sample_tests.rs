@@ -1,4 +1,5 @@
-//! Reads what releases 1.7.0 and 2.0.0 have left on a volume and in Mesos. The samples lie with the scheduler's.
+//! Tests that the executor can read what releases 1.7.0 and 2.0.0 have stored on a volume and in
+//! Mesos. The sample files are in `scheduler/tests/samples`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

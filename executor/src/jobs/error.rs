@@ -1,4 +1,4 @@
-//! Why a restore, an export or a verification has failed.
+//! The errors of restore, export and verification jobs.
 
 use std::io;
 
@@ -17,12 +17,14 @@ pub(crate) enum JobError {
     Etcd(#[from] EtcdError),
     #[error("{0}")]
     Binary(#[from] Refusal),
-    /// From 3.6 on, `etcdctl` does not restore. It may say so, or do nothing.
+    /// `etcdutl` is needed but missing. From etcd 3.6 on, `etcdctl` cannot restore a snapshot: it
+    /// either reports an error or silently does nothing.
     #[error("etcdutl is missing. Add it to scheduler.etcd_dir")]
     MissingTool,
     #[error("cannot download the snapshot: {0}")]
     Download(#[source] anyhow::Error),
-    /// The binary, how it has ended, and why.
+    /// A child process has failed. The fields are the binary's name, a description of its exit, and
+    /// the log entry with the cause.
     #[error("{} {}: {}", .0, .1, .2.quote())]
     Exited(&'static str, String, Box<Entry>),
     #[error("{0}")]
@@ -30,12 +32,15 @@ pub(crate) enum JobError {
 }
 
 impl JobError {
-    /// Whether etcd has refused to run, because the data is of a member that was removed from its cluster.
+    /// Whether etcd has refused to start because the data belongs to a member that was removed from
+    /// its cluster.
     pub(crate) fn is_of_removed_member(&self) -> bool {
         matches!(self, JobError::Exited(.., cause) if cause.finding == Some(Finding::MemberRemoved))
     }
 
-    /// Only a proof blames the data. A wrong checksum may come from the host's memory or disk.
+    /// Classifies the error as a fault of the data, of the host, or unknown. The data is blamed
+    /// only if the error proves it to be invalid. A wrong checksum is no proof, since the host's
+    /// memory or disk may have caused it.
     pub(crate) fn fault(&self) -> Fault {
         match self {
             JobError::Exited(.., cause) => match cause.finding {

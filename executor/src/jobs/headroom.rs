@@ -1,5 +1,5 @@
-//! Keeps a job from taking the memory and disk space of the member in the same container. Mesos kills the
-//! whole container at either limit.
+//! Keeps a job from using up the memory and disk space that the member in the same container needs.
+//! Mesos kills the whole container if it exceeds either limit.
 
 use std::io;
 use std::path::Path;
@@ -12,13 +12,16 @@ use super::error::JobError;
 use crate::process::container_limits::{ContainerLimits, memory_in_use};
 use crate::volume;
 
-/// Above what Go may use, and below the share at which the executor restarts etcd.
+/// A job is cancelled when the container uses this percentage of its memory limit. The value is
+/// above Go's soft limit (`GOMEMLIMIT`), and below the threshold at which the executor restarts
+/// etcd.
 const MEMORY_PERCENT: u64 = 88;
-/// A Go process allocates about 10 MB in this time.
+/// How often the memory usage is polled. A Go process can allocate about 10 MB in this time.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_millis(10);
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 
-/// Runs a job, and drops it before a limit is reached.
+/// Runs a job, and cancels it before the container runs out of memory or the volume runs out of
+/// space.
 pub(crate) async fn guarded<T>(
     job: impl Future<Output = Result<T, JobError>>,
     data: &Path,
@@ -36,7 +39,8 @@ pub(super) fn failed(error: JobError) -> JobState {
     JobState::Failed(error.fault().annotate(error))
 }
 
-/// The bytes that a job may still allocate before it is dropped. `None` without a memory limit.
+/// Returns how many bytes a job may still allocate before it is cancelled, or `None` if the
+/// container has no memory limit or its usage is unknown.
 pub(super) fn free_memory() -> Option<u64> {
     let allowed = ContainerLimits::read().memory? / 100 * MEMORY_PERCENT;
     Some(allowed.saturating_sub(memory_in_use()?))
@@ -55,7 +59,9 @@ async fn memory_is_short() -> String {
     )
 }
 
-/// A volume that cannot be measured ends the job too, since nothing else would keep it below the limit.
+/// Waits until the volume is nearly full, and returns the state with which the job ends. A failure
+/// to measure the volume ends the job too, since nothing else would keep the job below the disk
+/// limit.
 async fn disk_is_short(data: &Path, volume_bytes: u64) -> JobState {
     loop {
         let data = data.to_owned();
@@ -81,12 +87,12 @@ fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static s
     Ok(None)
 }
 
-/// Flushes a growing file in small steps. One large flush would hold up the member's WAL on the same disk,
-/// and dirty pages count against the memory limit.
+/// Syncs a growing file to disk at short intervals. One large sync at the end would delay the
+/// member's WAL writes on the same disk, and dirty pages count against the memory limit.
 pub(crate) async fn keep_flushing(path: &Path) -> ! {
     loop {
         if let Ok(file) = tokio::fs::File::open(path).await {
-            // Whoever writes the file learns of a failed disk.
+            // Errors are ignored here, since the writer of the file notices a failed disk itself.
             let _ = file.sync_data().await;
         }
         sleep(CHECK_DISK_EVERY / 4).await;

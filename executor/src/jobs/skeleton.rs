@@ -1,5 +1,8 @@
-//! Restores a database in place. `etcdutl` copies its input, so it gets only a skeleton: the database with just the
-//! newest revision of its keys. What it makes of that is merged into the database.
+//! Restores a database in place, without copying it.
+//!
+//! `etcdutl` always copies its input, so it gets only a skeleton: the database with just the single
+//! newest revision in its key bucket. The output of `etcdutl` is then merged back into the full
+//! database.
 
 use std::fs::File;
 use std::io;
@@ -12,10 +15,11 @@ use tokio::task::spawn_blocking;
 use crate::volume::SKELETON;
 use crate::volume::files::{self, PathContext, TemporaryFile};
 
-/// The skeleton of a database. Its file is deleted when this is dropped.
+/// A small copy of a database with its metadata but almost none of its keys, as input for
+/// `etcdutl`. The skeleton's file is deleted on drop.
 ///
-/// A cancelled job cannot stop a blocking thread. The threads therefore get only open files, so that they cannot touch
-/// those of the next attempt, which have the same names.
+/// Cancelling a job does not stop its blocking threads. The threads therefore get open files
+/// instead of paths, so that they cannot touch the next attempt's files, which have the same names.
 pub(super) struct Skeleton {
     file: TemporaryFile,
     database: File,
@@ -23,7 +27,8 @@ pub(super) struct Skeleton {
 }
 
 impl Skeleton {
-    /// Writes the skeleton of `database` to the volume `data`. The database does not change.
+    /// Writes the skeleton of `database` to a temporary file in the directory `data`, without
+    /// modifying the database.
     pub(super) async fn write(database: &Path, data: &Path) -> io::Result<Self> {
         let skeleton = Skeleton {
             database: files::open_for_update(database)?,
@@ -48,10 +53,12 @@ impl Skeleton {
         &self.file.0
     }
 
-    /// Merges `restored`, which `etcdutl` has made of the skeleton, into the database, and syncs that.
+    /// Merges `restored`, the database that `etcdutl` has produced from the skeleton, into the full
+    /// database, and syncs the result.
     pub(super) async fn merge(self, restored: &Path) -> io::Result<()> {
         let (database, changes) = (self.database, files::open(restored)?);
-        // Without its database, the directory cannot be taken for a finished one that has lost its keys.
+        // Unlink the restored skeleton first. Otherwise, its directory could be mistaken for a
+        // finished restore, although that database lacks the keys.
         files::remove_file(restored)?;
         spawn_blocking(move || in_place::merge_skeleton(&database, &changes))
             .await?

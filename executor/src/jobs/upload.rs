@@ -1,4 +1,4 @@
-//! Sends a database to the scheduler, encrypted for its key.
+//! Uploads a database to the scheduler, encrypted with the scheduler's key.
 
 use std::path::Path;
 
@@ -13,8 +13,11 @@ use crate::volume::files::PathContext;
 
 const READ_AT_ONCE: usize = 1 << 20;
 
-/// `progress` gets the bytes sent and the size of the file. The scheduler cancels an upload that stands
-/// still. Errors never contain the URL, which is secret.
+/// Encrypts and uploads the file at `path`. `progress` is called with the bytes sent so far and the
+/// size of the file.
+///
+/// There is no timeout here, since the scheduler cancels a stalled upload. Errors never contain the
+/// URL, which is secret.
 pub(crate) async fn upload(
     url: &str,
     path: &Path,

@@ -1,7 +1,8 @@
-//! The part of a trial that checks a new `service.user`.
+//! The part of an options trial that checks a new `service.user`.
 //!
-//! Another user means a new member, with a new executor and sandbox. The old executor sees only its own agent, so a
-//! directory that is closed there speaks against the user only if the new member has to run below it as that user.
+//! Changing the user replaces each member by a new member with a new executor and sandbox. The old
+//! executor can inspect only its own agent. A directory there that the user cannot enter therefore
+//! fails the trial only if the new member has to run on the same agent, as that user.
 
 use std::path::Path;
 
@@ -11,12 +12,14 @@ use tokio::process::Command;
 
 use crate::process::closed_directory;
 
-/// What is known of the member that is to replace this executor's.
+/// What is known about the new member that will replace this executor's member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Successor {
-    /// It can join on another agent while the old member serves. Its start is then the test.
+    /// Whether the new member can join on another agent while the old member keeps serving. In that
+    /// case, its start is a safe test of the new user.
     may_use_other_agent: bool,
-    /// With `--no-switch_user`, this agent runs it as the agent's own user, whatever `service.user` is.
+    /// Whether this agent has `--no-switch_user`, and so runs the new member as the agent's own
+    /// user regardless of `service.user`.
     keeps_user_of_agent: bool,
 }
 
@@ -38,7 +41,8 @@ impl Successor {
     }
 }
 
-/// Mesos switches users by default, and shows each flag's value as a string.
+/// Whether the agent's flags, given as JSON, turn off `switch_user`. The flag is on by default, and
+/// Mesos reports each flag's value as a string.
 fn disables_switch_user(flags: &[u8]) -> bool {
     let page: serde_json::Value = serde_json::from_slice(flags).unwrap_or_default();
     page["flags"]["switch_user"] == "false"
@@ -48,7 +52,7 @@ fn disables_switch_user(flags: &[u8]) -> bool {
 ///
 /// # Errors
 ///
-/// What the operator has to correct.
+/// Returns a message that tells the operator what to correct.
 pub(super) async fn validate(
     user: &str,
     successor: Successor,
@@ -69,7 +73,8 @@ pub(super) async fn validate(
     }
 }
 
-/// Whether the agent has no such user. Users can be in a directory service, so the system is asked.
+/// Whether `user` does not exist on this agent. This runs `id`, because users can also come from a
+/// directory service.
 async fn is_unknown(user: &str) -> bool {
     let asked = Command::new("id").arg("--").arg(user).output().await;
     asked.is_ok_and(|output| !output.status.success())
@@ -88,7 +93,7 @@ mod tests {
         fs::set_permissions(work.path(), Permissions::from_mode(0o750)).unwrap();
         let sandbox = work.path().join("executors/etcd-0/runs/1");
         fs::create_dir_all(&sandbox).unwrap();
-        // Only root can try as another user.
+        // Only root can test access as another user, so the check never fails for other users.
         let is_root = rustix::process::geteuid().is_root();
         for (may_use_other_agent, keeps_user_of_agent, is_refused) in [
             (false, false, is_root),

@@ -1,4 +1,5 @@
-//! Does the jobs of [`etcd_launch::volume_jobs`] beside the member, and reports them.
+//! Runs the staging and export jobs of [`etcd_launch::volume_jobs`] beside the member, and reports
+//! their progress to the scheduler.
 
 use std::cell::Cell;
 use std::io;
@@ -21,7 +22,8 @@ use crate::process::program_check;
 use crate::volume::directories::Directories;
 use crate::volume::{self, aside_removal, kept_data, wal_reserve};
 
-/// The state of one kind of job.
+/// The observable state of the current staging job or the current export job. It holds `None` while
+/// there is no job.
 #[derive(Clone, Default)]
 struct Progress(watch::Sender<Option<Job>>);
 
@@ -33,7 +35,8 @@ impl Progress {
         });
     }
 
-    /// The connection of a refused upload may still send after its job has failed, which must not revive the job.
+    /// Updates the transfer percentage of a running job. The connection of a refused upload may
+    /// keep sending after its job has failed, and that progress must not revive the job.
     fn transferred(&self, bytes: u64, total: u64) {
         let is_running = |job: &Job| {
             matches!(
@@ -56,11 +59,16 @@ struct Worker<'a> {
     directories: &'a Directories,
     stage: Progress,
     export: Progress,
-    /// The revision of kept data whose WAL is applied, so that another attempt only uploads.
+    /// The set-aside directory whose WAL has already been applied to its database, and the
+    /// resulting revision. A retry of the export then only has to upload.
     applied: Cell<Option<(PathBuf, i64)>>,
 }
 
-/// Must be awaited on the main thread, see [`crate::etcd_process`].
+/// Runs the jobs that the scheduler requests, and reports on the volume, for as long as the task
+/// lives.
+///
+/// This must be awaited on the main thread, because etcd is killed when the thread that started it
+/// exits. See [`crate::etcd_process`].
 pub(crate) async fn run(
     handle: ExecutorHandle,
     spec: Option<&LaunchSpec>,
@@ -98,7 +106,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Runs each attempt of a job once, until it ends or is no longer wanted.
+/// Runs the job that `pick` selects from the scheduler's latest request, once for each job ID. A
+/// running job is cancelled when the request names another job or none.
 async fn follow<Wanted>(
     mut requests: watch::Receiver<VolumeRequest>,
     pick: impl Fn(&VolumeRequest) -> Option<(String, Wanted)>,
@@ -142,7 +151,8 @@ async fn follow<Wanted>(
 
 impl Worker<'_> {
     async fn stage(&self, job: Stage) -> Result<(), JobState> {
-        // Before anything is reported: in a staging job, `Processing` means that `etcdutl` runs.
+        // Switch to `Transferring` before the first report, because for a staging job `Processing`
+        // means that `etcdutl` is running.
         self.stage.transferred(0, job.bytes);
         let next = Box::new(LaunchSpec {
             identity: job.identity,
@@ -212,7 +222,7 @@ impl Worker<'_> {
         }
         let revision = match self.applied.take() {
             Some((directory, revision)) if directory == former => revision,
-            // There is nothing to apply.
+            // The WAL has no entries that the database lacks, so the database is exported as it is.
             _ if kept_data::is_database_only(&former) => DATABASE_ONLY,
             _ => {
                 let applying = self.apply_wal(&former);
@@ -236,10 +246,13 @@ impl Worker<'_> {
         sent.map_err(|why| JobState::Failed(format!("cannot upload the data: {why:#}")))
     }
 
-    /// Returns the revision of the database.
+    /// Applies the WAL in the set-aside directory `former` to its database, and returns the
+    /// database's revision.
     ///
-    /// etcd cannot run on the WAL of a member that knows of its own removal. A reader then exports the database alone,
-    /// and the result of the save says so. The safety backup of a restore must not, since it releases other copies.
+    /// etcd refuses to run on the WAL of a member that knows that it was removed. In that case, a
+    /// reader task (which saves a retained volume) exports the database without the WAL, and the
+    /// result reports that. For the safety backup of a restore this is an error instead, since that
+    /// backup allows other copies to be deleted.
     async fn apply_wal(&self, former: &Path) -> Result<i64, JobError> {
         match restoring::finish(self.spec, former, &self.directories.sandbox).await {
             Err(error)
@@ -252,8 +265,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Reports after each request and each change. Without either, it reminds the scheduler of what takes
-    /// space on the volume.
+    /// Sends the scheduler a volume report after each request and each change of a job. The report
+    /// is also repeated periodically while staged or set-aside data takes up space on the volume.
     async fn keep_reporting(
         &self,
         handle: &ExecutorHandle,
@@ -274,13 +287,15 @@ impl Worker<'_> {
             let reader = self.spec.generation.is_reader().then(|| self.spec.clone());
             let kept = spawn_blocking(move || {
                 if let Some(spec) = reader {
-                    // In this order, a copy that is just being set aside is never left out.
+                    // Read the live directory before the set-aside ones, so that a copy which is
+                    // being moved right now is never missed.
                     let in_place = kept_data::in_place(&spec, &data)?;
                     let mut all = release_and_list(&data, &request)?;
                     all.extend(in_place.filter(|in_place| !all.contains(in_place)));
                     return Ok(Some(all));
                 }
-                // The guard file is ours once all former data is set aside.
+                // List set-aside data only once the guard file names this member, which shows that
+                // all former data has been moved aside.
                 let guard = volume::read_guard(&data)?;
                 let is_settled = guard.is_some_and(|it| {
                     own.is_unknown() || it.identity.member_id == own.member_id
@@ -312,7 +327,7 @@ impl Worker<'_> {
             {
                 continue;
             }
-            // This is plain data with string keys, so creating the JSON cannot fail.
+            // Serialization cannot fail, since the report is plain data with string keys.
             let text =
                 serde_json::to_vec(&ExecutorMessage::Volume(report)).unwrap_or_default();
             if let Err(error) = handle.message(text).await {

@@ -1,4 +1,5 @@
-//! Checks the pre-issued certificate files, which can be replaced while etcd runs.
+//! Checks the certificate and key files that the operator provides (`etcd.tls_certificate`). They
+//! can be replaced while etcd runs.
 
 use std::fs;
 
@@ -10,7 +11,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
-/// Reports only proven mistakes: Go accepts some keys and certificates that rustls does not.
+/// Checks that the certificate and key files can be read, match each other, and are valid for
+/// `host`. Only definite errors are reported, because Go accepts some keys and certificates that
+/// rustls rejects.
 pub(crate) fn validate(files: &[String; 2], host: &str) -> Result<(), CertificateError> {
     let [certificate, key] = files;
     let error = |prevents_start, cause| {
@@ -50,7 +53,8 @@ pub(crate) fn validate(files: &[String; 2], host: &str) -> Result<(), Certificat
     Ok(())
 }
 
-/// Verifies the file `certificate` as the scheduler does when it connects to `host` and trusts the PEM text `cas`.
+/// Verifies the certificate chain in the file `certificate` against the PEM-encoded `cas`, as the
+/// scheduler does when it connects to `host`.
 pub(crate) fn validate_issuer(
     certificate: &str,
     host: &str,

@@ -1,7 +1,8 @@
-//! Finds the directory above a sandbox that a user cannot enter.
+//! Finds an ancestor directory of a sandbox that a user is not permitted to enter.
 //!
-//! An agent creates those directories as root, with its own umask. With 027, no other user reaches a file by its
-//! absolute path, and the error names only the file.
+//! A Mesos agent creates these directories as root, with its own umask. With umask 027, no other
+//! user can reach a file in the sandbox by its absolute path, and the resulting error names only
+//! the file instead of the directory.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -9,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
-/// The exit code of `test` for "no". `chroot` has 125 and more for failures of its own.
+/// The exit code of `test -x` for a directory that cannot be entered. `chroot` uses codes from 125
+/// up for its own failures.
 const NOT_SEARCHABLE: i32 = 1;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -26,14 +28,14 @@ impl fmt::Display for ClosedDirectory {
     }
 }
 
-/// The directories above a path, from the root down.
+/// Returns the ancestors of `path`, from the root down.
 fn above(path: &Path) -> Vec<&Path> {
     let mut directories: Vec<&Path> = path.ancestors().skip(1).collect();
     directories.reverse();
     directories
 }
 
-/// The first directory on the way to this path that is closed to the executor itself.
+/// Returns the topmost ancestor of `path` that the executor itself cannot enter, if any.
 pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
     let is_closed = |directory: &&Path| {
         let entered = std::fs::metadata(directory.join("."));
@@ -43,8 +45,9 @@ pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
     Some(ClosedDirectory(closed.to_owned()))
 }
 
-/// Finds a directory above `path` that `user` cannot enter. It tries as that user, since mode bits do not show ACLs.
-/// Returns `None` if there is no such directory, or if the executor cannot become that user.
+/// Finds an ancestor of `path` that `user` cannot enter. The test runs as that user, because mode
+/// bits do not reflect ACLs. Returns `None` if there is no such directory, or if the executor
+/// cannot switch to that user.
 pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory> {
     let (group, groups) = (ids(user, "-g").await?, ids(user, "-G").await?);
     let test = async |directory: &Path| {
@@ -57,13 +60,15 @@ pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory>
             .kill_on_drop(true);
         command.output().await.ok()?.status.code()
     };
-    // Another `chroot` than that of coreutils may not know these flags.
+    // Test with `/` first, because a `chroot` that is not from coreutils may not support these
+    // flags.
     test(Path::new("/")).await.filter(|code| *code == 0)?;
     for directory in above(path) {
         if test(directory).await == Some(NOT_SEARCHABLE) {
             return Some(ClosedDirectory(directory.to_owned()));
         }
-        // The next executor gets directories of its own below this one.
+        // Stop here, since the agent creates new directories below `executors` for the next
+        // executor.
         if directory.ends_with("executors") {
             break;
         }
@@ -71,7 +76,7 @@ pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory>
     None
 }
 
-/// What `id` prints with this flag, separated by commas.
+/// Returns the IDs that `id` prints for `user` with this flag, separated by commas.
 async fn ids(user: &str, flag: &str) -> Option<String> {
     let output = Command::new("id").args([flag, "--", user]).output().await;
     let output = output.ok().filter(|output| output.status.success())?;

@@ -1,8 +1,9 @@
-//! What the kernel lets this container use, and what a program in Go has to know of it.
+//! Reads this container's CPU and memory limits from its cgroup, and passes them on to the Go
+//! runtime.
 //!
-//! Go before 1.25 looks at the whole machine. On 64 processors, an etcd that may use one of them
-//! starts 64 threads, and the kernel stops it many times a second. And no version knows the
-//! limit of memory: garbage that is still there when etcd reaches it ends etcd.
+//! Go before 1.25 sizes itself for the whole machine. On 64 CPUs, an etcd that is limited to one
+//! CPU starts 64 threads, and the kernel throttles it many times a second. No Go version detects
+//! the memory limit, so uncollected garbage can get etcd killed at that limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,29 +11,32 @@ use std::sync::OnceLock;
 
 use mesos_v1::v1;
 
-/// Where agents mount cgroups, v1 or v2.
+/// The mount point of cgroups on an agent, for both v1 and v2.
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
 
-/// From here on, Go collects garbage before it asks for more memory. The rest is for the executor,
-/// and for what Go does not count.
+/// `GOMEMLIMIT` as a percentage of the container's memory limit. Above it, Go collects garbage
+/// before it requests more memory. The remainder is for the executor, and for memory that Go does
+/// not account for.
 const GO_MAY_USE_PERCENT: u64 = 85;
 
-/// Go itself does not go below that: its garbage collection needs one beside the program.
+/// The minimum for `GOMAXPROCS`. Go uses the same minimum, because its garbage collector needs a
+/// thread beside the application's.
 const LEAST_PROCESSORS: u64 = 2;
 
-/// The limits of a container. `None` where there is none.
+/// The resource limits of a container. A field is `None` if that resource is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ContainerLimits {
-    /// In bytes.
+    /// The memory limit in bytes.
     pub memory: Option<u64>,
-    /// Full processors, rounded up.
+    /// The CPU limit, rounded up to whole CPUs.
     pub processors: Option<u64>,
 }
 
-/// The resources of the task and its executor, which is what Mesos sets as limits.
+/// The sum of the resources of the task and its executor, which Mesos sets as the container's
+/// limits.
 static OF_TASK: OnceLock<ContainerLimits> = OnceLock::new();
 
-/// Remembers the task's resources, for limits that cannot be read.
+/// Stores the task's resources, as a fallback for limits that cannot be read from the cgroup.
 pub(crate) fn set_task(task: &v1::TaskInfo) {
     let sum = |name: &str| {
         let of_executor = task.executor.iter().flat_map(|it| &it.resources);
@@ -51,7 +55,7 @@ pub(crate) fn set_task(task: &v1::TaskInfo) {
 }
 
 impl ContainerLimits {
-    /// Those of the container in which this process is.
+    /// Reads the limits of the container in which this process runs.
     pub(crate) fn read() -> Self {
         let of_task = OF_TASK.get().copied().unwrap_or_default();
         ContainerLimits::of(
@@ -62,7 +66,7 @@ impl ContainerLimits {
         )
     }
 
-    /// The same with the task's resources also where the agent enforces no limit.
+    /// Fills in the task's resources for each limit that the agent does not enforce.
     pub(crate) fn or_of_task(self) -> Self {
         let of_task = OF_TASK.get().copied().unwrap_or_default();
         ContainerLimits {
@@ -71,7 +75,8 @@ impl ContainerLimits {
         }
     }
 
-    /// `groups` is the content of `/proc/self/cgroup`.
+    /// Reads the limits from the cgroup file system at `mounted`, and falls back to `of_task` for a
+    /// limit that cannot be read. `groups` is the content of `/proc/self/cgroup`.
     fn of(groups: &str, mounted: &Path, of_task: Self, has_image: bool) -> Self {
         let read = |controller, v1: &[&str], v2| match Cgroup::find(
             groups, mounted, controller,
@@ -80,7 +85,8 @@ impl ContainerLimits {
                 .iter()
                 .map(|file| fs::read_to_string(own.join(file)).ok())
                 .collect(),
-            // The limit is on a parent that cannot be seen.
+            // In a container with an image, "max" does not mean unlimited: the limit is on a parent
+            // cgroup that is not visible.
             Cgroup::V2Root(own) if has_image => fs::read_to_string(own.join(v2))
                 .ok()
                 .filter(|it| !it.starts_with("max")),
@@ -90,7 +96,7 @@ impl ContainerLimits {
         };
         let memory = read("memory", &["memory.limit_in_bytes"], "memory.max");
         let cpu = read("cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"], "cpu.max");
-        // Without a limit, the files have `max`, -1, or a number that no machine has.
+        // If there is no limit, the files contain `max`, -1, or an absurdly large number.
         let number = |word: &str| {
             word.trim()
                 .parse::<u64>()
@@ -106,7 +112,7 @@ impl ContainerLimits {
         }
     }
 
-    /// The variables by which a program in Go learns of them.
+    /// Returns the environment variables that pass these limits to the Go runtime.
     pub(crate) fn variables_for_go(self) -> impl Iterator<Item = (&'static str, String)> {
         let memory = self.memory.map(|bytes| bytes / 100 * GO_MAY_USE_PERCENT);
         let processors = self.processors.map(|count| count.max(LEAST_PROCESSORS));
@@ -116,7 +122,8 @@ impl ContainerLimits {
     }
 }
 
-/// The bytes that this container uses and that the kernel cannot take back, as it can cached files.
+/// Returns the bytes that this container uses and that the kernel cannot reclaim. This excludes the
+/// page cache.
 pub(crate) fn memory_in_use() -> Option<u64> {
     memory_used_by(&own_groups(), Path::new(CONTROL_GROUPS))
 }
@@ -132,7 +139,8 @@ fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
         .find_map(|line| line.strip_prefix(field)?.parse().ok())
 }
 
-/// Mesos mounts the sandbox at another path only in a container with an image.
+/// Whether this container runs from an image. Only then does Mesos mount the sandbox at another
+/// path than it has on the agent.
 fn has_image() -> bool {
     let [sandbox, on_host] = ["MESOS_SANDBOX", "MESOS_DIRECTORY"].map(std::env::var_os);
     sandbox.is_some() && sandbox != on_host
@@ -145,10 +153,12 @@ fn own_groups() -> String {
 /// The directory of the container's cgroup.
 enum Cgroup {
     V1(PathBuf),
-    /// Mesos sets limits here, and runs the processes in the child `leaf`.
+    /// The cgroup v2 on which Mesos sets the container's limits. The processes run in its child
+    /// `leaf`.
     V2(PathBuf),
-    /// The top of a cgroup namespace. For a task with an image it is that child. Otherwise it is the Docker or
-    /// Podman container of the whole agent, whose usage says nothing about the task's share.
+    /// The root of a cgroup v2 namespace. For a task with an image, this is the `leaf` child of the
+    /// task's cgroup. Otherwise it is the Docker or Podman container of the whole agent, whose
+    /// usage does not show the task's share.
     V2Root(PathBuf),
 }
 
@@ -163,7 +173,8 @@ impl Cgroup {
                     .then(|| path.trim_start_matches('/'))
             })
         };
-        // A container with an image has its own cgroup at the mount point.
+        // In a container with an image, the path does not exist below the mount point, because the
+        // container's own cgroup is mounted there directly.
         let below = |root: &Path, path: &str| {
             Some(root.join(path))
                 .filter(|it| !path.is_empty() && !path.starts_with("..") && it.is_dir())
@@ -174,7 +185,8 @@ impl Cgroup {
         }
         match below(mounted, path_of("")?.trim_end_matches("/leaf")) {
             Some(own) => Some(Cgroup::V2(own)),
-            // The root cgroup, whose usage is that of the machine, has no such file.
+            // The host's root cgroup has no `memory.max`. It is ignored, since its usage is that of
+            // the whole machine.
             None => mounted
                 .join("memory.max")
                 .exists()
@@ -193,7 +205,8 @@ mod tests {
     };
     const V1: &str = "4:memory:/mesos/a\n2:cpu,cpuacct:/mesos/a\n0::/\n";
 
-    /// `expected` has the memory limit, the CPU limit and the memory in use. 0 stands for none.
+    /// Asserts what is read from these cgroup files. `expected` has the memory limit, the CPU limit
+    /// and the memory in use, with 0 for `None`.
     #[track_caller]
     fn check(groups: &str, files: &[(String, &str)], expected: [u64; 3]) {
         check_task(false, groups, files, expected);

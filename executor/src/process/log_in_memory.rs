@@ -1,14 +1,15 @@
-//! How much of its log etcd keeps in memory.
+//! Limits how much of its Raft log etcd keeps in memory.
 //!
-//! etcd counts entries and not bytes. It writes a snapshot after 10,000 of them, and reads all newer
-//! ones at its start. It also keeps 5,000 for members that are behind. With values of 1 MB each of
-//! these would be gigabytes. So the executor chooses both numbers by the memory of its container:
+//! etcd limits the number of entries, not their size. By default, it writes a Raft snapshot after
+//! 10,000 entries, and reads all entries since the last snapshot when it starts. It also keeps
+//! 5,000 entries for slow followers. With values of 1 MB, each of these would take gigabytes. The
+//! executor therefore derives both numbers from its container's memory limit:
 //!
-//! * Snapshots are so frequent that etcd can start again after any load.
-//! * For other members, it keeps as many as fit by the size of entries in the log. If clients begin to
-//!   write larger ones, etcd is started again.
+//! * Snapshots are frequent enough that etcd can restart after any workload.
+//! * For slow followers, etcd keeps as many entries as fit, given the size of the entries in the
+//!   WAL. If clients begin to write larger entries, the executor restarts etcd with a lower number.
 //!
-//! `docs/development/design/member-slots.md#memory` says what these numbers cannot prevent.
+//! `docs/development/design/member-slots.md#memory` describes what these limits cannot prevent.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -19,61 +20,68 @@ use etcd_launch::{EtcdVersion, Refusal, Tuning};
 
 use crate::process::container_limits::{ContainerLimits, memory_in_use};
 
-/// The log may have this part of the container's memory.
+/// The Raft log may use the container's memory limit divided by this number.
 const SHARE: u64 = 4;
 
-/// The largest request that etcd accepts by itself.
+/// etcd's default for the maximum request size, 1.5 MiB.
 const LARGEST: u64 = 3 << 19;
 
-/// Larger entries are rare. Where all are smaller, there could be more of them. But then a client that
-/// begins to write large values would fill the memory within seconds.
+/// The smallest entry size in bytes that is assumed when sizing the log. Larger entries are rare.
+/// If all entries are smaller, more of them would fit, but a client that then begins to write large
+/// values would fill the memory within seconds.
 const USUAL: u64 = 64 << 10;
 
-/// What etcd keeps for other members by itself.
+/// etcd's default for the number of entries that it keeps for slow followers.
 const USUAL_FOR_OTHERS: u64 = 5_000;
 
-/// With fewer, a member would get a whole copy of the database after each short pause.
+/// The lower bound for both entry counts. With fewer entries, a follower would need a full copy of
+/// the database after each short pause.
 const FEWEST: u64 = 50;
 
-/// Time between two looks at the log.
+/// How often the WAL and the memory usage are polled while there is no memory pressure.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Go stays below this part of the memory for as long as it finds garbage.
+/// Memory counts as exhausted at this percentage of the limit. Go stays below it for as long as
+/// there is garbage to collect.
 const RUNS_OUT_AT_PERCENT: u64 = 90;
 
-/// Clients can fill the rest within a second or two.
+/// The polling interval under memory pressure, when clients can fill the remaining memory within a
+/// second or two.
 const LOOK_AT_MEMORY_EVERY: Duration = Duration::from_millis(100);
 
-/// The growth of the memory is measured over so many looks.
+/// The number of consecutive samples over which the growth of memory usage is measured.
 const GROWTH_SAMPLES: usize = 10;
 
-/// A member stops out of turn if so many times that growth would reach the limit. It needs a second to stop.
+/// A member restarts without waiting for its time slot if this multiple of the recent memory growth
+/// would reach the limit. The margin covers the second that etcd needs to stop.
 const GROWTH_MARGIN: u64 = 4;
 
-/// Members take turns of this length in starting etcd again.
+/// The length of each member's time slot for restarting etcd. The slots keep members from
+/// restarting at the same time.
 const TURN: Duration = Duration::from_secs(4);
 
-/// What the executor and an etcd without data need.
+/// The memory in bytes that the executor and an etcd without data need.
 const BESIDE_THE_LOG: u64 = 64 << 20;
 
-/// Refuses a start that the container's limit would end. The log may have been written with more memory,
-/// or where no limit was enforced.
+/// Refuses to start etcd if reading its WAL would exceed the container's memory limit. This can
+/// happen if the WAL was written under a higher limit, or without any limit.
 pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
     let Some(memory) = ContainerLimits::read().memory else {
         return Ok(());
     };
     let fits = memory.saturating_sub(BESIDE_THE_LOG).max(memory / 2);
-    // etcd says best what is wrong with a log that cannot be read.
+    // If the WAL cannot be read, let etcd start, since its own error describes the problem best.
     let Ok(Some(bytes)) = wal::bytes_read_at_start(data, fits) else {
         return Ok(());
     };
-    // While etcd applies an entry, it has a second copy.
+    // Double the size, because etcd holds a second copy of an entry while it applies the entry.
     let needed_mb = ((2 * bytes + BESIDE_THE_LOG) >> 20).next_multiple_of(128);
     Err(Refusal::TooLittleMemory { needed_mb })
 }
 
-/// Waits until the container's memory is nearly used up, and new entries of the log can be the reason.
-/// Any other reason would be there again after a start.
+/// Waits until the container's memory is nearly exhausted, and enough has been written to the WAL
+/// that new Raft entries can be the cause. Other causes are ignored, since a restart of etcd would
+/// not remove them.
 pub(crate) async fn fills_the_memory(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
@@ -90,7 +98,8 @@ pub(crate) async fn fills_the_memory(data: &Path) {
     }
 }
 
-/// Waits until the kernel would kill the container within seconds, so that the member cannot wait for its turn.
+/// Waits until the kernel would kill the container within seconds for lack of memory. The member
+/// must then restart etcd without waiting for its time slot.
 pub(crate) async fn no_time_is_left(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
@@ -120,12 +129,14 @@ pub(crate) async fn no_time_is_left(data: &Path) {
     }
 }
 
-/// Usage above the limit shows that the kernel does not enforce it.
+/// Whether memory usage, which has grown from `earlier` to `used`, is about to reach the limit
+/// `memory`. Usage above the limit shows that the kernel does not enforce the limit, so no kill is
+/// expected.
 fn is_kill_imminent(memory: u64, earlier: u64, used: u64) -> bool {
     used <= memory && used + GROWTH_MARGIN * (used - earlier) >= memory
 }
 
-/// How near the log has brought the container to its limit.
+/// How close the Raft log has brought the container to its memory limit.
 #[derive(Debug, PartialEq, Eq)]
 enum Pressure {
     Low,
@@ -145,17 +156,19 @@ impl Pressure {
     }
 }
 
-/// How many entries etcd may keep.
+/// How many Raft entries etcd may keep in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptEntries {
-    /// After so many, it writes a snapshot.
+    /// The number of entries after which etcd writes a Raft snapshot (`--snapshot-count`).
     pub until_snapshot: u64,
-    /// For other members. `None` if this etcd cannot be told, or need not.
+    /// The number of entries that etcd keeps for slow followers. `None` if this etcd version has no
+    /// flag for it, or if there is no memory limit.
     pub for_others: Option<u64>,
 }
 
 impl KeptEntries {
-    /// For the log that is there now.
+    /// Chooses the entry counts from the container's memory limit and the size of the entries in
+    /// the current WAL.
     pub(crate) fn of(data: &Path, version: Option<EtcdVersion>, tuning: &Tuning) -> Self {
         let bytes = wal::bytes_per_entry(data).ok().flatten();
         let memory = ContainerLimits::read().memory;
@@ -179,7 +192,8 @@ impl KeptEntries {
         }
     }
 
-    /// What etcd is told of it.
+    /// Returns the etcd flag that sets the number of entries for slow followers, if that number is
+    /// limited.
     pub(crate) fn flags(
         self,
         version: Option<EtcdVersion>,
@@ -190,7 +204,8 @@ impl KeptEntries {
             .into_iter()
     }
 
-    /// Waits until entries are so large that clearly fewer may be kept for others.
+    /// Waits until the WAL's entries have become so large that etcd should keep less than two
+    /// thirds of the current number for slow followers.
     pub(crate) async fn are_too_many(
         self,
         data: &Path,
@@ -207,7 +222,8 @@ impl KeptEntries {
     }
 }
 
-/// Waits for the turn of the member at this place among so many.
+/// Waits until this member's next time slot for a restart begins. The slots rotate by the wall
+/// clock among the `members`, and `place` is this member's index among them.
 pub(crate) async fn turn_of(place: usize, members: usize) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let members = u32::try_from(members.max(1)).unwrap_or(1);
@@ -239,7 +255,7 @@ mod tests {
             let flags: Vec<String> = kept.flags(version).collect();
             format!("{} {}", kept.until_snapshot, flags.join(" "))
         };
-        // Nothing limits the memory.
+        // Without a memory limit, the defaults apply.
         assert_eq!(kept(0, 1024, "3.7.4"), "10000 ");
         assert_eq!(
             kept(1056, 1, "3.7.4"),

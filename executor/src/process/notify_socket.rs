@@ -1,8 +1,9 @@
-//! Receives etcd's readiness notification, in the protocol of `sd_notify(3)`.
+//! Receives etcd's readiness notification, which uses the protocol of `sd_notify(3)`.
 //!
-//! etcd serves clients before it installs its handler for SIGTERM, and notifies only after that
-//! (`startEtcdOrProxyV2` in `etcdmain/etcd.go`, 3.4 to 3.7). An earlier SIGTERM ends it without the last commit
-//! to its database. The exit status does not show that, since the handler raises the signal again.
+//! etcd serves clients before it installs its SIGTERM handler, and sends the notification only
+//! after installing it (`startEtcdOrProxyV2` in `etcdmain/etcd.go`, 3.4 to 3.7). An earlier SIGTERM
+//! kills etcd without a final commit to its database. The exit status does not reveal this, since
+//! the handler also ends by raising the signal.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -11,7 +12,8 @@ use std::time::Duration;
 
 use tokio::net::UnixDatagram;
 
-/// A socket in the abstract namespace: the path of a sandbox is too long for a socket's address.
+/// The socket on which etcd reports readiness. It is in the abstract namespace, because a sandbox's
+/// path is too long for a socket address.
 #[derive(Debug)]
 pub(crate) struct NotifySocket {
     socket: UnixDatagram,
@@ -19,7 +21,8 @@ pub(crate) struct NotifySocket {
 }
 
 impl NotifySocket {
-    /// The client port of the etcd makes the name unique, since both belong to the network namespace.
+    /// Binds the socket. Its name includes etcd's client `port`, which makes it unique, since ports
+    /// and abstract sockets are both scoped to the network namespace.
     pub(crate) fn bind(port: u16) -> io::Result<Self> {
         let name = format!("etcd-executor-{}-{port}", std::process::id());
         let socket =
@@ -29,7 +32,7 @@ impl NotifySocket {
         Ok(NotifySocket { socket, name })
     }
 
-    /// The environment variable that gives etcd the address.
+    /// Returns the name and value of the environment variable that gives etcd the socket's address.
     pub(crate) fn variable(&self) -> (&'static str, String) {
         ("NOTIFY_SOCKET", format!("@{}", self.name))
     }

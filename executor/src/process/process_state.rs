@@ -1,4 +1,5 @@
-//! Whether the kernel keeps a process from running. Its log cannot say that.
+//! Detects whether a process is suspended or blocked on I/O, which the process cannot report in its
+//! own log.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,10 +8,12 @@ use std::time::Duration;
 
 use etcd_launch::health::ProcessState;
 
-/// A thread that waits for a working disk has moved on after this time.
+/// The delay between the two samples of the threads' states. A thread that waits for a healthy disk
+/// is running again after this time.
 const SAMPLED_AGAIN_AFTER: Duration = Duration::from_millis(500);
 
-/// `None` for a process that runs, or has ended. Blocks for a moment if it is in doubt.
+/// Returns why the process is stuck, or `None` if it is running or has exited. If a thread looks
+/// stuck, this blocks for `SAMPLED_AGAIN_AFTER` to confirm it.
 pub(crate) fn of(process: u32) -> Option<ProcessState> {
     let first = blocked_threads(process);
     if first.is_empty() {

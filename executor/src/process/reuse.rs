@@ -1,4 +1,5 @@
-//! Offers this sandbox's binaries to the next launch, if they are unchanged since they were verified.
+//! Lets the next launch reuse the binaries in this sandbox instead of fetching them, provided that
+//! they are unchanged since they were verified.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -12,13 +13,16 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 const ETCD_FILES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
-/// Linked files, and those of an archive, are hashed after etcd's start, which needs the CPU.
+/// How long to delay hashing binaries that were linked from an earlier sandbox or extracted from an
+/// archive. The delay leaves the CPU to etcd while it starts.
 const HASH_AFTER: Duration = Duration::from_secs(3);
 
-/// By default, an agent deletes the sandboxes of ended tasks at once when less than 10% of its disk are free.
+/// The free disk space above which the agent can be expected to keep this sandbox. By default, an
+/// agent deletes the sandboxes of finished tasks at once when less than 10% of its disk is free.
 const KEPT_WITH_FREE_PERCENT: u64 = 15;
 
-/// Inode, mode and time of the last write. The time of the last change would not do, since each link changes it.
+/// A file's inode, mode and mtime, for detecting changes, or `None` if it is missing. The ctime is
+/// unsuitable, because each new hard link changes it.
 type Stamp = Option<(u64, u32, SystemTime)>;
 
 fn stamp(path: &Path) -> Stamp {
@@ -29,12 +33,14 @@ fn stamp(path: &Path) -> Stamp {
 pub(crate) struct Inventory {
     stamps: Vec<(Stamp, PathBuf)>,
     offer: JoinHandle<Option<ReusableBinaries>>,
-    /// Ends the wait of [`HASH_AFTER`] when it is dropped.
+    /// Dropping this sender skips the rest of the [`HASH_AFTER`] delay.
     delay: Option<oneshot::Sender<()>>,
 }
 
 impl Inventory {
-    /// `None` under an older scheduler, and in a container image, whose sandbox has another path than on the agent.
+    /// Records the current state of the binaries, and hashes them in the background if necessary.
+    /// Returns `None` if they cannot be reused: under an older scheduler, or in a container with an
+    /// image, where the sandbox has another path than on the agent.
     pub(crate) fn take(etcd: &EtcdProgram, sandbox: &Path) -> Option<Self> {
         let mut offer = ReusableBinaries {
             id: std::env::var(ID_VARIABLE).ok()?,
@@ -82,12 +88,14 @@ impl Inventory {
     }
 
     pub(crate) async fn into_offer(self) -> Option<ReusableBinaries> {
-        // The stop waits for no checksum.
+        // Cancel any unfinished hashing, so that it does not delay the member's stop.
         self.offer.abort();
         self.verified().await
     }
 
-    /// The offer of a member whose data is lost. It has to last until an operator restores, so the sandbox must stay.
+    /// Offers the binaries of a member whose data is lost. This offer must stay valid until an
+    /// operator restores the cluster, so it is made only if the agent has enough free disk space to
+    /// keep the sandbox.
     pub(crate) async fn into_lasting_offer(
         mut self,
         sandbox: &Path,

@@ -9,7 +9,7 @@ use mesos_v1::{
 };
 use tokio::sync::mpsc;
 
-/// Where DC/OS Enterprise leaves its CAs in a sandbox.
+/// The path in a sandbox at which DC/OS Enterprise provides its CA bundle.
 const DCOS_CA_FILE: &str = ".ssl/ca-bundle.crt";
 
 pub(crate) fn start(
@@ -39,7 +39,8 @@ fn path(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).map(PathBuf::from)
 }
 
-/// `None` for those of the system.
+/// Returns the PEM-encoded CA certificates for verifying the agent, or `None` to use the system's
+/// CAs.
 fn authorities(sandbox: &Path) -> Option<Vec<u8>> {
     let mut files = path("LIBPROCESS_SSL_CA_FILE")
         .into_iter()

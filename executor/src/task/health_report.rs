@@ -1,4 +1,5 @@
-//! Sends the scheduler a [`HealthReport`] at once, at regular intervals, when a link changes, and on request.
+//! Sends the scheduler a [`HealthReport`] at startup, at regular intervals, when a peer link
+//! changes, and on request.
 
 use std::io::Read;
 use std::path::Path;
@@ -16,7 +17,8 @@ use crate::process::process_state;
 use crate::supervisor::reporter::MesosReporter;
 use crate::volume;
 
-/// Limits the messages about a link that flaps.
+/// The minimum time between two reports, which limits the messages that a flapping peer link
+/// causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +37,8 @@ pub(crate) async fn run(
             changed = timeout(REPORT_INTERVAL, changes.changed()) => changed.is_err(),
             () = certificate_change(spec, &mut certificate_error) => false,
         };
-        // A starting etcd may not have created its files yet.
+        // Check for deleted data only after etcd has started, since it may not have created its
+        // files before.
         let has_started =
             reporter.seen.borrow().serves || !changes.borrow().outgoing.is_empty();
         let is_data_deleted = has_started
@@ -61,7 +64,8 @@ pub(crate) async fn run(
             diagnostics,
         });
         if is_periodic {
-            // A peer that is still rejected tries again before the next report.
+            // Forget the rejected peer connection. A peer that is still being rejected will retry,
+            // and so be recorded again, before the next report.
             reporter.links.send_if_modified(|links| {
                 links.rejected = None;
                 false
@@ -75,7 +79,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns when the finding about the pre-issued certificate has changed.
+/// Polls the operator-provided certificate files, and returns when the result of their validation
+/// differs from `known`, which it updates. Never returns if there are no such files.
 async fn certificate_change(
     spec: Option<&LaunchSpec>,
     known: &mut Option<CertificateError>,
@@ -112,7 +117,8 @@ async fn diagnostics(process: Option<u32>, findings: &LogFindings) -> Diagnostic
     diagnostics
 }
 
-/// etcd replaces its database by a rename, so the file is never absent.
+/// Whether etcd's database or WAL has been deleted or emptied. etcd replaces its database by a
+/// rename, so the file is never absent in normal operation.
 async fn is_data_deleted(data: &Path) -> bool {
     let (database, wal) = (data.join(volume::DATABASE), data.join("member/wal"));
     let check = tokio::task::spawn_blocking(move || {
@@ -130,7 +136,8 @@ async fn is_data_deleted(data: &Path) -> bool {
     check.await.unwrap_or(false)
 }
 
-/// A disk that is mounted over the volume hides the files that etcd writes to.
+/// Whether the volume's guard file names another member. This happens when a disk is mounted over
+/// the volume, and hides the files that etcd is writing to.
 async fn has_other_owner(data: &Path, identity: Option<&Identity>) -> bool {
     let data = data.to_owned();
     let guard = tokio::task::spawn_blocking(move || volume::read_guard(&data)).await;
@@ -142,8 +149,11 @@ async fn has_other_owner(data: &Path, identity: Option<&Identity>) -> bool {
     }
 }
 
-/// etcd names a segment `.wal` only after it has written the first record, which begins with its length. If the
-/// file is truncated, etcd writes on at its offset, and leaves zeros before.
+/// Whether a WAL file has been truncated, which shows as zeros at its start.
+///
+/// etcd gives a file the extension `.wal` only after it has written the first record, which begins
+/// with a nonzero length. After a truncation, etcd continues at its old offset, and leaves zeros
+/// before it.
 fn is_emptied(segment: &Path) -> bool {
     let mut length = [0; 8];
     let read = std::fs::File::open(segment).and_then(|mut file| file.read(&mut length));

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use etcd_launch::DATA_DIRECTORY;
 
-/// Where a task has its files. They are resolved once, when the task starts.
+/// The paths of a task's sandbox and volume. They are resolved once, when the task starts.
 ///
-/// With Mesos' `filesystem/posix` isolator, the sandbox has only a symbolic link to the volume. A job that cleans up
-/// sandboxes deletes that link, and an etcd that used it would exit at its next snapshot.
+/// With Mesos' `filesystem/posix` isolator, the sandbox has only a symbolic link to the volume. A
+/// job that cleans up sandboxes can delete that link, and an etcd that used the link would exit at
+/// its next snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Directories {
     pub(crate) sandbox: PathBuf,
@@ -16,11 +17,12 @@ pub(crate) struct Directories {
 }
 
 impl Directories {
-    /// A link that cannot be resolved is kept, so that the data gate reports what is wrong with it.
+    /// Resolves the sandbox's link to the volume. A link that cannot be resolved is used as it is,
+    /// so that the data directory check before etcd's start reports the problem.
     pub(crate) fn resolve(sandbox: &Path) -> Self {
         let link = sandbox.join(DATA_DIRECTORY);
         let data = match link.canonicalize() {
-            // etcd's arguments are strings.
+            // The path must be valid UTF-8, because etcd's arguments are built as strings.
             Ok(volume) if volume.to_str().is_some() => volume,
             _ => link,
         };

@@ -1,6 +1,7 @@
-//! File operations whose errors name the path.
+//! File operations whose errors include the path.
 //!
-//! An error keeps its kind, and has the system's error as its source. The fault of a launch or a job is derived from that.
+//! Each error keeps its `ErrorKind`, and has the operating system's error as its source. The
+//! executor uses both to classify the cause of a failed launch or job.
 
 use std::fs::{self, DirEntry, File, Metadata};
 use std::io::{self, Write};
@@ -14,7 +15,8 @@ struct PathError {
     source: io::Error,
 }
 
-/// For operations that have no function here, such as those on an open file.
+/// Adds the path to the errors of operations that have no wrapper in this module, such as those on
+/// an open file.
 pub(crate) trait PathContext<T> {
     /// Turns an error into "cannot ACTION PATH: ERROR".
     fn with_path(self, action: &str, path: &Path) -> io::Result<T>;
@@ -33,7 +35,8 @@ impl<T, E: Into<io::Error>> PathContext<T> for Result<T, E> {
     }
 }
 
-/// A file with clients' data. It is deleted on every way out, also if its task is stopped.
+/// A temporary file that contains clients' data. It is deleted on drop, so also after an error or
+/// when its task is cancelled.
 pub(crate) struct TemporaryFile(pub(crate) PathBuf);
 
 impl Drop for TemporaryFile {

@@ -1,5 +1,7 @@
-//! Data of a replaced cluster that is in no backup yet. A marker file in its directory keeps it from being
-//! deleted, whatever later launch specs say, so it also outlives the loss of the scheduler's state.
+//! Protects the set-aside data of a replaced cluster until it is in a backup.
+//!
+//! A marker file in the data's directory prevents its deletion, whatever later launch specs say.
+//! The protection therefore also survives the loss of the scheduler's state.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,9 @@ use crate::volume::files::{self, PathContext};
 
 const MARKER: &str = "kept.json";
 
-/// What to mark the data in place with, if it has to be kept: all data of another cluster that has had a leader.
+/// Returns the marker with which the volume's current data must be protected when it is set aside,
+/// or `None` if it needs no protection. Data is protected if it belongs to another cluster than the
+/// launch's, and that cluster has had a leader.
 pub(crate) fn wanted(
     spec: &LaunchSpec,
     data: &Path,
@@ -23,7 +27,7 @@ pub(crate) fn wanted(
     if owner.cluster_id == spec.identity.cluster_id {
         return Ok(None);
     }
-    // An export or a rollback appends to the WAL later.
+    // Record the end of the WAL now, because an export or a rollback appends to the WAL later.
     let wal = etcd_admin::log_end(data).map_err(io::Error::other)?;
     let mut log_end = LogPosition {
         term: wal.term,
@@ -32,7 +36,7 @@ pub(crate) fn wanted(
     let lacks_wal = wal.damage.is_some() || wal.index == 0;
     let database = data.join(volume::DATABASE);
     if lacks_wal && files::exists(&database)? {
-        // A database that cannot be parsed cannot be saved either.
+        // A database that cannot be parsed counts as empty, since it could not be saved anyway.
         let contents = Pages::read(files::open(&database)?)
             .with_path("read", &database)?
             .finish()
@@ -44,7 +48,8 @@ pub(crate) fn wanted(
             };
         }
     }
-    // Entries of term 1 come from the bootstrap. A database of etcd 3.4 has no term.
+    // Entries of term 1 come from the bootstrap, before any election. Term 0 does count, because a
+    // database of etcd 3.4 records no term.
     let had_leader = log_end.term != 1 && log_end.index > 0;
     Ok(had_leader.then_some(KeptData {
         owner,
@@ -53,8 +58,9 @@ pub(crate) fn wanted(
     }))
 }
 
-/// The data in place as a reader task reports it: as it would be marked if it were set aside now. Data that needs no
-/// saving is listed too, without a position, which tells the scheduler that this executor has looked.
+/// Describes the volume's current data for the report of a reader task, with the marker that the
+/// data would get if it were set aside now. Data that needs no saving is reported too, without a
+/// log position, so that the scheduler knows that the volume was inspected.
 pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<KeptData>> {
     let Some(owner) = owner_in_place(data)? else {
         return Ok(None);
@@ -67,7 +73,9 @@ pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<Kept
     Ok(Some(wanted(spec, data, owner)?.unwrap_or(empty)))
 }
 
-/// Whose data is in place. Without a guard file the WAL says it, so that such a volume never looks empty.
+/// Returns the member whose data is in the volume's data directory, or `None` if the volume is
+/// empty. Without a guard file, the owner is read from the WAL, so that a volume with data is never
+/// reported as empty.
 pub(crate) fn owner_in_place(data: &Path) -> io::Result<Option<SupersededIdentity>> {
     if let Some(guard) = volume::read_guard(data)? {
         return Ok(Some(SupersededIdentity {
@@ -91,8 +99,9 @@ pub(crate) fn owner_in_place(data: &Path) -> io::Result<Option<SupersededIdentit
     }
 }
 
-/// Sets the data in place aside, if it is this copy. An export applies the WAL as a cluster of one member, so no member
-/// may ever start on that directory again.
+/// Moves the volume's current data aside if it is the `copy` to be exported. An export applies the
+/// WAL by running etcd as a one-member cluster, so no regular member may ever start on that data
+/// again.
 pub(crate) fn set_aside_for_export(
     spec: &LaunchSpec,
     data: &Path,
@@ -104,7 +113,7 @@ pub(crate) fn set_aside_for_export(
     Ok(())
 }
 
-/// The directory of this very copy.
+/// Returns the set-aside directory whose marker equals `copy` and that has a database.
 pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
     let mut directories = volume::directories_set_aside(data).ok()?.into_iter();
     directories.rfind(|aside| {
@@ -113,7 +122,8 @@ pub(crate) fn find(data: &Path, copy: &KeptData) -> Option<PathBuf> {
     })
 }
 
-/// Whether the database has all that can still be read of the WAL.
+/// Whether the database in a set-aside directory must be exported without its WAL, because the WAL
+/// is missing, or its readable part ends before the database's last applied entry.
 pub(crate) fn is_database_only(aside: &Path) -> bool {
     let kept = read(aside).ok().flatten().filter(|kept| kept.lacks_wal);
     lacks_wal(aside).unwrap_or(false)
@@ -126,7 +136,8 @@ pub(crate) fn lacks_wal(data: &Path) -> io::Result<bool> {
     Ok(data_dir::inspect(data).map_err(io::Error::other)? == DataDir::NoWal)
 }
 
-/// Marks a directory before the data is moved there.
+/// Writes the marker file that protects a set-aside directory from deletion. Call this before
+/// moving the data there.
 pub(crate) fn mark(aside: &Path, kept: &KeptData) -> io::Result<()> {
     let new = aside.join(format!("{MARKER}.new"));
     files::write_synced(&new, &serde_json::to_vec(kept)?)?;
@@ -134,12 +145,13 @@ pub(crate) fn mark(aside: &Path, kept: &KeptData) -> io::Result<()> {
     files::sync_directory(aside)
 }
 
-/// Whether a directory must not be deleted. In doubt it stays.
+/// Whether a set-aside directory has a marker, and so must not be deleted. Also returns `true` if
+/// that cannot be determined.
 pub(crate) fn is_kept(aside: &Path) -> bool {
     aside.join(MARKER).try_exists().unwrap_or(true)
 }
 
-/// The marker of a directory, if it has one.
+/// Reads the marker of a set-aside directory, or returns `None` if there is no marker.
 pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
     let marker = aside.join(MARKER);
     match files::read(&marker) {
@@ -150,7 +162,7 @@ pub(crate) fn read(aside: &Path) -> io::Result<Option<KeptData>> {
     }
 }
 
-/// From now on the directory is deleted like any other that was set aside.
+/// Removes the marker, so that the directory is cleaned up like any other set-aside data.
 pub(crate) fn release(aside: &Path) -> io::Result<()> {
     files::remove_file(&aside.join(MARKER))
 }

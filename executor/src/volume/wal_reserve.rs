@@ -1,7 +1,8 @@
-//! Keeps the disk space of etcd's spare WAL file while etcd is stopped.
+//! Keeps the disk space of etcd's spare WAL file reserved while etcd is stopped.
 //!
-//! etcd preallocates its next WAL file as `wal/0.tmp` or `1.tmp`, and deletes it when it exits. A hard link keeps that
-//! space from other programs and from failing restores, so that a restart or a rollback needs no new space.
+//! etcd preallocates its next WAL file as `wal/0.tmp` or `1.tmp`, and deletes it when it exits. A
+//! hard link keeps other processes and failing restores from taking that space, so that a restart
+//! or a rollback needs no new space.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ fn spare_files(data: &Path) -> [PathBuf; 2] {
     ["member/wal/0.tmp", "member/wal/1.tmp"].map(|name| data.join(name))
 }
 
-/// To be called before etcd is told to stop.
+/// Reserves the space of etcd's spare WAL file with a hard link. Call this before stopping etcd.
 pub(crate) fn hold(data: &Path) {
     for spare in spare_files(data) {
         report(files::hard_link(&spare, &data.join(RESERVE)));
@@ -27,7 +28,8 @@ pub(crate) fn release(data: &Path) {
     report(files::remove_file(&data.join(RESERVE)));
 }
 
-/// For a data directory whose etcd has ended. One that is killed, or cannot allocate the whole file, leaves it behind.
+/// Deletes the spare WAL files in a data directory whose etcd has exited. etcd leaves such a file
+/// behind if it is killed, or if it cannot allocate the whole file.
 pub(crate) fn remove_spare_files(data: &Path) {
     for spare in spare_files(data) {
         report(files::remove_file(&spare));

@@ -1,4 +1,5 @@
-//! A volume with directories that the member's user may not use, such as ext4's `lost+found`.
+//! Tests a volume with directories that the member's user cannot access, such as ext4's
+//! `lost+found`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +10,8 @@ use etcd_launch::{LaunchSpec, Refusal};
 use crate::executor::Executor;
 use crate::sandbox::{Sandbox, superseded};
 
-/// Changes the mode of a directory, and restores it so that the sandbox can be deleted.
+/// A directory with restricted permissions. Dropping it makes the directory accessible again, so
+/// that the sandbox can be deleted.
 struct Restricted(PathBuf);
 
 impl Restricted {
@@ -26,7 +28,7 @@ impl Drop for Restricted {
     }
 }
 
-/// Starts an executor to which file modes apply, even if root runs the test.
+/// Starts an executor that is subject to file permissions, even if the test runs as root.
 fn start_unprivileged(sandbox: &Sandbox, spec: &LaunchSpec) -> Executor {
     if !rustix::process::geteuid().is_root() {
         return Executor::start(sandbox, spec);

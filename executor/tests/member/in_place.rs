@@ -1,4 +1,5 @@
-//! A restore that makes the download itself the member's database.
+//! Tests the in-place restore, which turns the downloaded snapshot into the member's database
+//! without copying it.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -20,14 +21,15 @@ use crate::snapshots::{self, with_client};
 
 const DATABASE: &str = "member/snap/db";
 
-/// The seed of all property tests, which `.cargo/config.toml` sets.
+/// Returns a random generator with the seed of all property tests, which `.cargo/config.toml` sets.
 fn seeded() -> Rng {
     Rng::with_seed(std::env::var("PROPTEST_RNG_SEED").unwrap().parse().unwrap())
 }
 
 #[test]
 fn etcd_3_5_gets_the_database_that_etcdutl_makes() {
-    // `snapshots::random` has taken it from etcd 3.4, which only the long tier installs.
+    // This snapshot was made by `snapshots::random` with etcd 3.4. It is checked in because only
+    // the long test tier installs that version.
     let mut of_3_4 = Vec::new();
     let mut packed = GzDecoder::new(&include_bytes!("snapshot-of-3.4.db.gz")[..]);
     packed.read_to_end(&mut of_3_4).unwrap();
@@ -54,7 +56,8 @@ fn compare_each_source(minor: u16, of_previous_minor: impl FnOnce(&mut Rng) -> V
     }
 }
 
-/// Restores three members, compares each database with that of `etcdutl`, and lets the cluster work.
+/// Restores the snapshot on three members, checks that each database equals the result of a plain
+/// `etcdutl` restore, and checks that the cluster then accepts writes.
 fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
     let sandboxes = [(); 3].map(|()| Sandbox::with_etcd(binaries));
     let mut specs = three_members(&sandboxes, "in-place");
@@ -90,7 +93,8 @@ fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
         assert_eq!(merged["members"].len(), 3);
         let index = first_raft_index.unwrap_or(3).to_be_bytes();
         assert_eq!(merged["meta"][&b"consistent_index"[..]], index);
-        // etcd's own hash covers each bucket, key and value, and does not depend on our reader.
+        // Also compare the hashes from `etcdutl`, which cover each bucket, key and value, and do
+        // not depend on this project's database reader.
         let [merged, expected] = files.each_ref().map(|file| status(binaries, file));
         assert_eq!(merged, expected);
         assert!(merged.revision > new_revisions);
@@ -104,7 +108,8 @@ fn compare(binaries: &Path, snapshot: &[u8], rng: &mut Rng) {
         sandbox.put(&format!("after/{number}"), &"x".repeat(20_000));
     }
     let revision = sandboxes[0].revision();
-    // The members compact the restored history in the background.
+    // The hashes may differ at first, because the members compact the restored history in the
+    // background.
     wait_until("the members have the same hash", || {
         let hashes = sandboxes.each_ref().map(|sandbox| hash(sandbox, revision));
         hashes[0].is_some() && hashes.iter().all(|hash| *hash == hashes[0])
@@ -126,7 +131,8 @@ fn was_merged(executor: &Executor) -> bool {
     executor.log().contains("restoring-skeleton.db")
 }
 
-/// Copies the database to `first.db` before etcd can change it.
+/// Wraps the `etcd` binary in a script that copies the restored database to `first.db` before etcd
+/// can change it.
 fn keep_first_database(sandbox: &Sandbox, binaries: &Path) {
     let database = sandbox.data().join(DATABASE);
     let script = format!(
@@ -178,7 +184,7 @@ struct Status {
     keys: u64,
 }
 
-/// Fails if bbolt finds a fault in a page.
+/// Runs `etcdutl snapshot status` on a database. Panics if bbolt finds a corrupt page.
 fn status(binaries: &Path, database: &Path) -> Status {
     let arguments = ["status", database.to_str().unwrap(), "--write-out=json"];
     let status: serde_json::Value =
@@ -200,7 +206,8 @@ fn etcdutl(binaries: &Path, arguments: &[&str]) -> Vec<u8> {
     output.stdout
 }
 
-/// `None` while the member lacks the revision.
+/// Returns the member's key-value hash at `revision` and its compaction revision, or `None` if the
+/// member does not have that revision yet.
 fn hash(sandbox: &Sandbox, revision: u64) -> Option<(u32, i64)> {
     with_client(sandbox, async |mut client| {
         let response = client.hash_kv(revision.cast_signed()).await.ok()?;
@@ -210,7 +217,8 @@ fn hash(sandbox: &Sandbox, revision: u64) -> Option<(u32, i64)> {
 
 const SECRET_VALUE: &str = "a-value-of-a-client";
 
-/// Has the key `owner` in a leaf that the merge does not read.
+/// Returns a small snapshot whose key `owner` is in a leaf page that the in-place restore's merge
+/// does not read.
 fn small_snapshot() -> Vec<u8> {
     let sandbox = Sandbox::new();
     let executor = Executor::answering(&sandbox, &sandbox.spec("small"));
@@ -227,7 +235,8 @@ fn small_snapshot() -> Vec<u8> {
     fs::read(file).unwrap()
 }
 
-/// A sandbox whose volume has a former member's data, and the spec that restores a snapshot there.
+/// Returns a sandbox whose volume has a former member's data, that member's launch spec, and the
+/// launch spec of the member that replaces it in a restore.
 fn before_a_restore() -> (Sandbox, LaunchSpec, LaunchSpec) {
     let sandbox = Sandbox::new();
     let former = sandbox.spec("former");
@@ -246,7 +255,8 @@ fn names_on_volume(sandbox: &Sandbox) -> Vec<String> {
         .collect()
 }
 
-/// The steps within the merge have a test in `etcd_keys::pages::in_place`.
+/// Kills the executor before and after each call of `etcdutl`. Interruptions within the merge
+/// itself are tested in `etcd_keys::pages::in_place`.
 #[test]
 fn a_kill_at_each_step_leaves_nothing_to_start_on() {
     let (sandbox, former, mut spec) = before_a_restore();
@@ -290,7 +300,7 @@ fn a_kill_at_each_step_leaves_nothing_to_start_on() {
 fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     const PAGE: usize = 4096;
     let snapshot = small_snapshot();
-    // Free pages can have earlier copies of the value.
+    // Find every occurrence of the value, since free pages can hold earlier copies of it.
     let values: Vec<usize> = memmem::find_iter(&snapshot, SECRET_VALUE).collect();
     let at_source = |damage: fn(&mut [u8], usize)| {
         snapshots::damaged_at_source(&snapshot, |database| {

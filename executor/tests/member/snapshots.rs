@@ -1,4 +1,5 @@
-//! Snapshots of real etcd with seeded contents, and a server that executors download them from.
+//! Creates snapshots of a real etcd with seeded random contents, and serves them to executors over
+//! HTTP.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -29,13 +30,14 @@ pub(crate) fn with_client<T>(
     runtime.block_on(async { work(Client::connect([url], None).await.unwrap()).await })
 }
 
-/// The snapshot of an etcd from the directory `binaries`, on a host with this page size. It has users, roles, leases, an
-/// alarm, large values, deleted keys and many free pages.
+/// Returns a snapshot with random contents, made by the etcd in the directory `binaries`, as if on
+/// a host with this page size. It has users, roles, leases, an alarm, large values, deleted keys
+/// and many free pages.
 pub(crate) fn random(binaries: &Path, page_size: usize, rng: &mut Rng) -> Vec<u8> {
     let sandbox = Sandbox::with_etcd(binaries);
     let spec = sandbox.spec("source");
     Executor::answering(&sandbox, &spec).stop();
-    // bbolt keeps the page size of a file that exists.
+    // Rewrite the database with the wanted page size, which bbolt then keeps for the existing file.
     let database = sandbox.data().join("member/snap/db");
     let buckets = read_buckets(&File::open(&database).unwrap()).unwrap();
     write_buckets(File::create(&database).unwrap(), &buckets, page_size).unwrap();
@@ -59,7 +61,8 @@ async fn fill(client: &mut Client, rng: &mut Rng) -> Result<(), etcd_client::Err
         client.user_add(&*name, "password", None).await?;
         client.user_grant_role(&*name, &*name).await?;
     }
-    // From a bucket that is stored inline to one with branches.
+    // The number of leases ranges from a bbolt bucket that is stored inline to one with branch
+    // pages.
     let mut leases = Vec::new();
     for _ in 0..rng.choice([1, 20, 200]).unwrap() {
         leases.push(client.lease_grant(3600, None).await?.id());
@@ -76,7 +79,8 @@ async fn fill(client: &mut Client, rng: &mut Rng) -> Result<(), etcd_client::Err
     let physical = CompactionOptions::new().with_physical();
     client.compact(revision, Some(physical)).await?;
     write_keys(client, &leases, rng).await?;
-    // The merge rewrites the leaf of the newest revision, which is a deletion, a small value or a large one.
+    // An in-place restore rewrites the leaf page with the newest revision, so vary that revision: a
+    // deletion, a small value or a large value.
     match rng.u8(..3) {
         0 => drop(client.delete("key/0", None).await?),
         1 => drop(client.put("last", "small", None).await?),
@@ -114,7 +118,8 @@ async fn write_keys(
     Ok(())
 }
 
-/// Changes a snapshot's database as a fault at its source would, so that its checksum is still right.
+/// Damages a snapshot's database and recomputes its checksum, as if the damage had occurred before
+/// the snapshot was taken.
 pub(crate) fn damaged_at_source(
     snapshot: &[u8],
     damage: impl FnOnce(&mut [u8]),
@@ -125,7 +130,8 @@ pub(crate) fn damaged_at_source(
     database
 }
 
-/// A stand-in for the scheduler, without its encryption. Returns the URL of the snapshot.
+/// Serves the snapshot over HTTP in place of the scheduler, but without encryption. Returns the
+/// snapshot's URL.
 pub(crate) fn serve(snapshot: Vec<u8>) -> String {
     const MAX_REQUESTS: usize = 16;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -138,7 +144,7 @@ pub(crate) fn serve(snapshot: Vec<u8>) -> String {
                 "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
                 snapshot.len()
             );
-            // The executor may have been killed.
+            // Ignore write errors, since the test may have killed the executor.
             let _ = connection.write_all(&[head.as_bytes(), &snapshot].concat());
         }
     });
