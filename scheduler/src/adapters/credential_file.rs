@@ -1,4 +1,5 @@
-//! The one watcher of credential files. It reads and validates each file that has changed, and wakes its users.
+//! Watches all credential files of the scheduler. Each file that has changed is read and validated
+//! again, and the components that use it are woken up.
 
 use std::fmt;
 use std::fs;
@@ -15,20 +16,22 @@ use tracing::{info, warn};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the operator has asked for a reload.
+/// The number of times that an operator has requested a reload of the credential files.
 static RELOADS: AtomicU64 = AtomicU64::new(0);
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// One thread watches them all, as a reload applies to them all.
+/// All credential files of the process. The list is global because one thread watches all files,
+/// and a reload applies to all of them.
 static WATCHED: Mutex<Vec<Weak<dyn Watched>>> = Mutex::new(Vec::new());
 
-/// Watches all credential files of the process until it is dropped, and returns if the watcher panics. That is a thread,
-/// so that a mount that hangs blocks no task.
+/// Watches all credential files of the process until this future is dropped. Returns only if the
+/// watcher has failed. The watcher is a separate thread, so that a hanging mount blocks no async
+/// task.
 pub(crate) async fn watch_files() {
     let (alive, ended) = oneshot::channel::<()>();
     let thread = std::thread::Builder::new().name("credential-files".to_owned());
-    // If it cannot start, the sender is dropped as well.
+    // If the thread cannot be spawned, `alive` is dropped too, so this function returns.
     let _ = thread.spawn(move || {
         while !alive.is_closed() {
             std::thread::sleep(WATCH_INTERVAL);
@@ -52,7 +55,7 @@ impl<T: Send + Sync> Watched for CredentialFile<T> {
     }
 }
 
-/// Has every file read again now.
+/// Forces all credential files to be read again, and wakes their users.
 pub(crate) fn reload() {
     RELOADS.fetch_add(1, Ordering::Relaxed);
     CHANGES.send_replace(());
@@ -62,7 +65,7 @@ pub(crate) fn reloads() -> u64 {
     RELOADS.load(Ordering::Relaxed)
 }
 
-/// A subscription to the watcher. It misses no change between two waits.
+/// A subscription to changes of credential files. A change between two waits is not missed.
 pub(crate) struct Changes(watch::Receiver<()>);
 
 impl Changes {
@@ -70,25 +73,28 @@ impl Changes {
         Changes(CHANGES.subscribe())
     }
 
-    /// Returns when a file has changed, or the operator has asked for a reload.
+    /// Waits until a credential file has changed, or an operator has requested a reload.
     pub(crate) async fn next(&mut self) {
-        // The sender is static.
+        // This cannot fail, since the sender is a static and is never dropped.
         let _ = self.0.changed().await;
     }
 
-    /// For work that also depends on a server, a standby or the time.
+    /// Waits like [`Self::next`], but for at most `RETRY_INTERVAL`. Use this for work that also
+    /// depends on a server, a standby scheduler or the time.
     pub(crate) async fn next_or_retry(&mut self) {
         let _ = tokio::time::timeout(RETRY_INTERVAL, self.next()).await;
     }
 }
 
-/// Lets schedulers compare their secrets. It stays in ZooKeeper, and is never shown.
+/// A truncated hash of a secret, by which schedulers check that they have the same secret. It is
+/// stored only in ZooKeeper, and is never shown.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Fingerprint(String);
 
 impl Fingerprint {
     pub(crate) fn of(secret: &[u8]) -> Self {
-        // The plain hash of the CA encryption key is the cipher's key.
+        // The prefix is essential: the plain SHA-256 hash of the CA encryption key is used as the
+        // cipher's key, and must not be revealed.
         let hash = Sha256::new_with_prefix("fingerprint:").chain_update(secret);
         Fingerprint(hex::encode(&hash.finalize()[..8]))
     }
@@ -98,13 +104,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A failure may end without a change of the file, as when its directory becomes readable.
+/// How often a failed read is retried. A failure can end without a change to the file, for example
+/// when its directory becomes readable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 type Loader<T> = Box<dyn Fn() -> Result<T, String> + Send + Sync>;
 
-/// The newest usable content of files that belong together. A use does not wait for the watcher's next round,
-/// so a revocation applies at once.
+/// The latest valid content of a set of related credential files, such as a certificate and its
+/// key. Each access checks the files for changes instead of waiting for the watcher thread, so a
+/// revocation takes effect at once.
 pub(crate) struct CredentialFile<T> {
     paths: Vec<PathBuf>,
     load: Loader<T>,
@@ -113,16 +121,18 @@ pub(crate) struct CredentialFile<T> {
 }
 
 struct State<T> {
-    /// The last usable content.
+    /// The last content that was valid.
     value: Arc<T>,
-    /// Why the newest content is not usable.
+    /// Why the files' current content is unusable, or `None` if it is valid.
     failure: Option<String>,
-    /// `None` before the first check, which so notices a change since the initial value was read.
+    /// The version of the files at the last read. It starts as `None`, so that the first check
+    /// reads the files again and notices any change since the initial value was loaded.
     version: Option<Version>,
     read_at: Instant,
 }
 
-/// Differs after a change of one of the files, and after a reload.
+/// Identifies the state of a set of files. It changes when one of the files changes, and when an
+/// operator requests a reload.
 #[derive(PartialEq)]
 pub(crate) struct Version(u64, Vec<Option<Stamp>>);
 
@@ -132,7 +142,8 @@ impl Version {
     }
 }
 
-/// Inode, size and ctime. The ctime also shows a new owner or mode.
+/// A file's inode, size and ctime (seconds and nanoseconds). Unlike the mtime, the ctime also
+/// changes with the owner or the mode.
 type Stamp = (u64, u64, i64, i64);
 
 fn stamp(path: &Path) -> Option<Stamp> {
@@ -141,7 +152,8 @@ fn stamp(path: &Path) -> Option<Stamp> {
 }
 
 impl<T> CredentialFile<T> {
-    /// The errors of `load` name the file and its option, and nothing of its content.
+    /// Starts watching `paths`, which `load` reads and validates. The errors of `load` must name
+    /// the file and its option, and must not reveal any of the file's content.
     pub(crate) fn new(
         paths: Vec<PathBuf>,
         initial: T,
@@ -195,7 +207,7 @@ impl<T> CredentialFile<T> {
         Arc::clone(&state.value)
     }
 
-    /// Why the files cannot be used now.
+    /// Returns why the files' current content is unusable, or `None` if it is valid.
     pub(crate) fn failure(&self) -> Option<String> {
         self.current();
         lock(&self.state).failure.clone()

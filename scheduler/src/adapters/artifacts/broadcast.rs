@@ -1,4 +1,5 @@
-//! Reads and encrypts an archive once for all executors that ask for it at the same time.
+//! Reads and encrypts a backup archive only once for all executors that request it at the same
+//! time.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -16,16 +17,18 @@ use tracing::warn;
 
 use crate::state::task::spawn_detached;
 
-/// How long the first executor waits for the others. A later one gets a stream of its own.
+/// How long the first executor's download waits for other executors to join it. An executor that
+/// arrives later gets a separate stream.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// An executor that holds up the others for so long is dropped, and asks again. They give up after 60 s.
+/// An executor that stalls the shared stream for this long is disconnected, and requests the
+/// archive again. This must be less than the 60 s after which the other executors give up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 20 });
-/// How many pieces the quickest executor can be ahead of the slowest.
+/// The number of chunks by which the fastest executor can be ahead of the slowest.
 const BUFFERED_PIECES: usize = 16;
 
 type Subscriber = mpsc::Sender<io::Result<Bytes>>;
 
-/// A stream that can be joined until it begins.
+/// A shared stream that further executors can join until it starts sending.
 #[derive(Debug)]
 struct Pending {
     path: String,
@@ -37,8 +40,11 @@ struct Pending {
 pub(crate) struct Broadcaster(Mutex<Option<Pending>>);
 
 impl Broadcaster {
-    /// Returns the sealed key and the stream for an admitted request. `archive` is read only if there is no
-    /// stream to join. The stream begins at once when `expected` executors have asked.
+    /// Subscribes an authorized request to the encrypted stream of an archive. Returns the stream's
+    /// key, encrypted for the requester, and the stream.
+    ///
+    /// `archive` is read only if there is no pending stream to join. The stream starts without
+    /// further waiting once `expected` executors have joined.
     pub(crate) fn subscribe(
         &self,
         request: &SnapshotRequest,
@@ -124,7 +130,8 @@ async fn forward(
     }
 }
 
-/// Encrypts data. `begin` and `sealing` belong together.
+/// Encrypts `data` with `sealing`. The output starts with `begin`, the header that was generated
+/// together with `sealing`.
 fn seal<Piece: AsRef<[u8]>>(
     data: BoxStream<'static, Result<Piece, StoreError>>,
     begin: Vec<u8>,
@@ -163,7 +170,8 @@ mod tests {
     }
 
     impl Download {
-        /// Asks for a path whose archive consists of this byte.
+        /// Starts a download of the path with this `secret`. If that starts a new stream, the
+        /// archive consists of repetitions of `byte`.
         fn begin(broadcaster: &Broadcaster, secret: &str, byte: u8) -> Self {
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&format!("http://scheduler/{secret}/file"));
@@ -201,7 +209,8 @@ mod tests {
         assert_eq!([first.unwrap(), second.unwrap()], [[1; PIECES]; 2]);
         assert!(matches!(stalled.finish().await, Err(SealError::Damaged)));
 
-        // Alone, it holds up nobody.
+        // A slow executor is not disconnected if it is the only subscriber, since it delays no
+        // other.
         let again = Download::begin(&broadcaster, "a", 4);
         tokio::time::sleep(3 * STALL_TIMEOUT).await;
         assert_eq!(again.finish().await.unwrap(), [4; PIECES]);

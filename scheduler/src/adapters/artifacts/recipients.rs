@@ -1,4 +1,5 @@
-//! Who may download a snapshot. Its URL is in `TaskInfo`, which others can read, so the URL is not enough.
+//! Decides which executors may download a snapshot. Knowing the URL is not enough, because the URL
+//! is in `TaskInfo`, which other Mesos users can read.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,17 +7,20 @@ use std::time::Duration;
 use etcd_planner::model::offer::TaskId;
 use tokio::sync::watch;
 
-/// Several times the tasks of the largest service.
+/// The number of tasks whose keys are remembered. It is several times the number of tasks in the
+/// largest service.
 const TASKS_KEPT: usize = 64;
-/// A download can overtake the status update with its key.
+/// How long a download waits for its key to be announced, since it can arrive before the status
+/// update that carries the key.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(25);
 
-/// The keys that tasks have announced through Mesos.
+/// The public keys that tasks have announced through Mesos, newest first.
 #[derive(Debug, Default)]
 pub(crate) struct Recipients(watch::Sender<VecDeque<(TaskId, String)>>);
 
 impl Recipients {
-    /// Takes the key that an executor has sent.
+    /// Records the public key that a task's executor has announced, replacing the task's earlier
+    /// key.
     pub(crate) fn note(&self, task_id: &str, key: &str) {
         self.0.send_modify(|known| {
             known.retain(|(id, _)| id.0 != task_id);
@@ -25,7 +29,8 @@ impl Recipients {
         });
     }
 
-    /// Whether one of the tasks has announced this key.
+    /// Whether one of `tasks` has announced this public key. Waits up to `ANNOUNCED_WITHIN` for the
+    /// announcement.
     pub(crate) async fn admit(&self, tasks: &[TaskId], key: &str) -> bool {
         let mut known = self.0.subscribe();
         let admitted = known.wait_for(|known| {

@@ -1,7 +1,9 @@
-//! Lets a launch link the binaries of the task that has just stopped on its reservation.
+//! Lets a launch hard-link the binaries from the sandbox of the task that has just stopped on the
+//! same reservation, instead of fetching them.
 //!
-//! Fetching writes some 90 MB while the cluster has no fault tolerance. An offer is used once, so if it is wrong, that
-//! launch fails its checksums and the next one fetches.
+//! Fetching writes about 90 MB, at a time when the cluster cannot tolerate another failure. An
+//! executor's offer of its binaries is used only once. If the binaries are wrong, that launch fails
+//! its checksum test, and the next launch fetches them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,24 +15,26 @@ use etcd_planner::model::offer::ReservationId;
 
 use super::{EXECUTOR_FILE, Fetch};
 
-/// An agent that is short of space soon deletes the sandboxes of ended tasks.
+/// How long an executor's offer of its binaries stays valid. This is short because an agent that is
+/// low on disk space soon deletes the sandboxes of finished tasks.
 const EXPIRES_AFTER: Duration = Duration::from_secs(10);
-/// A member whose data is lost is launched again within 5 minutes, and renews its offer. Its executor makes one only if
-/// the agent has the space to keep the sandbox.
+/// How long an offer of binaries stays valid for a restore. A member whose data is lost is
+/// relaunched within 5 minutes, and then renews its offer. Its executor makes an offer only if the
+/// agent has enough space to keep the sandbox.
 const EXPIRES_FOR_RESTORE_AFTER: Duration = Duration::from_secs(6 * 60);
 
-/// The launch command's exit code if the binaries to link are gone, and its message.
+/// The exit code and the message of a launch command that finds the binaries to be reused deleted.
 pub(crate) const SANDBOX_DELETED: (i32, &str) = (
     73,
     "the agent deleted the previous sandbox before its binaries were reused, as it does when its disk is nearly full. \
      The next launch fetches them",
 );
 
-/// Which launch may use an offer.
+/// The kind of launch that may reuse the binaries which an executor has offered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LaunchKind {
     Any,
-    /// One that restores or reseeds, while the whole cluster is down.
+    /// A launch that restores or reseeds the cluster, while all members are down.
     Restore,
 }
 
@@ -72,7 +76,9 @@ impl Reusable {
         self.current(now).insert(reservation, offer);
     }
 
-    /// Returns the beginning of the launch command. If that links the binaries, `fetch` and `etcd` are changed for it.
+    /// Returns the shell commands with which the launch command begins. If the previous task's
+    /// binaries can be reused, the commands link them, and `fetch` and `etcd` are updated so that
+    /// the binaries are verified but not fetched.
     pub(crate) fn prepare(
         &self,
         reservation: &ReservationId,
@@ -94,7 +100,8 @@ impl Reusable {
         };
         let mut names = Vec::from_iter(etcd.checksums.keys().cloned());
         if names.is_empty() {
-            // The last executor has hashed the files of the verified archive.
+            // The binaries came from an archive. Use the checksums that the previous executor
+            // computed from the files of that verified archive.
             names.push(etcd.directory.clone());
             etcd.checksums = offer.checksums;
         }
@@ -109,7 +116,8 @@ impl Reusable {
         };
         let paths: String = names.iter().map(quote).collect();
         let (code, message) = SANDBOX_DELETED;
-        // XFS quotas and bind mounts allow no links between sandboxes.
+        // Fall back to copying, because XFS project quotas and bind mounts allow no hard links
+        // between sandboxes.
         format!(
             "{export}export {LINKED_VARIABLE}=1; cp -Rl -- {paths}. 2>/dev/null || cp -R -- {paths}. || \
              ls -d -- {paths}>/dev/null || {{ echo '{message}' >&2; exit {code}; }}; "

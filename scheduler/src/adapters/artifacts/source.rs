@@ -7,21 +7,21 @@ use etcd_planner::model::programs::Programs;
 
 use super::{Artifacts, Fetch, NotAtHand};
 
-/// Where launches get their files.
+/// The source from which agents fetch the binaries of a launch.
 #[derive(Clone, Debug)]
 pub(crate) struct FileSource {
-    /// What this scheduler serves.
+    /// The files that this scheduler serves.
     pub(crate) artifacts: Arc<Artifacts>,
-    /// How agents reach this scheduler, without a slash at the end.
+    /// The URL at which agents reach this scheduler, without a trailing slash.
     pub(crate) base_url: String,
 }
 
 impl FileSource {
-    /// What an agent fetches for a member with these programs.
+    /// Returns the URIs and checksums with which an agent fetches these binaries for a member.
     ///
     /// # Errors
     ///
-    /// When a program is missing.
+    /// Fails if one of the binaries is not available.
     pub(crate) fn fetch(&self, programs: &Programs) -> Result<Fetch, NoCall> {
         let fetch = self
             .artifacts
@@ -33,18 +33,15 @@ impl FileSource {
     }
 }
 
-/// Why there is no call for an effect.
+/// Why an effect of the planner cannot be turned into a call to Mesos.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoCall {
-    /// The launch spec cannot be written.
     #[error("cannot write the launch spec: {0}")]
     Spec(#[from] serde_json::Error),
-    /// The agent could not fetch what the member runs.
+    /// The binaries that the member needs are not available for the agent to fetch.
     #[error("{why}")]
     NotAtHand {
-        /// Which programs.
         programs: Box<Programs>,
-        /// Why not.
         why: NotAtHand,
     },
 }

@@ -1,4 +1,4 @@
-//! Reads back whether etcd's authentication is enabled, and whether `root` has the configured password.
+//! Asks etcd whether authentication is enabled, and whether `root` has the configured password.
 
 use etcd_admin::EtcdError;
 use etcd_admin::watching::AuthStatus;
@@ -9,8 +9,9 @@ use super::probing;
 use crate::state::published::Published;
 
 impl Connection {
-    /// The state of users and roles. Where `AuthStatus` is unsafe, a login tells whether authentication is enabled,
-    /// and the revision is 0.
+    /// Returns whether authentication is enabled, and the revision of the users and roles. If the
+    /// `AuthStatus` request is unsupported or unsafe on the cluster's etcd versions, a login
+    /// attempt is used instead, and the revision is 0.
     pub(crate) async fn authentication(&self) -> Result<AuthStatus, EtcdError> {
         match self.auth_status().await {
             Err(EtcdError::NotSupported { .. } | EtcdError::NotSent { .. }) => {
@@ -24,7 +25,8 @@ impl Connection {
     }
 }
 
-/// Remembers the last login, since each one costs etcd a bcrypt hash and a token.
+/// Reads etcd's authentication state. It caches the result of the last login, because each login
+/// costs etcd a bcrypt hash and a token.
 #[derive(Default)]
 pub(super) struct AuthReader {
     last_login: Option<Login>,
@@ -38,7 +40,8 @@ struct Login {
 }
 
 impl AuthReader {
-    /// `None` if no member can tell. That has conditions of its own.
+    /// Returns the authentication state from the first healthy member that answers, or `None` if no
+    /// member answers. Other conditions report unreachable members.
     pub(super) async fn read(
         &mut self,
         client: &Client,

@@ -1,13 +1,17 @@
-//! A circuit breaker for requests whose cost grows with the data. All members have the same data and
-//! limits, so a request that has killed one would kill the next.
+//! A circuit breaker for etcd requests whose cost grows with the data, such as snapshots. All
+//! members have the same data and limits, so a request that has killed one member would kill the
+//! next.
 //!
-//! A request is persisted before it is sent. Unless it succeeds, it counts as fatal until the same etcd
-//! process answers again.
+//! Each request is persisted before it is sent. Unless it succeeds, it is presumed to have killed
+//! the member until the same etcd process answers again. Meanwhile, requests of that kind are
+//! suspended.
 //!
-//! The breaker holds back what the scheduler does by itself. An operator's repair, such as freeing a full database, may
-//! need the very request that is suspended, so it passes the suspensions that the operator could know of. If a member
-//! fails under that attempt, the new suspension is later than the command and stops it. So no retry, no other member
-//! and no restart of the scheduler gets a second attempt from the same command.
+//! A suspension blocks the requests that the scheduler makes on its own. An operator's repair, such
+//! as freeing space in a full database, may need exactly the suspended request, so a command
+//! overrides the suspensions that began before it was given. If a member fails during that attempt,
+//! the new suspension is later than the command, and blocks it. One command therefore gets only one
+//! attempt, whether the request is retried, sent to another member, or repeated after a restart of
+//! the scheduler.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,7 +33,8 @@ const KEY: &str = "member-requests";
 const SUSPENSION_MS: u64 = 3_600_000;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// A request for less than this share of a member's memory is not what has exhausted it.
+/// A request is not tracked if it reads less than the member's memory limit divided by this number,
+/// since it cannot be what exhausts that memory.
 const HARMLESS_SHARE: u64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -43,16 +48,18 @@ pub(crate) enum Request {
     CatchUp,
 }
 
-/// Who has asked for a request.
+/// Who has initiated a request, which determines the suspensions that the request may override.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Initiator {
-    /// The scheduler by itself, or a client of the API that only reads. Either may ask again and again.
+    /// The scheduler on its own, or a read-only API client. Either may repeat a request
+    /// indefinitely, so neither overrides a suspension.
     #[default]
     Scheduler,
-    /// An operator's command, given at this monotonic time.
+    /// An operator's command, given at the monotonic time `asked_at`. It overrides earlier
+    /// suspensions.
     Operator { asked_at: Timestamp },
-    /// The dry run without which an operator's repair cannot begin. A script may repeat it, so it does not pass a
-    /// suspension that a dry run has caused.
+    /// The dry run that must precede an operator's repair. A script may repeat it, so it overrides
+    /// all suspensions except those caused by a dry run.
     DryRun,
 }
 
@@ -83,12 +90,13 @@ struct Sent {
     request: Request,
     pod: SlotName,
     url: String,
-    /// A process that has started later is another one.
+    /// The latest time at which the etcd process that got the request can have started. A later
+    /// start time shows that the member has restarted.
     started_ms: u64,
     at_ms: u64,
     #[serde(skip)]
     stage: Stage,
-    /// `at_ms` in monotonic time.
+    /// The time `at_ms` on the monotonic clock. A suspension is counted from this time.
     #[serde(skip)]
     since: Timestamp,
     #[serde(skip)]
@@ -97,17 +105,17 @@ struct Sent {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// With the number of its permit.
+    /// The request is in progress. The number identifies its `Permit`.
     Running(u128),
     #[default]
     Interrupted,
-    /// The process has restarted, or does not answer.
+    /// The request has failed, and the etcd process has since restarted or does not answer.
     Fatal,
 }
 
 struct Shared {
     sent: Mutex<Vec<Sent>>,
-    /// By the member's URL.
+    /// The last known start time of each member's etcd process, by the member's URL.
     last_started_ms: Mutex<BTreeMap<String, u64>>,
     entry: Entry<Vec<Sent>>,
     published: PublishedReceiver,
@@ -115,7 +123,7 @@ struct Shared {
     clock: Clock,
 }
 
-/// The default admits everything.
+/// The circuit breaker for expensive requests to members. The default value admits every request.
 #[derive(Clone, Default)]
 pub(crate) struct Breaker(Option<Arc<Shared>>);
 
@@ -147,7 +155,8 @@ impl Breaker {
         }))))
     }
 
-    /// Permits a request that makes a member read this many bytes.
+    /// Admits a request that makes a member read `bytes` bytes, unless requests of that kind are
+    /// suspended. The caller reports success through the returned permit.
     pub(crate) async fn admit(
         &self,
         request: Request,
@@ -216,12 +225,14 @@ impl Breaker {
         }
     }
 
-    /// Keeps the suspensions current for as long as the scheduler runs.
+    /// Periodically checks whether failed requests have killed their members, and lifts expired
+    /// suspensions. Runs for as long as the scheduler does.
     pub(crate) async fn watch(self) {
         while let Some(shared) = &self.0 {
             shared.check_members().await;
             shared.save().await;
-            // A stop can be over between two checks.
+            // Follow every change of the published state, because a planned stop of a member can
+            // begin and end between two checks.
             let mut published = shared.published.clone();
             let following = async {
                 while published.changed().await.is_ok() {
@@ -265,8 +276,11 @@ impl Shared {
         self.entry.save(|| self.sent().clone()).await;
     }
 
-    /// When the process has started at the latest. `None` for a member that is down already, and so does
-    /// not die of a request. One that is only slow is the likeliest to.
+    /// Returns the latest time at which the member's etcd process can have started, or `None` if
+    /// the member is already down and so cannot be killed by a request.
+    ///
+    /// A member that is merely slow to answer is the most likely to be killed, so its last known
+    /// start time, or else the current time, is used.
     async fn started_by_ms(&self, url: &str) -> Option<u64> {
         let (asked, asked_ms) = (Instant::now(), self.clock.now().0);
         let answer = self.started_ms(url).await;
@@ -279,7 +293,8 @@ impl Shared {
         answer.or(is_slow.then(|| known.get(url).copied().unwrap_or(asked_ms)))
     }
 
-    /// A member that the scheduler stops before it was seen to fail has not died of a request.
+    /// Stops tracking the requests to members that the scheduler is stopping on purpose, so that
+    /// the stop is not blamed on a request. Requests already found to be fatal are kept.
     fn forget_stopped_members(&self) {
         let published = self.published.borrow().clone();
         self.sent().retain(|sent| {
@@ -318,7 +333,7 @@ impl Shared {
     }
 }
 
-/// Whether the scheduler itself stops this task or removes its member.
+/// Whether the scheduler itself is stopping this task or removing its member.
 fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
     let mut slots = published.state.slots().iter();
     !slots.any(|(pod, slot)| {
@@ -332,7 +347,8 @@ fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
     })
 }
 
-/// A request in progress. Dropping it means that the request has failed or was cancelled.
+/// Tracks an admitted request while it is in progress. Dropping it without calling `succeeded`
+/// means that the request has failed or was cancelled.
 #[derive(Default)]
 pub(crate) struct Permit(Option<Tracked>);
 
@@ -349,7 +365,8 @@ impl Permit {
         let Some(tracked) = &self.0 else {
             return;
         };
-        // An operator's attempt that a member has survived ends the suspensions that it has passed.
+        // If the member has survived an operator's request, the suspensions that this request
+        // overrode are lifted too.
         tracked.shared.sent().retain(|sent| {
             let is_disproved =
                 sent.is_fatal(tracked.request) && tracked.initiator.overrides(sent);

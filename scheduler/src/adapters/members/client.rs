@@ -1,9 +1,11 @@
-//! The only way from the scheduler to a member.
+//! The client through which the scheduler sends all of its requests to members.
 //!
-//! * Each gRPC answer with a header is compared with the cluster ID of the persisted state. Until that has one, the first answer on
-//!   a connection names the cluster. A mismatch is an error, and reaches the planner as a probe.
-//! * A request that changes something, or whose cost grows with the data, is sent only on a connection whose member
-//!   has identified itself, and only if its row in [`requests`] allows it.
+//! * The cluster ID in each gRPC response header is compared with the ID in the persisted state.
+//!   While the state has no ID, the first response on a connection sets the expected ID. A mismatch
+//!   is an error, and is also reported to the planner as a probe result.
+//! * A request that changes something, or whose cost grows with the data, is sent only on a
+//!   connection whose member has identified itself, and only if its row in the table in
+//!   [`requests`] allows it.
 
 mod requests;
 mod versions;
@@ -33,7 +35,8 @@ use crate::state::clock;
 use crate::state::facts::{Fact, FactSender};
 use crate::state::published::{Published, PublishedReceiver};
 
-/// A member that does not answer within these is as good as down for the planner; the next round asks again.
+/// The timeouts of probes. The planner treats a member that does not answer within them as down,
+/// and the next round of probes tries again.
 const QUICK: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
     local: Duration::from_secs(2),
@@ -41,7 +44,8 @@ const QUICK: CallLimits = CallLimits {
     hash: Duration::from_secs(3),
 };
 
-/// Opens connections to members. The default knows no service: no cluster ID, and no versions.
+/// Opens connections to members. The default client has no access to the service's state, so it
+/// expects no particular cluster ID and knows no etcd versions.
 #[derive(Clone, Default)]
 pub(crate) struct Client {
     service: Option<(PublishedReceiver, FactSender)>,
@@ -76,7 +80,7 @@ impl Client {
         Client { tls, ..self }
     }
 
-    /// A copy of this client, whose requests the breaker attributes to `initiator`.
+    /// Returns a copy of this client whose requests the circuit breaker attributes to `initiator`.
     pub(crate) fn on_behalf_of(&self, initiator: Initiator) -> Self {
         Client {
             initiator,
@@ -84,12 +88,12 @@ impl Client {
         }
     }
 
-    /// A client for members of a cluster that the persisted state does not know.
+    /// Returns a client for members of a cluster that is not in the persisted state.
     pub(crate) fn for_unknown_cluster(&self) -> Self {
         Client::default().with_tls(self.tls.clone())
     }
 
-    /// A client without a lock, a breaker or an event loop.
+    /// Returns a client for tests, without a leader lock, a circuit breaker or an event loop.
     #[cfg(test)]
     pub(crate) fn without_store(published: &PublishedReceiver) -> Self {
         Client::new(
@@ -100,14 +104,16 @@ impl Client {
         )
     }
 
-    /// Tells the planner what was seen of the members, in requests that began `at` that time.
+    /// Sends an observation of the members to the planner. `at` is the time at which the requests
+    /// behind the observation began.
     pub(crate) async fn report(&self, at: MonotonicTime, observation: Observation) {
         if let Some((_, facts)) = &self.service {
             facts.observe(at, observation).await;
         }
     }
 
-    /// A connection with the short time limits of a probe. It is opened at its first request.
+    /// Creates a connection with the short timeouts of a probe. It connects lazily, on its first
+    /// request.
     pub(crate) async fn connect(&self, url: &str) -> Result<Connection, EtcdError> {
         self.connect_with(url, QUICK).await
     }
@@ -121,7 +127,8 @@ impl Client {
         Ok(self.bind(etcd.inspect_err(|error| host_errors::report(self, error))?))
     }
 
-    /// As [`Client::connect`], with other CAs than the scheduler's own file has.
+    /// Like [`Client::connect`], but trusts the CAs in `trusted` instead of those in the
+    /// scheduler's CA file.
     pub(super) async fn connect_trusting(
         &self,
         url: &str,
@@ -148,19 +155,21 @@ impl Client {
             .map(|(published, _)| published.borrow().clone())
     }
 
-    /// A bootstrap, restore, reseed or rollback persists the new ID before it launches a member.
+    /// Returns the cluster ID that members must report. It is never outdated, because a bootstrap,
+    /// restore, reseed or rollback persists the new ID before it launches a member.
     fn expected_cluster(&self) -> Option<ClusterId> {
         let published = self.published()?;
         published.state.cluster().id()
     }
 }
 
-/// A connection to one member. [`requests`] has its methods.
+/// A connection to one member. Its request methods are defined in [`requests`].
 pub(crate) struct Connection {
     client: Client,
     etcd: MemberClient,
     expected: Option<ClusterId>,
-    /// Once this is set, the connection is not opened again.
+    /// The status with which the member has identified itself. Once it is set, the connection never
+    /// reconnects, so that requests cannot reach another etcd process.
     member: OnceCell<MemberStatus>,
 }
 
@@ -169,7 +178,7 @@ impl Connection {
         self.etcd.endpoint()
     }
 
-    /// Whether the service still has the cluster that this was opened for.
+    /// Whether the service still has the cluster that this connection was opened for.
     pub(super) fn is_current(&self) -> bool {
         self.expected == self.client.expected_cluster()
     }
@@ -178,13 +187,14 @@ impl Connection {
         &self.client
     }
 
-    /// The status with which the member at the other end has identified itself.
+    /// Returns the status with which the member has identified itself. The first call requests it,
+    /// and binds the connection to that etcd process.
     pub(super) async fn member(&self) -> Result<&MemberStatus, EtcdError> {
         let status = self.member.get_or_try_init(|| self.etcd.pin()).await;
         status.inspect_err(|error| self.report_error(error))
     }
 
-    /// The quota in bytes with which the member runs.
+    /// Returns the database quota in bytes with which the member runs.
     pub(super) fn quota(&self) -> Option<u64> {
         let published = self.client.published()?;
         let slot = self
@@ -194,8 +204,8 @@ impl Connection {
         Some(quota.unwrap_or(published.target.tuning.quota_backend_bytes))
     }
 
-    /// The free bytes on the member's volume, as its executor has last reported them. Replaced data that could be deleted
-    /// does not count, since nothing deletes it in time.
+    /// Returns the free bytes on the member's volume, as its executor last reported them. Set-aside
+    /// data that could be deleted does not count as free, since it would not be deleted in time.
     pub(super) fn free_disk(&self) -> Option<u64> {
         let published = self.client.published()?;
         published
@@ -224,7 +234,9 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Applies a row of the table. Without `bytes`, a costly request reads the whole database.
+    /// Checks a request against its `rule` before it is sent: the member's identity, the etcd
+    /// versions, the circuit breaker and the leader lock. `bytes` is how much data the request
+    /// reads, and `None` means the whole database.
     async fn admit(&self, rule: Rule, bytes: Option<u64>) -> Result<Permit, EtcdError> {
         if (rule.access, rule.cost) == (Access::Read, Cost::Constant) {
             return Ok(Permit::default());
@@ -262,7 +274,8 @@ impl Connection {
             && let Some(pod) = self.pod(&published.borrow())
         {
             let probe = Observation::Probe(pod, Ok(answer));
-            // If the event loop is behind, the next probe tells it.
+            // If the event loop's queue is full, this observation is dropped, and the next probe
+            // reports the mismatch.
             facts.try_send(Fact::Observation(clock::monotonic_time(), probe));
         }
     }
@@ -274,7 +287,8 @@ fn not_sent(reason: impl ToString) -> EtcdError {
     }
 }
 
-/// Who has answered, and nothing of what it said.
+/// If the error is an answer from another cluster, returns a probe result with only that cluster's
+/// and member's IDs. Nothing else from the answer is passed on.
 pub(super) fn answer_of_other_cluster(error: &EtcdError) -> Option<MemberAnswer> {
     let EtcdError::OtherCluster {
         cluster_id,

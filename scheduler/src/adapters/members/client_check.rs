@@ -1,5 +1,5 @@
-//! Uses a member as a new client would: with a new connection, a verified certificate, and a request that Raft
-//! has to commit.
+//! Checks a member the way a new client would use it: with a new connection, a verified
+//! certificate, and a request that Raft has to commit.
 
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use x509_parser::prelude::parse_x509_certificate;
 use super::client::{Client, Connection};
 use super::describe;
 
-/// How often a member that serves is checked.
+/// How often each serving member is checked.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads instead where the commit is not allowed. Returns the revision, if it may be read.
+/// Runs the client check against one member. If committing a Raft entry is not allowed, the check
+/// uses a read instead. Returns the current revision, or `None` if it cannot be read.
 pub(super) async fn run(
     client: &Client,
     url: &str,
@@ -24,7 +25,7 @@ pub(super) async fn run(
         Some(files) => connect_strictly(client, url, files).await?,
         None => (client.connect(url).await.map_err(failed)?, false),
     };
-    // Listing the alarms commits an entry, and changes no key or revision.
+    // Listing the alarms commits a Raft entry without changing any key or the revision.
     let result = match client.alarms().await {
         Err(EtcdError::NotSent { .. }) => client.serves().await,
         listed => listed.map(drop),
@@ -38,7 +39,9 @@ pub(super) async fn run(
     }
 }
 
-/// rustls accepts a CA whatever its dates, while Go and OpenSSL do not. Also returns whether one was left out.
+/// Connects while trusting only the CAs that have not expired, because rustls ignores a CA's
+/// validity period, whereas Go and OpenSSL clients do not. Also returns whether an expired CA was
+/// left out.
 async fn connect_strictly(
     client: &Client,
     url: &str,
@@ -59,7 +62,7 @@ async fn connect_strictly(
     Ok((client, !expired.is_empty()))
 }
 
-/// The expired certificates of a PEM file, and the others.
+/// Splits the certificates of a PEM file into the expired ones and the rest, in that order.
 fn split_expired(file: &[u8]) -> (Vec<pem::Pem>, Vec<pem::Pem>) {
     let now = x509_parser::time::ASN1Time::now();
     let blocks = pem::parse_many(file).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! bbolt reuses no pages while a snapshot is open, so heavy writes can then grow the file to the quota.
+//! Cancels a snapshot if the database grows too much while it is read. bbolt reuses no pages while
+//! a snapshot is open, so heavy writes can grow the file up to the quota.
 
 use std::time::Duration;
 
@@ -6,21 +7,24 @@ use super::client::Connection;
 use super::reports_no_space;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A database that is nearly full already can still be read while little is written.
+/// Growth up to this size never cancels a snapshot, so that a nearly full database can still be
+/// read while clients write little.
 const TOLERATED_BYTES: u64 = 1 << 20;
-/// Disk space that the database must leave to the WAL, which etcd allocates in segments of 64 MB.
+/// The disk space that the database must leave free for the WAL, which etcd allocates in files of
+/// 64 MB.
 const WAL_RESERVE_BYTES: u64 = 128_000_000;
 
 /// Why a snapshot is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// A backup or a scan, which can be repeated later.
+    /// A backup or a scan of the keys, which can be repeated later.
     Copy,
-    /// The search for a compaction's revision. A nearly full database is the usual reason for it.
+    /// A search for the revision at which to compact. It gets more leeway, because it is usually
+    /// needed when the database is nearly full.
     Compaction,
 }
 
-/// Why a snapshot has to end early.
+/// Why a snapshot has to be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Overgrown {
     #[error(
@@ -40,13 +44,17 @@ struct Limits {
     purpose: Purpose,
     initial_size: u64,
     quota: u64,
-    /// The last report before the snapshot, if there is one.
+    /// The free disk space in the executor's last report before the snapshot, or `None` if there is
+    /// no report.
     free_disk: Option<u64>,
 }
 
 impl Limits {
-    /// Once NOSPACE is raised, the quota has nothing left to protect. Deletions and lease expiry still grow the file (etcd:
-    /// `applierV3Capped`), and they must not cancel the compaction that brings writes back. Only the disk limits it then.
+    /// Fails if the database has grown too much for the snapshot to continue.
+    ///
+    /// Once NOSPACE is raised, staying below the quota protects nothing. Deletions and lease expiry
+    /// still grow the file (etcd: `applierV3Capped`), and they must not cancel the compaction that
+    /// makes writes possible again. In that case, only the free disk space limits the growth.
     fn check(&self, size: u64, has_alarm: bool) -> Result<(), Overgrown> {
         let growth = size.saturating_sub(self.initial_size);
         if growth <= TOLERATED_BYTES {
@@ -71,7 +79,8 @@ impl Limits {
     }
 }
 
-/// Returns when the snapshot on this connection has to end, to avoid a NOSPACE alarm or a full disk.
+/// Waits until the snapshot on this connection has to be cancelled to avoid a NOSPACE alarm or a
+/// full disk.
 pub(super) async fn watch(
     snapshot: &Connection,
     initial_size: u64,
@@ -84,7 +93,8 @@ pub(super) async fn watch(
         free_disk: snapshot.free_disk(),
     };
     loop {
-        // A snapshot that is not read holds up its own connection.
+        // Poll on a separate connection, because a snapshot that is not being read blocks its own
+        // connection.
         if let Ok(client) = snapshot.client().connect(snapshot.url()).await {
             while let Ok(status) = client.status().await {
                 if let Err(why) =
@@ -103,7 +113,8 @@ pub(super) async fn watch(
 mod tests {
     use super::*;
 
-    /// With a quota of 100 MiB, and 300 MiB of free disk space.
+    /// Checks a database that grows from `from` to `to` MiB, with a quota of 100 MiB and 300 MiB of
+    /// free disk space.
     fn check(
         purpose: Purpose,
         from: u64,

@@ -1,4 +1,5 @@
-//! Errors that come from the scheduler's own host, and say nothing about the member that was called.
+//! Recognizes request errors that are caused by the scheduler's own host, and so say nothing about
+//! the member that was called.
 
 use etcd_admin::EtcdError;
 use etcd_planner::model::observation::Observation;
@@ -9,21 +10,26 @@ use rustix::process::{Resource, getrlimit};
 use super::client::Client;
 use crate::state::clock;
 
-/// Tells the planner if a request has failed for lack of a local resource.
+/// Reports to the planner that a request has failed for lack of a local resource, if that is the
+/// cause of `error`.
 pub(super) fn report(client: &Client, error: &EtcdError) {
     if let Some(cause) = describe(error) {
-        // If the event loop is behind, the next failure tells it.
+        // If the event loop's queue is full, this report is dropped, and the next failure reports
+        // the problem.
         let _ = client
             .report(clock::monotonic_time(), Observation::HostError(cause))
             .now_or_never();
     }
 }
 
-/// The errors are those of socket(2) and connect(2).
+/// Describes the local resource that has run out, or returns `None` for any other error. The
+/// recognized error codes are those of socket(2) and connect(2).
 fn describe(error: &EtcdError) -> Option<String> {
     let is = |errno: Errno| match error {
         EtcdError::TlsFile { source, .. } => Errno::from_io_error(source) == Some(errno),
-        // The transport's causes are kept only as text. An error that etcd sends has Go's wording, without a number.
+        // The transport keeps its causes only as text, so match Rust's wording of the error code.
+        // An error from etcd's own host does not match, since it has Go's wording without the
+        // number.
         EtcdError::Unreachable { detail, .. } => detail.contains(&errno.to_string()),
         _ => false,
     };

@@ -1,15 +1,13 @@
-//! What members' etcd measures of itself.
+//! Parses values from the Prometheus `/metrics` page of a member.
 
-/// All values of a histogram since the start of etcd.
+/// The sum and the count of all observations of a Prometheus histogram since etcd started.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Total {
-    /// Their sum.
     pub(crate) sum: f64,
-    /// Their number.
     pub(crate) count: f64,
 }
 
-/// The key-value requests since the start of etcd.
+/// Returns the number of key-value requests that etcd has received since it started.
 pub(crate) fn requests(metrics: &str) -> f64 {
     let lines = metrics.lines().filter(|it| {
         it.starts_with("grpc_server_started_total{") && it.contains("etcdserverpb.KV")
@@ -19,7 +17,7 @@ pub(crate) fn requests(metrics: &str) -> f64 {
         .sum()
 }
 
-/// The total of a histogram.
+/// Returns the sum and the count of the named histogram, or `None` if the page lacks it.
 pub(crate) fn total(metrics: &str, histogram: &str) -> Option<Total> {
     let value = |part: &str| {
         let line = |line: &str| {

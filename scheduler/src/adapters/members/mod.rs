@@ -1,4 +1,5 @@
-//! What is asked of the members' etcd beside the planner's steps.
+//! The scheduler's access to the members' etcd outside the planner's own steps, such as probes,
+//! snapshots and maintenance.
 
 mod auth_state;
 pub(crate) mod breaker;
@@ -26,11 +27,12 @@ use crate::state::published::Published;
 use etcd_backup_service::DatabaseUsage;
 use etcd_planner::health::alarms;
 
-/// The error without the member's URL. Members that fail alike then have the same text.
+/// Describes an error without the member's URL, so that members which fail in the same way get the
+/// same text.
 fn describe(error: &EtcdError) -> String {
     match error {
         EtcdError::Unreachable { detail, .. } => {
-            // tonic's own wrapper says nothing.
+            // Drop tonic's generic "transport error" suffix, which adds no information.
             detail.trim_end_matches(": transport error").to_owned()
         }
         EtcdError::TimedOut { limit, .. } => {
@@ -53,7 +55,8 @@ pub(crate) fn has_no_space_alarm(published: &Published) -> bool {
     answers.any(|answer| reports_no_space(&answer.errors))
 }
 
-/// The smallest memory limit of a member. During an update, some still have the former one.
+/// Returns the smallest memory limit of any member. During an update, some members still have the
+/// previous limit.
 pub(crate) fn memory_bytes(published: &Published) -> u64 {
     let placements = published
         .state
@@ -64,7 +67,7 @@ pub(crate) fn memory_bytes(published: &Published) -> u64 {
     megabytes.fold(published.target.needs.mem.0, u64::min) << 20
 }
 
-/// How full the database of each member that answers is.
+/// Returns the database size and quota of each member that has answered its last probe.
 pub(crate) fn database_usage(
     published: &Published,
 ) -> impl Iterator<Item = DatabaseUsage> {
@@ -79,7 +82,7 @@ pub(crate) fn database_usage(
     })
 }
 
-/// The most data that a member has, with its history.
+/// Returns the largest in-use database size of any member, which includes the history of the keys.
 pub(crate) fn used_bytes(published: &Published) -> u64 {
     let answers = published.probes.values().flat_map(|probe| &probe.answer);
     answers

@@ -1,9 +1,10 @@
-//! Entries for members that wait for one.
+//! Decides when the scheduler must commit a Raft entry to unblock a member that is catching up.
 //!
-//! A member that was away for long receives a snapshot from the leader. etcd counts it as applied
-//! only when the next entry is committed (seen in 3.5.36, 3.6.17 and 3.7.4). If the member was
-//! behind by more than [`REFUSES_BEYOND`], it refuses writes until then, and one that has just
-//! started does not even open its port for clients. Without other writes, this never ends.
+//! A member that was away for a long time receives a snapshot from the leader. etcd counts that
+//! snapshot as applied only when the next entry is committed (seen in 3.5.36, 3.6.17 and 3.7.4). If
+//! the member was behind by more than [`REFUSES_BEYOND`] entries, it refuses writes until then, and
+//! a member that has just started does not even open its client port. In a cluster without other
+//! writes, this would never end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +13,13 @@ use etcd_launch::SlotName;
 use etcd_planner::model::observed::Probe;
 use tokio::time::Instant;
 
-/// etcd takes no write while it has this many more entries than it has applied.
+/// etcd refuses writes while more than this many entries are committed but not yet applied.
 const REFUSES_BEYOND: u64 = 5_000;
 
-/// So often an entry is committed while a member may wait for it.
+/// How often an entry is committed while a member may be waiting for one.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// Whether members may wait for the next entry.
+/// Tracks which members may be blocked until the next Raft entry is committed.
 #[derive(Default)]
 pub(super) struct NextEntry {
     may_wait: BTreeMap<SlotName, bool>,
@@ -33,7 +34,8 @@ impl NextEntry {
         self.may_wait.insert(pod, may_wait);
     }
 
-    /// Whether one of the running members needs an entry now.
+    /// Whether a Raft entry should be committed now for one of the running members. Returns `true`
+    /// at most once per interval.
     pub(super) fn is_due(&mut self, running: &[(SlotName, String)]) -> bool {
         let is_awaited = running
             .iter()

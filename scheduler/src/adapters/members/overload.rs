@@ -6,13 +6,15 @@ use tokio::time::Instant;
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// A request that ends sooner has not timed out.
+/// A request that finishes faster than this cannot have timed out, so it never counts as a victim
+/// of overload.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// Runs `work`, and returns whether it was slow while the runtime was overloaded.
+/// Runs `work`, and returns its result and whether it was slow while the runtime was overloaded.
 ///
-/// A timer runs in the same task. The runtime counts as overloaded if the timer's delays add up to half of the time. A
-/// probe is woken about ten times, so it then takes a second or more, however quickly the member answers.
+/// A timer runs in the same task. The runtime counts as overloaded if the timer's delays add up to
+/// at least half of the elapsed time. A probe's task is woken about ten times, so under such delays
+/// a probe takes a second or more, however quickly the member answers.
 pub(super) async fn watch<T>(work: impl Future<Output = T>) -> (T, bool) {
     let (began, mut delay) = (Instant::now(), Duration::ZERO);
     let mut work = std::pin::pin!(work);
@@ -40,7 +42,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_runtime_that_runs_the_task_late_is_overloaded() {
-        // Time passes without a chance for the timer, as while other tasks hold the threads.
+        // Advance the clock without letting the timer fire on time, as happens when other tasks
+        // occupy all threads.
         let starved = |stalls| async move {
             for _ in 0..stalls {
                 advance(3 * TICK).await;

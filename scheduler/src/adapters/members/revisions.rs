@@ -1,4 +1,5 @@
-//! Reads which revisions etcd has. Its status has only the newest one.
+//! Finds the range of revisions that etcd still has. etcd's status reports only the newest
+//! revision.
 
 use etcd_admin::EtcdError;
 use etcd_launch::ClusterId;
@@ -7,7 +8,7 @@ use super::client::{Client, Connection};
 use super::snapshots;
 use crate::state::published::Published;
 
-/// The revisions that can be read, both included.
+/// The inclusive range of revisions that can be read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Revisions {
     pub(crate) cluster_id: ClusterId,
@@ -15,7 +16,8 @@ pub(crate) struct Revisions {
     pub(crate) newest: i64,
 }
 
-/// Keeps its connection and its last result, so that a reading usually costs two small requests.
+/// Reads etcd's range of revisions repeatedly. It keeps its connection and its last result, so that
+/// a read usually costs only two small requests.
 #[derive(Default)]
 pub(crate) struct RevisionReader {
     connection: Option<Connection>,
@@ -23,7 +25,7 @@ pub(crate) struct RevisionReader {
 }
 
 impl RevisionReader {
-    /// `None` if no member is healthy.
+    /// Returns the current range of revisions, or `None` if no member is healthy.
     pub(crate) async fn read(
         &mut self,
         client: &Client,
@@ -55,7 +57,8 @@ impl RevisionReader {
     }
 }
 
-/// A binary search between the oldest revision of an earlier time and the `newest` one.
+/// Finds the oldest revision that is not compacted, by binary search between `earlier`, the oldest
+/// revision at an earlier time, and `newest`.
 async fn oldest_revision(
     connection: &Connection,
     earlier: i64,
@@ -73,7 +76,8 @@ async fn oldest_revision(
             compacted = middle;
         }
     }
-    // A compaction during the search would make it end at a revision at which nobody has compacted.
+    // Check the result again, because a compaction during the search would make it end at a
+    // revision that was never the compaction point.
     connection.check_retained(retained).await?;
     Ok(retained)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use etcd_admin::TlsFiles;
 
-/// The CAs and the client certificate for calls to members. The default has none.
+/// The CA file and the client certificate for requests to members. The default value has neither.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberTls(Option<Arc<TlsFiles>>);
 
@@ -13,7 +13,8 @@ impl MemberTls {
         MemberTls(Some(Arc::new(files)))
     }
 
-    /// The files for a member's URL, or `None` if the URL has no TLS.
+    /// Returns the TLS files for a member's URL, or `None` if the URL is not `https` or no files
+    /// are configured.
     pub(crate) fn for_url(&self, url: &str) -> Option<&TlsFiles> {
         if !url.starts_with("https://") {
             return None;
@@ -21,7 +22,7 @@ impl MemberTls {
         self.0.as_deref()
     }
 
-    /// Whether a file is missing that a call of this URL needs.
+    /// Whether a TLS file that a request to this URL needs is missing.
     pub(crate) fn lacks_files(&self, url: &str) -> bool {
         self.for_url(url).is_some_and(|files| {
             let identity = files

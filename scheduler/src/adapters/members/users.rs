@@ -1,4 +1,5 @@
-//! The password of etcd's user `root`. Operators change it by another text at the same place.
+//! Lists etcd's users, and watches the password of `root`. Operators change the password by storing
+//! a new one at the configured location.
 
 use etcd_planner::Event;
 use etcd_planner::model::observation::Observation;
@@ -13,7 +14,8 @@ use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 impl Client {
-    /// All users but `root`, each with whether it may do anything. `None` if no healthy member tells.
+    /// Returns all users except `root`, each with whether it has unrestricted access. Returns
+    /// `None` if no member is healthy or the request fails.
     pub(crate) async fn users(
         &self,
         published: &Published,
@@ -23,8 +25,11 @@ impl Client {
     }
 }
 
-/// Tells the event loop of each new password until the loop ends. Other places than files are
-/// read once: they may count requests. Also reads back what etcd has. A retired password is neither set nor compared.
+/// Notifies the event loop of each new `root` password, and reports etcd's actual authentication
+/// state, until the event loop ends.
+///
+/// A password file is read repeatedly, but any other source only once, because it may count or
+/// limit requests. A revoked password is neither set nor compared with etcd's.
 pub(crate) async fn watch_password(
     client: Client,
     secrets: SecretReader,
@@ -51,10 +56,11 @@ pub(crate) async fn watch_password(
                 known = read;
             }
         }
-        // Nobody has asked for a change when the password is first read, so that waits for a safe etcd version.
+        // The first read of the password is not a change that an operator has requested, so setting
+        // it waits until all etcd versions are safe for a password change.
         if is_pending && (has_changed || !is_password_change_unsafe(&now)) {
             is_pending = false;
-            // Fails only when the event loop is gone.
+            // This fails only if the event loop has ended.
             let _ = facts.send_event(Event::RootPasswordRead).await;
         }
         let at = clock::monotonic_time();

@@ -1,11 +1,13 @@
-//! Looks for a service that runs without its state, before a new one subscribes.
+//! Searches Mesos for a running service whose scheduler state is lost, before the scheduler
+//! subscribes as a new framework.
 //!
 //! The state store may have been deleted, or lost with its host. Mesos keeps the members running
-//! for `scheduler.framework_failover_timeout`. What is found becomes the new state
-//! ([`etcd_planner::adopt`]), which the event loop stores before this scheduler subscribes under
-//! the framework's own id.
+//! for `scheduler.framework_failover_timeout`. If they are found, the scheduler adopts them: it
+//! rebuilds its state from them ([`etcd_planner::adopt`]), the event loop stores that state, and
+//! the scheduler subscribes with the existing framework's ID.
 //!
-//! Nothing counts as absent before the master has shown what must be there: see [`Witness`].
+//! A master can hide objects from a principal. A service therefore counts as absent only after the
+//! master has shown a framework that is known to exist: see [`Witness`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,46 +33,49 @@ use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
-/// Members and masters may come back at any time.
+/// How soon the search is repeated, since members and masters may come back at any time.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Looks for an earlier service.
+/// Searches Mesos for an earlier service of the same name, in order to adopt it.
 pub(crate) struct Looker {
-    /// The master.
     pub(crate) master: OperatorClient,
-    /// What the master has to show.
+    /// A temporary framework that must appear in the master's answers. It reveals whether the
+    /// master hides frameworks.
     pub(crate) witness: Witness,
-    /// What is recorded.
+    /// The scheduler's current state, as the event loop publishes it.
     pub(crate) published: PublishedReceiver,
-    /// To the event loop.
+    /// The channel to the event loop.
     pub(crate) facts: FactSender,
-    /// Whether the lost state store had the authorities of members with TLS.
+    /// Whether the lost state store held the CAs that members with TLS use.
     pub(crate) had_authorities: bool,
 }
 
-/// What has become of the lost state's copy in the backup store. Nothing is adopted or bootstrapped before that is
-/// decided, since members would get other CAs and options.
+/// Whether the lost scheduler state was restored from its copy in the backup store. Nothing is
+/// adopted or bootstrapped until that is decided, because the members would otherwise get different
+/// CAs and options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LostState {
-    /// Without a reason, the scheduler itself is at work on it.
+    /// Not decided yet. Holds the reason to show to the operator, or `None` while the scheduler
+    /// itself is still working on it.
     Undecided(Option<NotAdopted>),
     NotRestored,
-    /// With its CAs.
+    /// The copy was restored, including its CAs.
     Restored,
 }
 
-/// What one look has found.
+/// The result of one search for an earlier service.
 enum Look {
     NoService,
     Service(Box<PersistedState>),
     NotYet(NotAdopted),
 }
 
-/// Why there was no look.
+/// Why the search for an earlier service could not be carried out.
 enum NoLook {
     NoAnswer(OperatorError),
     NoWitness(NoWitness),
-    /// The master does not show these.
+    /// The master hides this kind of object, such as "tasks" or "roles", from the scheduler's
+    /// principal.
     Hidden(&'static str),
 }
 
@@ -80,17 +85,16 @@ impl From<OperatorError> for NoLook {
     }
 }
 
-/// Why nothing begins.
+/// Why the scheduler cannot go on to subscribe.
 pub(crate) enum NoStart {
-    /// The event loop has ended.
     LoopEnded,
-    /// The master refuses the service for good.
+    /// The master permanently refuses to register the service's framework.
     Refused(SubscriptionError),
 }
 
 impl Looker {
-    /// The stored state, once it is that of the service that was found, or there is none to be
-    /// found.
+    /// Searches until an earlier service is adopted or none is found, and returns the persisted
+    /// state with which the scheduler subscribes.
     pub(crate) async fn state_to_begin_with(
         mut self,
         mut lost: watch::Receiver<LostState>,
@@ -129,7 +133,8 @@ impl Looker {
                     info!("found a running service without its persisted state");
                     Event::Adopted(persisted)
                 }
-                // An operator has decided.
+                // The operator has asked for a new cluster with `service.new_cluster`, so the
+                // search need not be conclusive.
                 Ok(Look::NotYet(_)) | Err(NoLook::Hidden(_))
                     if now.target.new_cluster =>
                 {
@@ -140,7 +145,8 @@ impl Looker {
                     let principal = self.witness.principal().to_owned();
                     Event::NotAdopted(NotAdopted::Hidden { what, principal })
                 }
-                // Without the master's word, only offers show what an earlier service has left.
+                // If the master denies the query, start anyway. Only offers can then reveal what an
+                // earlier service has left behind.
                 Err(NoLook::NoAnswer(error)) if error.is_forbidden() => {
                     warn!(
                         %error,
@@ -168,7 +174,8 @@ impl Looker {
         }
     }
 
-    /// All frameworks, once the master shows what it must show.
+    /// Returns all frameworks, after verifying that the master hides neither the service's roles
+    /// nor the witness framework.
     async fn frameworks(&mut self) -> Result<Vec<Framework>, NoLook> {
         let witness = self.witness.id().await.map_err(NoLook::NoWitness)?;
         let witness = Some(v1::FrameworkId { value: witness });
@@ -215,7 +222,7 @@ impl Looker {
                 "its scheduler is connected from host {}",
                 connected.framework_info.hostname()
             );
-            // Fails only when the event loop is gone.
+            // This fails only if the event loop has ended.
             let _ = self.facts.send_event(Event::Disconnected { why }).await;
             return Ok(Look::NotYet(NotAdopted::HasScheduler(id)));
         }
@@ -232,7 +239,8 @@ impl Looker {
         let agents = self.master.get_agents().await?;
         let away = agents.recovered_agents.iter();
         let away: Vec<&str> = away.map(|it| it.hostname.as_str()).collect();
-        // The framework may be gone, and its volumes are still there.
+        // If no framework has member tasks, search with a placeholder, since the framework may be
+        // gone while its volumes still exist.
         let without_tasks = v1::FrameworkInfo {
             id: own.clone(),
             user: now.target.user.clone(),
@@ -277,7 +285,8 @@ impl Looker {
         };
         Ok(match self.take_over(&known, now, lost, members).await {
             Ok(None) => Look::NoService,
-            // A member whose place nobody knows may still run there.
+            // A member whose reservation was not found may still be running on an agent that has
+            // not re-registered.
             Ok(Some(state))
                 if !away.is_empty()
                     && state.slots().values().any(|it| it.placement().is_none()) =>
@@ -289,8 +298,8 @@ impl Looker {
         })
     }
 
-    /// Frees what an earlier service has left, as far as operators had seen it when they asked for a
-    /// new cluster.
+    /// Releases the reservations that an earlier service has left behind, but only those that had
+    /// been shown to the operator when a new cluster was requested.
     async fn free_what_was_shown(
         &self,
         state: &PersistedState,
@@ -308,7 +317,8 @@ impl Looker {
         Ok(())
     }
 
-    /// The state of what the master knows and the members answer.
+    /// Builds the persisted state of the adopted service from the master's data and the members'
+    /// answers. Returns `None` if the service has no reservations.
     async fn take_over(
         &self,
         known: &Known<'_>,
@@ -332,7 +342,8 @@ impl Looker {
         let answers =
             join_all(urls.iter().map(|url| probing::ask_once(members, url))).await;
         found.answers = answers.into_iter().flatten().collect();
-        // The copy may be from before a CA rotation.
+        // If no member answers although enough are running, the restored CAs may predate a CA
+        // rotation.
         if needs_cas && found.answers.is_empty() && may_have_quorum(&found, &now.target) {
             return Err(NotAdopted::NoAuthorities(found.framework_id));
         }
@@ -345,9 +356,11 @@ impl Looker {
     }
 }
 
-/// Whether enough members run within reach that their silence may be a rejection of the scheduler's certificate.
+/// Whether enough members are running and reachable that their silence may mean that they reject
+/// the scheduler's certificate.
 ///
-/// With fewer it needs no explanation: an etcd that has restarted without a quorum answers nobody.
+/// If fewer are running, silence is expected, since an etcd that has restarted without a quorum
+/// answers no requests.
 fn may_have_quorum(found: &Found, target: &Target) -> bool {
     let is_reachable = |task: &TaskFound| {
         found.places.iter().any(|place| {

@@ -13,7 +13,7 @@ use crate::state::clock;
 const LARGE: u64 = 1 << 30;
 const FORMAT_1: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
 
-/// A state store, and a stand-in for a member's `/metrics`.
+/// The test fixture: a state store, and a fake `/metrics` endpoint of a member.
 struct Site {
     store: Arc<Store>,
     published: watch::Sender<Arc<Published>>,
@@ -198,7 +198,8 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
             .await
     };
     let command = async || {
-        // Times have whole milliseconds.
+        // Sleep before and after the command, because timestamps have a resolution of one
+        // millisecond.
         tokio::time::sleep(Duration::from_millis(5)).await;
         let asked_at = clock::monotonic();
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,5 @@
-//! Every request that the scheduler sends to a member, and what it can break.
+//! The table of all requests that the scheduler sends to members, with each request's side effects,
+//! safe etcd versions and cost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,13 +18,15 @@ use super::versions::{self, Safety, always};
 use crate::adapters::members::breaker::Permit;
 use crate::adapters::members::breaker::Request::{self, CatchUp, Hash, Snapshot};
 
-/// Only the holder of the lock does more than read.
+/// The side effects of a request. Only the scheduler that holds the leader lock may send anything
+/// but a `Read`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Read,
-    /// It changes the member, and commits no entry of its own.
+    /// The request changes the member, but commits no Raft entry of its own.
     Change,
-    /// It commits a Raft entry, which every member applies, also one that is down now.
+    /// The request commits a Raft entry, which every member applies, including members that are
+    /// currently down.
     Commit,
 }
 
@@ -31,13 +34,16 @@ pub(super) enum Access {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cost {
     Constant,
-    /// It grows with the data, so the breaker suspends it after a member has died under it.
+    /// The cost grows with the data, so the circuit breaker suspends this kind of request after it
+    /// has killed a member.
     Grows(Request),
-    /// It grows with the data, and is a step of a plan that ends with the member that fails.
+    /// The cost grows with the data, but the circuit breaker is not needed: the request is a step
+    /// of a plan that stops at the first member that fails.
     GrowsInPlan,
 }
 
-/// A row of the table.
+/// The properties of a request that decide whether it may be sent. It is one row of the `requests!`
+/// table.
 #[derive(Clone, Copy)]
 pub(super) struct Rule {
     pub(super) access: Access,
@@ -53,7 +59,8 @@ const fn rule(access: Access, safety: Safety, cost: Cost) -> Rule {
     }
 }
 
-/// Declares a method of [`Connection`] for each row. [`etcd_admin::MemberClient`] documents them.
+/// Declares a method of [`Connection`] for each row of the table. The methods are documented on
+/// [`etcd_admin::MemberClient`].
 macro_rules! requests {
     ($($access:ident, $safety:path, $cost:expr => $name:ident($($argument:ident: $Type:ty),*) -> $Answer:ty;)+) => {
         impl Connection {
@@ -78,7 +85,7 @@ requests! {
     Read,   always,                    Grows(Hash) => count_keys(revision: i64) -> u64;
     Read,   always,                    Grows(Hash) => content(revision: i64) -> Content;
 
-    // These look like reads.
+    // The next five requests look like reads, but each commits a Raft entry.
     Commit, versions::for_alarm_list,  Constant    => alarms() -> Vec<(u64, &'static str)>;
     Commit, versions::for_auth_status, Constant    => auth_status() -> AuthStatus;
     Commit, always,                    Constant    => users() -> Vec<(String, bool)>;
@@ -107,14 +114,16 @@ const SNAPSHOT: Rule = rule(Read, always, Grows(Snapshot));
 const WATCH: Rule = rule(Read, always, Grows(CatchUp));
 pub(super) const V2_PUT: Rule = rule(Commit, always, Constant);
 
-/// Streams outlast their calls, so the caller tells the permit when the costly part has succeeded.
+/// Streaming requests. A stream outlives the call that opens it, so the caller must report on the
+/// returned `Permit` when the expensive part has succeeded.
 impl Connection {
     pub(crate) async fn snapshot(&self) -> Result<(SnapshotStream, Permit), EtcdError> {
         let permit = self.admit(SNAPSHOT, None).await?;
         Ok((self.etcd.snapshot().await?, permit))
     }
 
-    /// The member loads the `backlog_bytes` of all changes since `start_revision` into its memory.
+    /// Watches all keys from `start_revision`. The member loads all changes since that revision
+    /// into its memory, and `backlog_bytes` is their size.
     pub(crate) async fn watch(
         &self,
         start_revision: i64,

@@ -1,4 +1,5 @@
-//! On real etcd, from `ETCD_TEST_BIN_DIR` or PATH.
+//! Tests of the member client against a real etcd, which is taken from `ETCD_TEST_BIN_DIR` or
+//! `PATH`.
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::Event;
@@ -21,7 +22,8 @@ impl Etcd {
     }
 }
 
-/// A service whose member is reached through a relay, which ends all connections when it gets another target.
+/// The test fixture: a service whose member is reached through a TCP relay. Changing `target_port`
+/// redirects the relay, and closes all of its connections.
 struct Site {
     etcd: Etcd,
     url: String,
@@ -94,7 +96,8 @@ async fn relay(listener: TcpListener, target_port: watch::Receiver<u16>) {
     }
 }
 
-/// The error of the first attempts that is not about the closed connection, or else the last one.
+/// Retries a failing request a few times while it fails with `Unreachable`, as it does just after
+/// its connection was closed. Returns the first other error, or else the last error.
 async fn error_of<T: fmt::Debug>(
     request: impl AsyncFn() -> Result<T, EtcdError>,
 ) -> EtcdError {
@@ -247,7 +250,8 @@ async fn a_start_does_not_set_the_password_where_that_can_lose_writes() {
     }
 }
 
-/// Three members that run these versions, and are launched with them.
+/// Returns the published state of three members that both run and are configured with these etcd
+/// versions.
 fn with_versions(versions: [&str; 3]) -> Published {
     let mut published = samples::published(&samples::healthy_model());
     published.target.program.version = EtcdVersion::parse(versions[0]);
@@ -312,7 +316,8 @@ fn a_request_is_safe_only_on_every_version_that_may_apply_it() {
             is_voter: false,
         });
     };
-    // Whether the first member is sent `alarm list`, `auth status` and a new password.
+    // `expected` is whether the first member may be sent `alarm list`, `auth status` and a new
+    // password.
     for (running, change, expected) in [
         (["3.7.4"; 3], last_is_down, [true, true, true]),
         (["3.4.16"; 3], unchanged, [true, false, true]),

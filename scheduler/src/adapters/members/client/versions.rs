@@ -1,4 +1,4 @@
-//! On which etcd versions a request is safe.
+//! Decides whether a request is safe on the etcd versions that the cluster's members may run.
 
 use std::collections::BTreeSet;
 
@@ -12,15 +12,17 @@ use etcd_planner::model::alarm::{Alarm, AlarmKind};
 
 use crate::state::published::Published;
 
-/// Earlier versions panic on the entry of an `AuthStatus` request, and find it in their WAL again at each start
-/// (etcd: `applierV3backend.Apply`).
+/// The first version that supports `AuthStatus`. Earlier versions panic on that request's Raft
+/// entry, and again at each start, since the entry stays in their WAL (etcd:
+/// `applierV3backend.Apply`).
 const KNOWS_AUTH_STATUS: EtcdVersion = EtcdVersion::new(3, 4, 31);
 
-/// From here on, a member commits only the hash of a password. etcd 3.4 does not know that field, and stores the
-/// empty password (etcd: `EtcdServer.UserChangePassword`).
+/// The first version that commits only the hash of a new password. etcd 3.4 does not know the field
+/// with the hash, and stores an empty password instead (etcd: `EtcdServer.UserChangePassword`).
 const HASHES_PASSWORDS: EtcdVersion = EtcdVersion::new(3, 5, 0);
 
-/// Whether a request may be sent to this member of a cluster with these versions.
+/// A check of whether a request may be sent to the given member of a cluster with the given etcd
+/// versions.
 pub(super) type Safety = fn(&MemberStatus, &Versions) -> Result<(), UnsafeRequest>;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +41,7 @@ pub(super) enum UnsafeRequest {
     },
 }
 
-/// The versions that may apply an entry which is committed now.
+/// The etcd versions that might have to apply a Raft entry that is committed now.
 #[derive(Debug)]
 pub(super) struct Versions {
     known: BTreeSet<EtcdVersion>,
@@ -54,7 +56,9 @@ impl Versions {
         }
     }
 
-    /// What members say, what they are launched with if they are down, and what an update or its rollback gives them.
+    /// Collects the versions that members report, the versions in their launch configurations
+    /// (which covers members that are down), and the versions that an update or its rollback would
+    /// install.
     pub(super) fn of(published: &Published) -> Self {
         let state = &published.state;
         let launch_configs = state
@@ -70,7 +74,8 @@ impl Versions {
                 .and_then(|probe| probe.answer.as_ref().ok());
             match answer {
                 Some(answer) => all.push(EtcdVersion::parse(&answer.version)),
-                // The launch configuration of an adopted member is a guess.
+                // An adopted member that does not answer has an unknown version, since its launch
+                // configuration is only a guess.
                 None if state.runs_as_found(slot) => all.push(None),
                 None => {}
             }
@@ -124,7 +129,8 @@ pub(super) fn for_auth_status(
     }
 }
 
-/// Every member reads the user's record when it applies a login.
+/// Refuses a login if any member may run a version with a known bug that logins trigger. All
+/// members matter, because each reads the user's record when it applies the login.
 pub(super) fn for_login(
     member: &MemberStatus,
     versions: &Versions,
@@ -142,7 +148,7 @@ pub(super) fn for_login(
     Ok(())
 }
 
-/// Whether a member may run a version that loses writes after a password change.
+/// Whether a member may run an etcd version that loses writes after a password change.
 pub(crate) fn is_password_change_unsafe(published: &Published) -> bool {
     let versions = Versions::of(published).known;
     versions
@@ -150,7 +156,9 @@ pub(crate) fn is_password_change_unsafe(published: &Published) -> bool {
         .any(|version| triggered_by_auth_changes(version).is_some())
 }
 
-/// All versions understand a password that a member of 3.4 commits.
+/// Refuses a password change through a member of etcd 3.5 or later while another member may run
+/// 3.4, which does not understand hashed passwords. All versions understand a password that a 3.4
+/// member commits.
 pub(super) fn for_password(
     member: &MemberStatus,
     versions: &Versions,
@@ -165,8 +173,12 @@ pub(super) fn for_password(
     }
 }
 
-/// The known bugs need changes during the defragmentation. A full database still takes deletions, but nothing else makes
-/// space in it, so an operator may ask for one there. The planner begins none by itself on these versions.
+/// Refuses to defragment a member whose etcd version has a known defragmentation bug, unless the
+/// member reports a NOSPACE alarm.
+///
+/// The known bugs are triggered only by changes during the defragmentation. A full database still
+/// accepts deletions, but defragmentation is the only way to free space in it, so an operator may
+/// request it in that case. The planner never starts one by itself on these versions.
 pub(super) fn for_defragment(
     member: &MemberStatus,
     _: &Versions,

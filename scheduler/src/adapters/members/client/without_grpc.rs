@@ -1,4 +1,4 @@
-//! What a member is asked over HTTP or in a TLS handshake.
+//! The requests to members that use plain HTTP or only a TLS handshake instead of gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,8 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
 const V2_PUT_WITHIN: Duration = Duration::from_secs(8);
 
-/// `None` if the scheduler's certificate cannot be used.
+/// Builds an HTTP client for a member's URL. Returns `None` if the scheduler's certificate cannot
+/// be used.
 async fn http_client(
     tls: &MemberTls,
     url: &str,
@@ -30,13 +31,15 @@ async fn http_client(
         Some(files) => {
             client.tls_backend_preconfigured(trust::client_config(files).await?)
         }
-        // Reading the CAs of the host would cost more than all else.
+        // Plain HTTP needs no CAs, and loading the host's CAs would cost more than the whole
+        // request.
         None => client.tls_certs_only([]),
     };
     client.build().ok()
 }
 
-/// The metrics page of a member, where it shows one. It has no cluster ID.
+/// Fetches a member's `/metrics` page, or returns `None` if that fails. The page has no cluster ID,
+/// so the member's identity is not verified.
 pub(crate) async fn metrics(
     tls: &MemberTls,
     url: &str,
@@ -49,7 +52,7 @@ pub(crate) async fn metrics(
     answer.text().await.ok()
 }
 
-/// The certificate that a port presents.
+/// Returns the certificate that the server at this host and port presents in a TLS handshake.
 pub(crate) async fn certificate_of(
     config: Arc<ClientConfig>,
     (host, port): (String, u16),
@@ -69,8 +72,9 @@ pub(crate) async fn certificate_of(
 }
 
 impl Connection {
-    /// The error status with which the port answers HTTP/1.1, if `error` is a violation of HTTP/2. A proxy in the member's
-    /// place answers gRPC that way too, but the HTTP/2 client reports only an invalid frame.
+    /// If `error` is an HTTP/2 protocol error, repeats a request over HTTP/1.1 and returns its
+    /// error status. A proxy that answers in place of the member sends such a status to gRPC
+    /// requests too, but the HTTP/2 client reports only an invalid frame.
     pub(crate) async fn http_error_behind(
         &self,
         error: &EtcdError,
@@ -90,7 +94,7 @@ impl Connection {
         response.error_for_status().err()?.status()
     }
 
-    /// Creates keys and directories through the v2 API. None of them may exist.
+    /// Creates keys and directories through the v2 API. Fails if one of them already exists.
     pub(crate) async fn create_v2_keys(&self, nodes: &[V2Node]) -> Result<(), EtcdError> {
         let failed = |message: &str| EtcdError::Other {
             endpoint: self.url().to_owned(),
@@ -133,14 +137,15 @@ impl Connection {
     }
 }
 
-/// The URL and the form that create a node.
+/// Returns the URL and the form body of the v2 request that creates `node`.
 fn v2_request(member_url: &str, node: &V2Node) -> Option<(reqwest::Url, String)> {
     let mut url = reqwest::Url::parse(member_url).ok()?;
     url.path_segments_mut()
         .ok()?
         .extend(["v2", "keys"])
         .extend(node.key.split('/').skip(1));
-    // The form is encoded like a query.
+    // A form body is encoded like a query string, so build it as the URL's query and then take it
+    // out.
     url.query_pairs_mut()
         .append_pair("prevExist", "false")
         .extend_pairs([node
