@@ -36,7 +36,7 @@ fn found() -> Found {
         tasks: Vec::new(),
         answers: Vec::new(),
     };
-    (0..3).for_each(|index| add_place(&mut found, index, index, true));
+    (0..3).for_each(|index| add_reservation(&mut found, index, index, true));
     let answers = model.seen_of_all(|it| it.probe().cloned()).into_values();
     found.answers = answers.map(|probe| probe.answer.clone().unwrap()).collect();
     found
@@ -44,7 +44,7 @@ fn found() -> Found {
 
 /// Adds a reservation of pod `of_pod` on agent number `agent`, with a running task if `has_task` is
 /// set.
-fn add_place(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
+fn add_reservation(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
     let placement = pod(agent).placement().cloned().unwrap();
     if has_task {
         found.tasks.push(TaskFound {
@@ -92,14 +92,14 @@ fn check(change: impl FnOnce(&mut Found), expected: &str) {
     let mut found = found();
     change(&mut found);
     let text = match adopted(&found, &target(Parallel)) {
-        Ok(state) => in_words(&state),
+        Ok(state) => describe_state(&state),
         Err(why) => why,
     };
     let expected: Vec<&str> = expected.lines().map(str::trim).collect();
     assert_eq!(text.trim(), expected.join("\n").trim());
 }
 
-fn in_words(state: &PersistedState) -> String {
+fn describe_state(state: &PersistedState) -> String {
     let mut text = String::new();
     for (index, pod) in state.slots().iter() {
         let what = match pod.membership() {
@@ -145,7 +145,7 @@ fn whatever_was_under_way() {
     );
     // A replacement has reserved resources for the new member.
     check(
-        |found| add_place(found, 1, 7, false),
+        |found| add_reservation(found, 1, 7, false),
         "etcd-0: voter 1 at 10.0.0.0 runs
         etcd-1: voter 2 at 10.0.0.1 runs
         etcd-2: voter 3 at 10.0.0.2 runs
@@ -155,7 +155,7 @@ fn whatever_was_under_way() {
     for (is_learner, role) in [(true, "learner"), (false, "voter")] {
         check(
             |found| {
-                add_place(found, 1, 7, true);
+                add_reservation(found, 1, 7, true);
                 add_member(found, 1, 7, is_learner);
             },
             &format!(
@@ -169,7 +169,7 @@ fn whatever_was_under_way() {
     // The old member was removed, and its task is being stopped.
     check(
         |found| {
-            add_place(found, 1, 7, true);
+            add_reservation(found, 1, 7, true);
             add_member(found, 1, 7, false);
             remove_member(found, 1);
         },
@@ -247,12 +247,12 @@ fn a_paused_task_on_a_compared_volume_gives_way_to_a_reader() {
 type Volume = (u16, u64, u64, usize);
 
 /// A volume of etcd-0 whose host does not come back.
-const SILENT: Volume = (0, 0, 0, 0);
+const UNREACHABLE_VOLUME: Volume = (0, 0, 0, 0);
 
 /// Adopts a service with these volumes, and returns the numbers of the agents on which members are
 /// started. A cluster with an ID above 1 and several members is modelled as never having had a
 /// leader.
-fn compare(volumes: &[Volume]) -> Vec<u16> {
+fn started_agents(volumes: &[Volume]) -> Vec<u16> {
     let host = |&(pod, cluster, started_ms, members): &Volume| Host {
         started_ms,
         members,
@@ -271,7 +271,10 @@ fn compare(volumes: &[Volume]) -> Vec<u16> {
         .filter(|slot| slot.placement().is_some());
     assert_eq!(
         in_slots.count() + state.left_volumes().len(),
-        volumes.iter().filter(|volume| **volume != SILENT).count(),
+        volumes
+            .iter()
+            .filter(|volume| **volume != UNREACHABLE_VOLUME)
+            .count(),
         "no volume is forgotten"
     );
     hosts.started.into_iter().collect()
@@ -282,7 +285,7 @@ fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
     let others = [(1, 1, 10, 3), (2, 1, 10, 3)];
     let check = |of_pod_0: &[Volume], expected: &[u16]| {
         assert_eq!(
-            compare(&[&others, of_pod_0].concat()),
+            started_agents(&[&others, of_pod_0].concat()),
             expected,
             "{of_pod_0:?}"
         );
@@ -298,7 +301,7 @@ fn a_pod_with_more_volumes_than_slots_has_all_of_them_compared() {
     // The newer clusters never formed, so the volume of the old cluster gets the pod's slot back.
     check(&[old, (0, 2, 20, 3), (0, 3, 30, 3)], &[0, 1, 2]);
     // Both members of the pod may be needed for a quorum.
-    check(&[old, older, SILENT], &[0, 1, 2, 3]);
+    check(&[old, older, UNREACHABLE_VOLUME], &[0, 1, 2, 3]);
 }
 
 /// If the members run different etcd versions, the scheduler needs the newer version, because a
@@ -354,7 +357,7 @@ fn what_is_not_taken_over() {
     );
     check(
         |found| {
-            add_place(found, 3, 3, true);
+            add_reservation(found, 3, 3, true);
             add_member(found, 3, 3, false);
         },
         "it has more members than node.count. Start with node.count = 5",

@@ -11,7 +11,7 @@ use super::*;
 
 /// Lets `seconds` pass in which all members answer, and returns the drains and kills of the next
 /// planner pass as text.
-fn after(seconds: u64, model: &mut Model) -> String {
+fn actions_after(seconds: u64, model: &mut Model) -> String {
     let now = model.clock.plus(Duration::from_secs(seconds));
     model.clock = now;
     model.observed.probes_mut().for_each(|probe| probe.at = now);
@@ -30,27 +30,27 @@ fn after(seconds: u64, model: &mut Model) -> String {
 
 /// Returns a model with an update in progress. The first member to restart, etcd-1, is being
 /// drained while the trial of the new options runs.
-fn trying(members: u16) -> Model {
+fn update_in_trial(members: u16) -> Model {
     let mut model = service(Parallel, members);
     model.target.members = members;
     let mut model = untried(model, Serial);
-    assert_eq!(after(0, &mut model), "drain etcd-1");
+    assert_eq!(actions_after(0, &mut model), "drain etcd-1");
     model
 }
 
 #[test]
 fn the_first_member_drains_during_its_trial_and_for_the_whole_time() {
-    let mut model = trying(3);
+    let mut model = update_in_trial(3);
     taken_by_all(&mut model);
-    assert_eq!(after(2, &mut model), "");
-    assert_eq!(after(1, &mut model), "kill etcd-1");
+    assert_eq!(actions_after(2, &mut model), "");
+    assert_eq!(actions_after(1, &mut model), "kill etcd-1");
 }
 
 #[test]
 fn the_only_member_stays_in_the_load_balancers_during_its_trial() {
     let mut model = service(Parallel, 1);
     model.target.members = 1;
-    assert_eq!(after(0, &mut untried(model, Serial)), "");
+    assert_eq!(actions_after(0, &mut untried(model, Serial)), "");
 }
 
 #[test]
@@ -61,9 +61,9 @@ fn no_member_drains_while_it_could_get_no_certificates() {
         *slot.edit_launch_config() = Some(model.target.launch_config(model.target.tls));
     }
     let mut model = untried(model, Serial);
-    assert_eq!(after(0, &mut model.clone()), "drain etcd-1");
+    assert_eq!(actions_after(0, &mut model.clone()), "drain etcd-1");
     model.observed.cannot_sign = Some("the CA does not respond".into());
-    assert_eq!(after(0, &mut model), "");
+    assert_eq!(actions_after(0, &mut model), "");
 }
 
 #[test]
@@ -71,42 +71,46 @@ fn the_next_member_drains_once_load_balancers_have_the_last_one_again() {
     let mut model = untried(service(Parallel, 3), Serial);
     taken_by_all(&mut model);
     model.see(SlotName::of(2), |seen| seen.set_answering_since(Some(NOW)));
-    assert_eq!(after(1, &mut model), "");
-    assert_eq!(after(1, &mut model), "drain etcd-1");
-    assert_eq!(after(2, &mut model), "");
-    assert_eq!(after(1, &mut model), "kill etcd-1");
+    assert_eq!(actions_after(1, &mut model), "");
+    assert_eq!(actions_after(1, &mut model), "drain etcd-1");
+    assert_eq!(actions_after(2, &mut model), "");
+    assert_eq!(actions_after(1, &mut model), "kill etcd-1");
 }
 
 #[test]
 fn a_drained_member_stays_the_next_one_if_it_becomes_the_leader() {
-    let mut model = trying(3);
+    let mut model = update_in_trial(3);
     for probe in model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().leader = Some(member_id(1));
     }
-    assert_eq!(after(1, &mut model), "");
+    assert_eq!(actions_after(1, &mut model), "");
     assert_eq!(etcd_planner::restart_order(&model)[0], SlotName::of(1));
 }
 
 #[test]
 fn another_member_stops_only_if_load_balancers_keep_a_majority() {
     for (members, waits) in [(3, true), (5, false)] {
-        let mut model = trying(members);
+        let mut model = update_in_trial(members);
         let pod = SlotName::of(2);
         model.apply(Command::RestartPod { pod }.by("alice"), NOW);
         if waits {
             // The drain expires after 20 s, and load balancers need 3 s more.
-            assert_eq!(after(22, &mut model), "");
+            assert_eq!(actions_after(22, &mut model), "");
         }
-        assert_eq!(after(1, &mut model), "kill etcd-2", "{members} members");
+        assert_eq!(
+            actions_after(1, &mut model),
+            "kill etcd-2",
+            "{members} members"
+        );
     }
 }
 
 #[test]
 fn a_drained_member_returns_if_load_balancers_need_it_after_a_failure() {
     for (members, expected) in [(3, "end the drain of etcd-1"), (5, "")] {
-        let mut model = trying(members);
+        let mut model = update_in_trial(members);
         fail(&mut model, 2);
-        assert_eq!(after(1, &mut model), expected, "{members} members");
-        assert_eq!(after(1, &mut model), "", "{members} members");
+        assert_eq!(actions_after(1, &mut model), expected, "{members} members");
+        assert_eq!(actions_after(1, &mut model), "", "{members} members");
     }
 }

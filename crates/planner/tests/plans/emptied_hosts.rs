@@ -72,7 +72,10 @@ fn one_host_is_drained_after_the_other() {
     // The first replacement is not finished: its new member is a voter, but the old volume is still
     // needed.
     let mut run = on_six_agents();
-    run.model.state.edit_left_volumes().push(old_place(3, ZERO));
+    run.model
+        .state
+        .edit_left_volumes()
+        .push(former_volume(3, ZERO));
     let second = judge_drain(&run.model, &host(1));
     assert_eq!(
         second,
@@ -96,7 +99,7 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     assert_eq!(refused, Err(why));
 }
 
-fn old_place(agent: u16, pod: SlotName) -> Volume {
+fn former_volume(agent: u16, pod: SlotName) -> Volume {
     Volume::left_by(
         pod.pod(),
         super::pod(agent).placement().cloned().unwrap(),
@@ -149,12 +152,12 @@ fn whether_a_host_may_be_deleted() {
     let keep = |old| move |run: &mut Run| run.model.state.edit_left_volumes().push(old);
     check(
         4,
-        keep(old_place(4, ONE)),
+        keep(former_volume(4, ONE)),
         Err(HostNeeded::HasOldVolume(ONE)),
     );
     check(
         4,
-        keep(old_place(4, ONE).for_operator()),
+        keep(former_volume(4, ONE).for_operator()),
         Err(HostNeeded::HasKeptVolume(ONE)),
     );
 }
@@ -210,7 +213,7 @@ fn with_new_voter() -> Run {
     model.state.edit_slots().insert(TWO.pod(), pod(3));
     settle(model);
     for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
-        answers(&mut run, pod, member, true);
+        record_answer(&mut run, pod, member, true);
     }
     run.model
         .observed
@@ -222,7 +225,7 @@ fn with_new_voter() -> Run {
 
 /// Records a probe answer from the etcd of `pod`. Without `linearizable`, the answer is that of a
 /// barely working member, which no quorum has confirmed.
-fn answers(run: &mut Run, pod: SlotName, member: u16, linearizable: bool) {
+fn record_answer(run: &mut Run, pod: SlotName, member: u16, linearizable: bool) {
     let answer = Ok(MemberAnswer {
         linearizable,
         members: (0..4).map(member_seen).collect(),
@@ -232,7 +235,7 @@ fn answers(run: &mut Run, pod: SlotName, member: u16, linearizable: bool) {
         .observe_at(Observation::Probe(pod, answer), run.now);
 }
 
-fn is_silent(run: &mut Run, pod: SlotName) {
+fn record_timeout(run: &mut Run, pod: SlotName) {
     run.model.observe_at(
         Observation::Probe(pod, Err("timed out".to_owned().into())),
         run.now,
@@ -246,11 +249,11 @@ fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     let mut run = with_new_voter();
     (0..120).find(|second| {
         for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2)] {
-            answers(&mut run, pod, member, true);
+            record_answer(&mut run, pod, member, true);
         }
         match is_good(*second) {
-            Some(is_good) => answers(&mut run, TWO, 3, is_good),
-            None => is_silent(&mut run, TWO),
+            Some(is_good) => record_answer(&mut run, TWO, 3, is_good),
+            None => record_timeout(&mut run, TWO),
         }
         super::changes::drained(&mut run.model, TWO.leaving());
         let effects = plan(&run.model, &turn_at(run.now)).effects;
@@ -314,7 +317,7 @@ fn an_old_member_that_stays_down_makes_way() {
 #[test]
 fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     let mut run = with_new_voter();
-    answers(&mut run, TWO, 3, true);
+    record_answer(&mut run, TWO, 3, true);
     assert_eq!(
         replacement::validate_cancel(&assess(&run.model), TWO),
         Ok(())
@@ -330,7 +333,7 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
     );
     // The cancellation is refused if the cluster would have no quorum without the new voter.
     let mut run = with_new_voter();
-    answers(&mut run, ONE, 1, false);
+    record_answer(&mut run, ONE, 1, false);
     let refused = replacement::validate_cancel(&assess(&run.model), TWO);
     assert_eq!(refused, Err(replacement::CancelRefusal::TooLate));
 }
@@ -340,7 +343,10 @@ fn a_new_member_that_does_not_prove_itself_can_be_sent_away() {
 fn old_data_is_kept_until_the_new_member_has_proved_itself() {
     for (healthy_for_ms, expected) in [(9_999, false), (10_000, true)] {
         let mut run = on_six_agents();
-        run.model.state.edit_left_volumes().push(old_place(3, TWO));
+        run.model
+            .state
+            .edit_left_volumes()
+            .push(former_volume(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
         run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);

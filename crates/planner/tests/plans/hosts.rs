@@ -101,7 +101,7 @@ impl Host {
     }
 
     /// Returns the host's reservation and volume, as far as the Mesos master knows them.
-    fn place(self, agent: u16) -> PlaceFound {
+    fn found_reservation(self, agent: u16) -> PlaceFound {
         let mut placement = pod(agent).placement().cloned().unwrap();
         if !self.is_up {
             placement.address.clear();
@@ -147,7 +147,7 @@ impl Hosts {
         let numbered = || (0..).zip(hosts.iter().copied());
         let known = || numbered().filter(|(_, host)| host.is_up || host.has_task);
         let task = |(agent, host): (u16, Host)| TaskFound {
-            reservation_id: host.place(agent).placement.reservation_id,
+            reservation_id: host.found_reservation(agent).placement.reservation_id,
             task_id: old_task(agent),
             executor_id: ExecutorId(old_task(agent).0),
             agent_id: facts(agent).id,
@@ -158,7 +158,9 @@ impl Hosts {
             framework_id: FrameworkId("f".into()),
             framework_user: "root".into(),
             reserved_as: None,
-            places: known().map(|(agent, host)| host.place(agent)).collect(),
+            places: known()
+                .map(|(agent, host)| host.found_reservation(agent))
+                .collect(),
             tasks: known().filter(|(_, host)| !host.is_up).map(task).collect(),
             answers: Vec::new(),
         };
@@ -281,7 +283,9 @@ impl Hosts {
             up.iter().map(|(agent, _)| facts(*agent)).collect(),
         ));
         self.observe(Observation::Reservations(
-            up.iter().map(|(agent, host)| host.place(*agent)).collect(),
+            up.iter()
+                .map(|(agent, host)| host.found_reservation(*agent))
+                .collect(),
         ));
         for (agent, host) in up {
             let Some((_, spec)) = self.tasks.get(&agent) else {
@@ -341,21 +345,25 @@ impl Hosts {
                 } => {
                     for operation in operations {
                         if let Operation::Launch(order) = operation {
-                            self.launch(number(&agent_id), order.task_id, order.spec);
+                            self.launch(
+                                agent_number(&agent_id),
+                                order.task_id,
+                                order.spec,
+                            );
                         }
                     }
                 }
                 Effect::Kill {
                     task_id, agent_id, ..
-                } if self.tasks.remove(&number(&agent_id)).is_some() => {
+                } if self.tasks.remove(&agent_number(&agent_id)).is_some() => {
                     self.send_status(task_id, TaskVerdict::Over(TaskEnd::Killed), None);
                 }
                 Effect::Release { placement, .. } => {
-                    self.destroyed.insert(number(&placement.agent_id));
+                    self.destroyed.insert(agent_number(&placement.agent_id));
                 }
                 Effect::AskVolume {
                     agent_id, request, ..
-                } => self.answer(number(&agent_id), &request),
+                } => self.answer(agent_number(&agent_id), &request),
                 _ => {}
             }
         }
@@ -461,6 +469,6 @@ fn old_task(agent: u16) -> TaskId {
     TaskId(format!("old-task-{agent}"))
 }
 
-fn number(agent: &AgentId) -> u16 {
+fn agent_number(agent: &AgentId) -> u16 {
     agent.0["agent-".len()..].parse().unwrap()
 }

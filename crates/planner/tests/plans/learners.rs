@@ -11,7 +11,7 @@ use super::*;
 
 const TWO: SlotName = SlotName::of(2);
 
-fn received(run: &mut Run, bytes: u64) {
+fn report_received_bytes(run: &mut Run, bytes: u64) {
     let report = RoomReport {
         format: FORMAT,
         pod: TWO,
@@ -93,7 +93,7 @@ fn only_a_learner_that_receives_nothing_is_replaced() {
         .answer = silent;
     let mut is_replaced = |bytes| {
         run.wait(100);
-        received(&mut run, bytes);
+        report_received_bytes(&mut run, bytes);
         run.model.apply(Event::Tick, run.now);
         take_turn(&mut run);
         run.model.state.slots()[TWO]

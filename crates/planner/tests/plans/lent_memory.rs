@@ -27,7 +27,7 @@ fn end(run: &mut Run, pod: u16, end: TaskEnd, refusal: Option<Refusal>) {
     run.model.apply(Event::TaskStatus(status), run.now);
 }
 
-fn with_a_long_log() -> Run {
+fn with_long_wal() -> Run {
     let mut run = Run::new(|_| {});
     let refusal = Refusal::TooLittleMemory { needed_mb: 1536 };
     end(&mut run, 1, TaskEnd::Failed, Some(refusal));
@@ -54,7 +54,7 @@ fn gets_512_more(run: &mut Run) {
 
 #[test]
 fn the_agent_lends_it_for_one_start() {
-    let mut run = with_a_long_log();
+    let mut run = with_long_wal();
     gets_512_more(&mut run);
     run.runs(1);
     run.offers(1, bundle(0), bundle(0), false);
@@ -77,7 +77,7 @@ fn the_agent_lends_it_for_one_start() {
 
 #[test]
 fn a_full_agent_lends_nothing() {
-    let mut run = with_a_long_log();
+    let mut run = with_long_wal();
     run.offers(1, bundle(511), whole(&needs()), true);
     run.turn(1, LAUNCHED);
     assert!(notes(&run.model).is_empty());

@@ -23,7 +23,7 @@ fn moved(agent: u16) -> AgentFacts {
 }
 
 /// Returns what the master reports about an agent whose address is unchanged.
-fn stays(agent: u16) -> AgentFacts {
+fn unmoved(agent: u16) -> AgentFacts {
     AgentFacts {
         address: format!("10.0.0.{agent}:5051"),
         ..facts(agent)
@@ -41,7 +41,7 @@ fn address(model: &Model, pod: u16) -> String {
 fn the_others_learn_where_a_member_is() {
     let mut model = service(Parallel, 3);
     fail(&mut model, 1);
-    let agents = vec![stays(0), moved(1), stays(2)];
+    let agents = vec![unmoved(0), moved(1), unmoved(2)];
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(address(&model, 0), "10.0.0.0");
     assert_eq!(address(&model, 1), "10.0.9.1");
@@ -70,13 +70,13 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         let placement = model.state.slots()[SlotName::of(1)].placement();
         placement.unwrap().agent_id.0.clone()
     };
-    let both = vec![stays(0), stays(1), stays(2), returned.clone()];
+    let both = vec![unmoved(0), unmoved(1), unmoved(2), returned.clone()];
     model.apply(Event::Agents(both), NOW);
     assert_eq!(agent_of(&model), "agent-1");
 
     // Mesos has not yet reported that the old agent's task is gone, so the pod keeps the old agent
     // ID.
-    let agents = vec![stays(0), returned, stays(2)];
+    let agents = vec![unmoved(0), returned, unmoved(2)];
     model.apply(Event::Agents(agents.clone()), NOW);
     assert_eq!(agent_of(&model), "agent-1");
     let seen = TaskSeen {
@@ -195,7 +195,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
 
     // If one member keeps its old address, the members find each other through it, so no reseed is
     // needed.
-    model.apply(Event::Agents(vec![moved(0), moved(1), stays(2)]), NOW);
+    model.apply(Event::Agents(vec![moved(0), moved(1), unmoved(2)]), NOW);
     assert_eq!(judge(&model), Err(RestoreRefusal::MostRun));
     assert_eq!(plan(&model, &turn_at(NOW)).service_waiting, None);
 }

@@ -28,7 +28,7 @@ fn assert_ended(service: &Service, id: OperationId, expected: &str) {
     assert!(result.contains(expected), "{result}");
 }
 
-fn tell(verb: PlanVerb, plan: PlanName) -> Command {
+fn plan_command(verb: PlanVerb, plan: PlanName) -> Command {
     Command::TellPlan {
         verb,
         part: PlanPart::plan(plan),
@@ -36,7 +36,7 @@ fn tell(verb: PlanVerb, plan: PlanName) -> Command {
 }
 
 /// Returns a command that changes the target only in options that the planner does not see.
-fn change(service: &Service, id: &str, options: &[&str]) -> Command {
+fn change_target(service: &Service, id: &str, options: &[&str]) -> Command {
     Command::ChangeTarget {
         from: None,
         id: TargetId(id.to_owned()),
@@ -115,7 +115,7 @@ fn a_later_command_ends_the_operation_in_the_same_write() {
         ),
         (
             Command::RestartPod { pod: ONE },
-            tell(PlanVerb::ForceComplete, PlanName::Recovery),
+            plan_command(PlanVerb::ForceComplete, PlanName::Recovery),
             cancelled,
         ),
         (
@@ -125,22 +125,22 @@ fn a_later_command_ends_the_operation_in_the_same_write() {
         ),
         (
             defragment(),
-            tell(PlanVerb::Stop, PlanName::Maintenance),
+            plan_command(PlanVerb::Stop, PlanName::Maintenance),
             cancelled,
         ),
         (
             defragment(),
-            tell(PlanVerb::Interrupt, PlanName::Maintenance),
+            plan_command(PlanVerb::Interrupt, PlanName::Maintenance),
             "None",
         ),
         (
-            tell(PlanVerb::Start, PlanName::RollingRestart),
-            tell(PlanVerb::Stop, PlanName::RollingRestart),
+            plan_command(PlanVerb::Start, PlanName::RollingRestart),
+            plan_command(PlanVerb::Stop, PlanName::RollingRestart),
             cancelled,
         ),
         (
             restore(),
-            tell(PlanVerb::Stop, PlanName::Restore),
+            plan_command(PlanVerb::Stop, PlanName::Restore),
             cancelled,
         ),
         (restore(), restore(), superseded),
@@ -162,8 +162,8 @@ fn a_later_update_ends_an_earlier_one_only_if_it_undoes_a_change() {
     ] {
         let mut service = Service::healthy(3);
         let (first, second) = (
-            change(&service, "b", &["node.cpus"]),
-            change(&service, later, &options),
+            change_target(&service, "b", &["node.cpus"]),
+            change_target(&service, later, &options),
         );
         let (first, second) = (
             send(&mut service, first, "alice"),
@@ -285,9 +285,9 @@ fn an_announcement_lends_its_author_to_no_other_update_and_expires() {
 #[test]
 fn an_approval_or_a_wait_is_superseded_with_its_target() {
     let commands = [
-        tell(PlanVerb::Continue, PlanName::Update),
-        tell(PlanVerb::Continue, PlanName::SwitchTls),
-        tell(PlanVerb::Restart, PlanName::Update),
+        plan_command(PlanVerb::Continue, PlanName::Update),
+        plan_command(PlanVerb::Continue, PlanName::SwitchTls),
+        plan_command(PlanVerb::Restart, PlanName::Update),
         Command::AwaitTarget,
     ];
     for command in commands {
@@ -299,7 +299,7 @@ fn an_approval_or_a_wait_is_superseded_with_its_target() {
             if is_on_dcos {
                 start_with(&mut service, "etcd.quota");
             } else {
-                let later = change(&service, "b", &["etcd.quota"]);
+                let later = change_target(&service, "b", &["etcd.quota"]);
                 send(&mut service, later, "bob");
             }
             assert_ended(&service, id, "Superseded");
@@ -395,23 +395,27 @@ fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
 fn a_resumed_plan_and_a_stopped_restore_have_operations_of_their_own() {
     let mut service = Service::healthy(3);
     send(&mut service, restore(), "alice");
-    let rollback = send(&mut service, tell(PlanVerb::Stop, PlanName::Restore), "bob");
+    let rollback = send(
+        &mut service,
+        plan_command(PlanVerb::Stop, PlanName::Restore),
+        "bob",
+    );
     service.pass(2, |_, _| {});
     assert_ended(&service, rollback, "Succeeded");
 
     send(
         &mut service,
-        tell(PlanVerb::Start, PlanName::RollingRestart),
+        plan_command(PlanVerb::Start, PlanName::RollingRestart),
         "alice",
     );
     send(
         &mut service,
-        tell(PlanVerb::Interrupt, PlanName::RollingRestart),
+        plan_command(PlanVerb::Interrupt, PlanName::RollingRestart),
         "alice",
     );
     let resumed = send(
         &mut service,
-        tell(PlanVerb::Continue, PlanName::RollingRestart),
+        plan_command(PlanVerb::Continue, PlanName::RollingRestart),
         "alice",
     );
     service.pass(2, |_, _| {});
@@ -423,14 +427,14 @@ fn a_stopped_plan_is_waited_for_until_its_member_is_back() {
     let mut service = Service::healthy(3);
     send(
         &mut service,
-        tell(PlanVerb::Start, PlanName::RollingRestart),
+        plan_command(PlanVerb::Start, PlanName::RollingRestart),
         "alice",
     );
     service.pass(15, |_, _| {});
     assert_ne!(service.count("kill"), 0);
     let stop = send(
         &mut service,
-        tell(PlanVerb::Stop, PlanName::RollingRestart),
+        plan_command(PlanVerb::Stop, PlanName::RollingRestart),
         "bob",
     );
     service.pass(2, |_, _| {});
@@ -455,20 +459,29 @@ fn a_restart_is_superseded_if_its_member_is_replaced_instead() {
 #[test]
 fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
     let mut service = Service::healthy(3);
-    let update = change(&service, "b", &["node.cpus"]);
+    let update = change_target(&service, "b", &["node.cpus"]);
     send(&mut service, update, "alice");
     for (command, expected) in [
         (
-            tell(PlanVerb::Interrupt, PlanName::Update),
+            plan_command(PlanVerb::Interrupt, PlanName::Update),
             &[Relation::Paused][..],
         ),
-        (tell(PlanVerb::Stop, PlanName::Update), &[Relation::Paused]),
         (
-            tell(PlanVerb::ForceComplete, PlanName::Update),
+            plan_command(PlanVerb::Stop, PlanName::Update),
+            &[Relation::Paused],
+        ),
+        (
+            plan_command(PlanVerb::ForceComplete, PlanName::Update),
             &[Relation::MayFail(Setback::StepsSkipped)],
         ),
-        (tell(PlanVerb::Interrupt, PlanName::Maintenance), &[]),
-        (change(&service, "c", &["etcd.quota"]), &[Relation::Merged]),
+        (
+            plan_command(PlanVerb::Interrupt, PlanName::Maintenance),
+            &[],
+        ),
+        (
+            change_target(&service, "c", &["etcd.quota"]),
+            &[Relation::Merged],
+        ),
     ] {
         let overlaps =
             operations::overlaps(&service.model.state, &service.model.target, &command);

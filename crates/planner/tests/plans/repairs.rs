@@ -17,7 +17,7 @@ use super::*;
 
 /// Describes how to bring `etcd-1` into a member status: a change to the service, a change to the
 /// member's probe results and reports, and for how many seconds those are observed.
-type Cause = (fn(&mut Service), fn(&mut Sources), u64);
+type StatusSetup = (fn(&mut Service), fn(&mut Sources), u64);
 
 fn hangs(sources: &mut Sources) {
     refused(sources);
@@ -29,20 +29,22 @@ fn is_cut_off(sources: &mut Sources) {
     sources.serves_executor = Some(true);
 }
 
-fn tell_to_stop(service: &mut Service) {
+fn request_stop(service: &mut Service) {
     service.slot(ONE).edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
 }
 
-fn statuses() -> Vec<(MemberStatus, Cause)> {
+fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
     let planned = |operation| MemberStatus::OutOfService { operation };
     let failing = |symptom| MemberStatus::Failing {
         symptom,
         since: NOW,
     };
     let unobserved = |gap| MemberStatus::Unobserved { gap, since: NOW };
-    let by = |change: fn(&mut Service), seconds| -> Cause { (change, refused, seconds) };
-    let with =
-        |sources: fn(&mut Sources), seconds| -> Cause { (|_| {}, sources, seconds) };
+    let by =
+        |change: fn(&mut Service), seconds| -> StatusSetup { (change, refused, seconds) };
+    let with = |sources: fn(&mut Sources), seconds| -> StatusSetup {
+        (|_| {}, sources, seconds)
+    };
     vec![
         (MemberStatus::Serving, with(|_| {}, 6)),
         (
@@ -65,7 +67,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             planned(Operation::Start),
             by(|service| service.relaunch(ONE), 1),
         ),
-        (planned(Operation::Stop), by(tell_to_stop, 1)),
+        (planned(Operation::Stop), by(request_stop, 1)),
         (
             planned(Operation::Removal),
             by(
@@ -139,7 +141,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
             failing(Symptom::DoesNotStart),
             by(|service| service.relaunch(ONE), 30),
         ),
-        (failing(Symptom::DoesNotStop), by(tell_to_stop, 50)),
+        (failing(Symptom::DoesNotStop), by(request_stop, 50)),
         (
             failing(Symptom::ReceivesNoData),
             by(|service| service.demote(ONE), 30),
@@ -216,7 +218,7 @@ fn statuses() -> Vec<(MemberStatus, Cause)> {
 
 fn service_in(
     expected: MemberStatus,
-    (change, sources, seconds): Cause,
+    (change, sources, seconds): StatusSetup,
     agents: u16,
 ) -> Service {
     let mut service = Service::healthy(3);
@@ -258,7 +260,7 @@ fn maintenance(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
     })
 }
 
-fn ask(service: &mut Service, command: Command) -> Result<(), String> {
+fn run_command(service: &mut Service, command: Command) -> Result<(), String> {
     let (event, _) = command
         .judge(&service.model, "alice".into())
         .map_err(|refusal| refusal.to_string())?;
@@ -270,7 +272,7 @@ fn ask(service: &mut Service, command: Command) -> Result<(), String> {
 /// table. If `has_quorum` is false, `etcd-2` hangs as well.
 fn outcome(
     status: MemberStatus,
-    cause: Cause,
+    cause: StatusSetup,
     command: Command,
     has_quorum: bool,
     agents: u16,
@@ -290,7 +292,7 @@ fn outcome(
     } else {
         "remove-member"
     };
-    if let Err(refusal) = ask(&mut service, command) {
+    if let Err(refusal) = run_command(&mut service, command) {
         let has_remedy = ["`", "Bring back", "End its"]
             .iter()
             .any(|words| refusal.contains(words));
@@ -349,7 +351,8 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
     service.model.observed.membership_asked = Some(service.now);
     service.pass(10, |_, _| {});
     service.pass(11, |_, sources| is_cut_off(sources));
-    let refusal = ask(&mut service, Command::RestartPod { pod: ONE }).unwrap_err();
+    let refusal =
+        run_command(&mut service, Command::RestartPod { pod: ONE }).unwrap_err();
     assert!(
         refusal.ends_with("`pod restart etcd-1 --force`"),
         "{refusal}"
@@ -357,7 +360,7 @@ fn a_forced_restart_relies_on_executors_for_one_member_at_a_time() {
 
     let two = SlotName::of(2);
     for pod in [ONE, two] {
-        ask(&mut service, Command::ForceRestartPod { pod }).unwrap();
+        run_command(&mut service, Command::ForceRestartPod { pod }).unwrap();
     }
     let is_stopped = |service: &mut Service, pod| {
         service.slot(pod).launch().unwrap().stop_asked.is_some()
@@ -389,7 +392,8 @@ fn no_force_stops_a_member_that_could_not_start_again() {
         ..agent(number)
     });
     service.apply(Event::Agents(agents.collect()));
-    let refusal = ask(&mut service, Command::ForceRestartPod { pod: ONE }).unwrap_err();
+    let refusal =
+        run_command(&mut service, Command::ForceRestartPod { pod: ONE }).unwrap_err();
     assert!(refusal.contains("deactivated"), "{refusal}");
 }
 
@@ -398,7 +402,7 @@ fn a_task_that_does_not_stop_holds_up_no_other_restart() {
     let mut service = Service::healthy(5);
     service.apply(Command::RestartPod { pod: ONE }.by("alice"));
     service.pass(70, only(ONE, hangs));
-    ask(
+    run_command(
         &mut service,
         Command::RestartPod {
             pod: SlotName::of(2),
@@ -540,7 +544,7 @@ fn four_of_five_members_free_space_without_the_fifth() {
 #[test]
 fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves() {
     let mut service = Service::healthy(3);
-    tell_to_stop(&mut service);
+    request_stop(&mut service);
     service.model.see(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Unreachable
     });

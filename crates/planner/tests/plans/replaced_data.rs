@@ -30,9 +30,9 @@ const MB: u64 = 1 << 20;
 fn saved() -> Run {
     let mut run = Run::restored();
     for (pod, index) in [(0, 19), (1, 20), (2, 19)] {
-        run.keeps(pod, (2, index));
+        run.reports_set_aside_data(pod, (2, index));
     }
-    assert_eq!(run.exporter(), Some(1));
+    assert_eq!(run.uploading_pod(), Some(1));
     run.upload_ends(Ok(()));
     run
 }
@@ -55,14 +55,14 @@ fn codes(run: &Run) -> Vec<Code> {
 #[test]
 fn copies_go_only_while_a_proof_lasts() {
     let mut run = saved();
-    assert!(run.told_to_delete().is_empty());
+    assert!(run.pods_asked_to_delete().is_empty());
     run.lists_store(&DURABLE);
-    assert_eq!(run.told_to_delete(), [0, 1, 2]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 
     run.wait(56);
-    assert!(run.told_to_delete().is_empty());
+    assert!(run.pods_asked_to_delete().is_empty());
     run.lists_store(&DURABLE);
-    assert_eq!(run.told_to_delete(), [0, 1, 2]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 }
 
 #[test]
@@ -80,21 +80,21 @@ fn a_failed_listing_ends_the_proof_and_causes_no_second_backup() {
     );
 
     check_backups(&mut run, &DURABLE);
-    assert!(run.told_to_delete().is_empty());
+    assert!(run.pods_asked_to_delete().is_empty());
 }
 
 #[test]
 fn a_copy_that_is_reported_after_a_listing_needs_another() {
     let mut run = Run::restored();
-    (0..2).for_each(|pod| run.keeps(pod, (2, 20)));
+    (0..2).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
     run.wait(60);
-    assert!(run.exporter().is_some());
+    assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     run.lists_store(&DURABLE);
-    run.keeps(2, (2, 19));
-    assert_eq!(run.told_to_delete(), [0, 1]);
+    run.reports_set_aside_data(2, (2, 19));
+    assert_eq!(run.pods_asked_to_delete(), [0, 1]);
     run.lists_store(&DURABLE);
-    assert_eq!(run.told_to_delete(), [0, 1, 2]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
 }
 
 /// Returns a restored service whose safety backup is only in the scheduler's sandbox, so that
@@ -102,7 +102,7 @@ fn a_copy_that_is_reported_after_a_listing_needs_another() {
 fn with_spare_copy() -> Run {
     let mut run = saved();
     run.lists_store(&PINNED_IN_SANDBOX);
-    assert_eq!(run.told_to_delete(), [0, 2]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 2]);
     for pod in [0, 2] {
         run.reports(pod, |report| report.kept = Some(Vec::new()));
     }
@@ -146,9 +146,9 @@ fn the_spare_copy_goes_with_the_pin_or_for_a_durable_store() {
     for check in [UNPINNED_IN_SANDBOX, DURABLE] {
         let mut run = with_spare_copy();
         check_backups(&mut run, &check);
-        assert!(run.told_to_delete().is_empty());
+        assert!(run.pods_asked_to_delete().is_empty());
         run.lists_store(&check);
-        assert_eq!(run.told_to_delete(), [1], "{check:?}");
+        assert_eq!(run.pods_asked_to_delete(), [1], "{check:?}");
     }
 }
 
@@ -227,7 +227,7 @@ fn another_volume_keeps_the_spare_copy_if_the_best_has_no_space() {
     let mut run = saved();
     report_disk(&mut run, 100, 1000, 1000);
     run.lists_store(&PINNED_IN_SANDBOX);
-    assert_eq!(run.told_to_delete(), [0, 1]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 1]);
 }
 
 /// Returns a service with a second restore requested, whose backup of `megabytes` MB has passed its
@@ -299,8 +299,8 @@ fn with_earlier_voter() -> Run {
     let left =
         Volume::left_by(etcd_launch::PodIndex(1), placement, NOW, "").used_by(member);
     run.model.state.edit_left_volumes().push(left);
-    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
-    assert!(run.exporter().is_some());
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     run.wait(10);
     drop(run.decides());
@@ -368,9 +368,9 @@ fn waiting_for_space() -> Run {
             report: None,
         };
         run.model.apply(Event::TaskStatus(status), run.now);
-        run.keeps(pod, (2, index));
+        run.reports_set_aside_data(pod, (2, index));
     }
-    assert_eq!(run.exporter(), Some(1));
+    assert_eq!(run.uploading_pod(), Some(1));
     run.upload_ends(Ok(()));
     drop(run.decides());
     run
@@ -398,11 +398,11 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
         let mut run = waiting_for_space();
         run.wait(100);
         list(&mut run);
-        assert!(run.told_to_delete().is_empty());
+        assert!(run.pods_asked_to_delete().is_empty());
         assert_eq!(run.model.state.restore().unwrap().error, None);
 
         run.wait(20);
-        assert!(run.told_to_delete().is_empty());
+        assert!(run.pods_asked_to_delete().is_empty());
         let restore = run.model.state.restore().unwrap();
         assert!(
             matches!(restore.source(), Some(RestoreSource::Rollback(member)) if member.slot.pod().0 == 1),
@@ -414,7 +414,7 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
         // The backup store recovers only after the rollback has begun, so no data may be deleted.
         check_backups(&mut run, &DURABLE);
         run.lists_store(&DURABLE);
-        assert!(run.told_to_delete().is_empty());
+        assert!(run.pods_asked_to_delete().is_empty());
         assert!((0..3).all(|pod| run.copies(pod)[0].found.is_some()));
     }
 }
@@ -423,7 +423,7 @@ fn members_that_wait_for_space_roll_back_if_the_safety_backup_gets_no_proof() {
 fn a_restore_does_not_roll_back_to_data_that_it_has_released() {
     let mut run = waiting_for_space();
     run.lists_store(&DURABLE);
-    assert_eq!(run.told_to_delete(), [0, 1, 2]);
+    assert_eq!(run.pods_asked_to_delete(), [0, 1, 2]);
     assert!(
         run.model
             .state

@@ -226,8 +226,8 @@ fn a_safety_backup_is_pointed_to_only_if_the_cluster_was_down() {
             .edit_restore()
             .rollback_sources
             .truncate(answering);
-        (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
-        assert!(run.exporter().is_some());
+        (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+        assert!(run.uploading_pod().is_some());
         run.upload_ends(Ok(()));
         assert_eq!(
             run.model
@@ -319,7 +319,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
             sources.retain(|source| source.slot.pod().0 != newest);
         }
         for (pod, index) in (0..).zip(ends) {
-            run.keeps(pod, (2, index));
+            run.reports_set_aside_data(pod, (2, index));
         }
         drop(run.decides());
         stop_restore(&mut run);

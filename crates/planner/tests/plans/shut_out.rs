@@ -14,7 +14,7 @@ use super::*;
 use crate::observing::ObserveAt;
 
 /// Makes the executor of `pod` report whether its etcd serves clients.
-fn tell(run: &mut Run, pod: u16, serves: bool) {
+fn report_serving(run: &mut Run, pod: u16, serves: bool) {
     let report = RoomReport {
         format: FORMAT,
         pod: SlotName::of(pod),
@@ -68,9 +68,9 @@ fn nothing_is_restored_over_what_clients_are_served_from() {
     let known = "etcd-0 (no answer), etcd-1 (no answer), etcd-2 (no answer)";
     assert_eq!(judge_unsaved(&run).as_deref(), Some(known));
 
-    tell(&mut run, 1, true);
+    report_serving(&mut run, 1, true);
     assert_eq!(judge(&run).as_deref(), Some("etcd-1"));
-    (0..2).for_each(|pod| tell(&mut run, pod, false));
+    (0..2).for_each(|pod| report_serving(&mut run, pod, false));
     assert_eq!(judge_unsaved(&run), None);
     // The executors' reports soon become too old to count as evidence.
     run.wait(60);
@@ -108,7 +108,7 @@ fn a_member_that_serves_is_not_down() {
         for _ in 0..10 {
             run.wait(10);
             silence(&mut run, 1, false);
-            tell(&mut run, 1, serves);
+            report_serving(&mut run, 1, serves);
             for pod in [0, 2].map(SlotName::of) {
                 run.model
                     .observe_at(Observation::Probe(pod, Ok(answer(pod))), run.now);
@@ -141,7 +141,7 @@ fn pass(run: &mut Run, seconds: u64) {
 #[test]
 fn the_last_report_of_a_dead_host_is_no_evidence() {
     let mut run = Run::new(|_| {});
-    (0..3).for_each(|pod| tell(&mut run, pod, true));
+    (0..3).for_each(|pod| report_serving(&mut run, pod, true));
     pass(&mut run, 1);
     (0..3).for_each(|pod| silence(&mut run, pod, false));
     pass(&mut run, 6);
@@ -150,7 +150,7 @@ fn the_last_report_of_a_dead_host_is_no_evidence() {
         "{}",
         status(&run)
     );
-    tell(&mut run, 1, true);
+    report_serving(&mut run, 1, true);
     assert!(
         status(&run).starts_with("the members have a quorum"),
         "{}",
@@ -203,7 +203,7 @@ fn advice_and_reseed_after_take_the_newest_of_volumes_and_backups() {
             *slot.edit_launch() = None;
             slot.edit_placement().notes.host_gone = true;
         }
-        tell(&mut run, 0, false);
+        report_serving(&mut run, 0, false);
         run.model.observe_at(Observation::Backups(newest), run.now);
         pass(&mut run, 10);
         assert!(status(&run).contains(advice), "{}", status(&run));
@@ -228,7 +228,7 @@ fn members_that_return_after_a_long_outage_get_time_for_an_election() {
         pass(&mut run, seconds);
         for pod in 0..3 {
             silence(&mut run, pod, false);
-            tell(&mut run, pod, false);
+            report_serving(&mut run, pod, false);
         }
         let said = service_text(&run.model, &plan(&run.model, &turn_at(run.now)))
             .unwrap_or_default();
@@ -246,7 +246,7 @@ fn sole_survivor_with(backups: StoredBackups) -> Run {
         *slot.edit_launch() = None;
         slot.edit_placement().notes.host_gone = true;
     }
-    tell(&mut run, 0, false);
+    report_serving(&mut run, 0, false);
     let now = MonotonicTime::new(run.now, Duration::ZERO);
     run.model.observe(Observation::Backups(backups), now, now);
     run.model.target.reseed_after_ms = Some(1000);
@@ -272,7 +272,7 @@ fn the_wait_for_the_backups_ends_with_a_next_step_and_no_automatic_reseed() {
         for (seconds, has_next_step) in [(100, false), (30, true)] {
             pass(&mut run, seconds);
             silence(&mut run, 0, false);
-            tell(&mut run, 0, false);
+            report_serving(&mut run, 0, false);
             let said = status(&run);
             assert_eq!(said.contains("`reseed etcd-0`"), has_next_step, "{said}");
             assert_eq!(said.contains("`backup list`"), has_next_step, "{said}");

@@ -140,7 +140,7 @@ impl Run {
 
     /// Makes the pod's executor report that its volume holds set-aside data of cluster 1, whose WAL
     /// ends at this term and index.
-    pub(super) fn keeps(&mut self, pod: u16, (term, index): (u64, u64)) {
+    pub(super) fn reports_set_aside_data(&mut self, pod: u16, (term, index): (u64, u64)) {
         let owner = SupersededIdentity {
             cluster_id: ClusterId(1),
             member_id: member_id(pod),
@@ -192,7 +192,7 @@ impl Run {
         plans.into_iter().find(|it| it.name == "restore").unwrap()
     }
 
-    pub(super) fn exporter(&mut self) -> Option<u16> {
+    pub(super) fn uploading_pod(&mut self) -> Option<u16> {
         let mut requests = self.requests().into_iter();
         requests.find_map(|(pod, request)| request.export.map(|_| pod))
     }
@@ -224,12 +224,12 @@ impl Run {
     /// asked to delete a copy of the replaced data.
     fn releases(&mut self) -> Vec<u16> {
         self.lists_store(&BackupCheck::Restorable(Storage::Durable));
-        self.told_to_delete()
+        self.pods_asked_to_delete()
     }
 
     /// Returns the pods whose executors the next planner pass asks to delete a copy of the replaced
     /// data.
-    pub(super) fn told_to_delete(&mut self) -> Vec<u16> {
+    pub(super) fn pods_asked_to_delete(&mut self) -> Vec<u16> {
         let requests = self.requests().into_iter();
         requests
             .filter(|(_, request)| !request.releases.is_empty())
@@ -465,9 +465,10 @@ fn only_a_wal_that_would_win_an_election_is_saved() {
         let mut run = Run::restored();
         run.copies(0)[0].origin.reached = reached;
         for (pod, end) in (0..).zip(ends) {
-            end.into_iter().for_each(|end| run.keeps(pod, end));
+            end.into_iter()
+                .for_each(|end| run.reports_set_aside_data(pod, end));
         }
-        assert_eq!(run.exporter(), expected, "{ends:?}");
+        assert_eq!(run.uploading_pod(), expected, "{ends:?}");
     }
 }
 
@@ -478,19 +479,19 @@ fn a_learner_may_have_been_promoted() {
     run.copies(2)[0].origin.is_voter = false;
     // With only two voters, either copy would have every write. But the learner may have become a
     // third voter, so one copy is not enough.
-    run.keeps(0, (2, 9));
+    run.reports_set_aside_data(0, (2, 9));
     run.wait(60);
-    assert_eq!(run.exporter(), None);
-    run.keeps(2, (2, 11));
+    assert_eq!(run.uploading_pod(), None);
+    run.reports_set_aside_data(2, (2, 11));
     run.wait(60);
-    assert_eq!(run.exporter(), Some(2));
+    assert_eq!(run.uploading_pod(), Some(2));
 }
 
 #[test]
 fn data_is_kept_and_named_until_a_backup_has_it() {
     let mut run = Run::restored();
-    (0..3).for_each(|pod| run.keeps(pod, (2, 9)));
-    assert_eq!(run.exporter(), Some(0));
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 9)));
+    assert_eq!(run.uploading_pod(), Some(0));
     assert_eq!(
         run.restore_plan().waiting.unwrap().code(),
         "saving_replaced_data"
@@ -529,10 +530,10 @@ fn data_that_no_volume_has_is_an_error() {
 #[test]
 fn kept_data_is_found_after_the_loss_of_the_state_store() {
     let mut run = Run::new(|_| {});
-    run.keeps(0, (2, 9));
-    assert_eq!(run.exporter(), None);
-    run.keeps(1, (2, 10));
-    assert_eq!(run.exporter(), Some(1));
+    run.reports_set_aside_data(0, (2, 9));
+    assert_eq!(run.uploading_pod(), None);
+    run.reports_set_aside_data(1, (2, 10));
+    assert_eq!(run.uploading_pod(), Some(1));
 }
 
 #[test]
@@ -616,15 +617,15 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
 fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     let mut run = Run::restored();
     (1..3).for_each(|pod| run.copies(pod).clear());
-    run.keeps(0, (2, 20));
-    assert_eq!(run.exporter(), Some(0));
-    run.keeps(1, (2, 30));
+    run.reports_set_aside_data(0, (2, 20));
+    assert_eq!(run.uploading_pod(), Some(0));
+    run.reports_set_aside_data(1, (2, 30));
     run.upload_ends(Ok(()));
-    assert_eq!(run.exporter(), Some(1));
+    assert_eq!(run.uploading_pod(), Some(1));
     run.upload_ends(Ok(()));
     assert_eq!(run.model.state.unsaved().count(), 0);
-    run.keeps(2, (2, 40));
-    assert_eq!(run.exporter(), Some(2));
+    run.reports_set_aside_data(2, (2, 40));
+    assert_eq!(run.uploading_pod(), Some(2));
 }
 
 #[test]
@@ -632,12 +633,12 @@ fn an_upload_that_was_given_up_releases_nothing() {
     for has_next_upload_begun in [false, true] {
         let mut run = Run::restored();
         (1..3).for_each(|pod| run.copies(pod).clear());
-        run.keeps(0, (2, 20));
-        assert_eq!(run.exporter(), Some(0));
+        run.reports_set_aside_data(0, (2, 20));
+        assert_eq!(run.uploading_pod(), Some(0));
         run.copies(0)[0].custody = Custody::Unsaved;
-        run.keeps(1, (2, 30));
+        run.reports_set_aside_data(1, (2, 30));
         if has_next_upload_begun {
-            assert_eq!(run.exporter(), Some(1));
+            assert_eq!(run.uploading_pod(), Some(1));
         }
         let late = Event::UploadEnded {
             secret: "that of the first upload".into(),
@@ -645,11 +646,11 @@ fn an_upload_that_was_given_up_releases_nothing() {
         };
         run.model.apply(late, run.now);
         assert_eq!(run.model.state.unsaved().count(), 1);
-        assert_eq!(run.exporter(), Some(1));
+        assert_eq!(run.uploading_pod(), Some(1));
         run.upload_ends(Ok(()));
         // The copy of etcd-1 turned up unexpectedly and may be corrupt, so its backup does not
         // cover the copy of etcd-0, which is saved too.
-        assert_eq!(run.exporter(), Some(0));
+        assert_eq!(run.uploading_pod(), Some(0));
         run.upload_ends(Ok(()));
         assert_eq!(run.model.state.unsaved().count(), 0);
     }
@@ -796,7 +797,7 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
     );
     *state.edit_cluster() = Cluster::joining(cluster.clone(), restore.clone());
     for (pod, index) in [(0, 20), (1, 19), (2, 21)] {
-        run.keeps(pod, (2, index));
+        run.reports_set_aside_data(pod, (2, index));
     }
     let requests = run.requests();
     assert_eq!(
@@ -812,8 +813,8 @@ fn a_reseed_releases_only_through_its_source_and_points_to_the_rest() {
 fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
     let mut run = Run::restored();
     run.model.state.edit_replaced().clear();
-    (0..3).for_each(|pod| run.keeps(pod, (2, 21)));
-    assert!(run.exporter().is_some());
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 21)));
+    assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     assert!(notes(&run.model).concat().contains("newer log entries"));
 }
@@ -823,8 +824,8 @@ fn a_copy_that_turns_up_after_all_others_are_gone_is_pointed_to() {
 fn a_release_without_a_position_is_saved_again() {
     let mut run = Run::restored();
     run.model.state.edit_replaced()[0].secured = Some(LogPosition::default());
-    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
-    assert!(run.exporter().is_some());
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     assert_eq!(run.releases(), [0, 1, 2]);
 }
@@ -833,10 +834,10 @@ fn a_release_without_a_position_is_saved_again() {
 fn only_expendable_copies_are_discarded_when_saving_fails() {
     let mut run = Run::restored();
     run.copies(0)[0].origin.is_expendable = true;
-    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
     for _ in 0..3 {
         assert!(run.model.state.replaced()[0].secured.is_none());
-        assert!(run.exporter().is_some());
+        assert!(run.uploading_pod().is_some());
         run.upload_ends(Err("the store is down".into()));
     }
     assert!(run.requests().keys().eq([&0]));
@@ -845,14 +846,14 @@ fn only_expendable_copies_are_discarded_when_saving_fails() {
 #[test]
 fn a_copy_whose_safety_backup_is_lost_stays_and_is_saved_again() {
     let mut run = Run::restored();
-    (0..3).for_each(|pod| run.keeps(pod, (2, 20)));
-    assert!(run.exporter().is_some());
+    (0..3).for_each(|pod| run.reports_set_aside_data(pod, (2, 20)));
+    assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     let id = run.model.state.backups_of_copies().next().unwrap().clone();
     let checks = [(id, BackupCheck::Lost("it is missing".to_owned()))].into();
     run.model
         .observe_at(Observation::VolumeBackups(checks), run.now);
-    assert!(run.releases().is_empty() && run.exporter().is_some());
+    assert!(run.releases().is_empty() && run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     assert_eq!(run.releases(), [0, 1, 2]);
 }

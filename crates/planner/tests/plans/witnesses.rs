@@ -25,7 +25,7 @@ const LEADER: SlotName = SlotName::of(0);
 
 /// Returns a healthy service that replaces a member after 30 s of downtime. There is no spare
 /// agent, so the replacement of a member on an unreachable agent has to wait.
-fn with_policy() -> Service {
+fn with_auto_replacement() -> Service {
     let mut service = Service::healthy(3);
     service.model.target.replace_after_ms = Some(30_000);
     service.apply(Event::Agents(
@@ -53,7 +53,7 @@ fn set_task_state(service: &mut Service, pod: SlotName, state: TaskState) {
 #[test]
 fn only_witnessed_downtime_leads_to_a_replacement() {
     let is_replaced = |pod, fault: fn(&mut Sources)| {
-        let mut service = with_policy();
+        let mut service = with_auto_replacement();
         (0..60).any(|_| {
             service.pass(1, only(pod, fault));
             service.slot(pod).is_to_be_replaced()
@@ -67,7 +67,7 @@ fn only_witnessed_downtime_leads_to_a_replacement() {
 
 #[test]
 fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     service.pass(20, only(ONE, serves_only_executor));
     let how = ReplaceOptions::default();
     replacement::validate(&assess(&service.model), ONE, how, ReplaceCause::Operator)
@@ -79,7 +79,7 @@ fn an_operator_can_replace_a_member_whose_downtime_has_no_witness() {
 
 #[test]
 fn time_without_a_majority_does_not_count() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     service.pass(100, |pod, sources| {
         if pod != LEADER {
             silent(sources);
@@ -93,7 +93,7 @@ fn time_without_a_majority_does_not_count() {
 
 #[test]
 fn a_member_whose_agent_returns_gets_time_to_answer_and_stays() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     set_task_state(&mut service, ONE, TaskState::Unreachable);
     service.pass(60, only(ONE, silent));
     assert!(service.slot(ONE).is_to_be_replaced());
@@ -160,7 +160,7 @@ fn a_long_overload_is_named_and_ends_the_proof_of_health() {
 #[test]
 fn an_open_stream_is_no_proof_of_life_if_requests_get_no_answer() {
     for leader_gets_answers in [true, false] {
-        let mut service = with_policy();
+        let mut service = with_auto_replacement();
         set_task_state(&mut service, ONE, TaskState::Unreachable);
         service.pass(60, |pod, sources| {
             if pod == ONE {
@@ -195,12 +195,12 @@ fn advises_network(service: &Service) -> bool {
     step.remedies[0].actions.contains(&Action::CheckNetwork)
 }
 
-fn led_to_other_cluster(sources: &mut Sources) {
+fn answered_by_other_cluster(sources: &mut Sources) {
     answer_of(sources).cluster_id = ClusterId(99);
     sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
 }
 
-fn led_to_other_member(sources: &mut Sources) {
+fn answered_by_other_member(sources: &mut Sources) {
     answer_of(sources).member_id = member_id(2);
     sources.executor.as_mut().unwrap().serving_for_ms = Some(600_000);
 }
@@ -211,11 +211,11 @@ fn a_member_that_a_witness_sees_serve_gets_only_advice_about_the_network() {
     let faults: [(SlotName, Fault); 4] = [
         (ONE, serves_only_executor),
         (LEADER, silent),
-        (ONE, led_to_other_cluster),
-        (ONE, led_to_other_member),
+        (ONE, answered_by_other_cluster),
+        (ONE, answered_by_other_member),
     ];
     for (pod, fault) in faults {
-        let mut service = with_policy();
+        let mut service = with_auto_replacement();
         service.pass(90, only(pod, fault));
         assert!(
             advises_network(&service) && !advises_stop(&service),
@@ -259,7 +259,7 @@ fn lose_return_route(pod: SlotName, sources: &mut Sources) {
 
 #[test]
 fn a_member_that_its_peers_reach_is_not_given_up() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     set_task_state(&mut service, ONE, TaskState::Unreachable);
     service.pass(90, lose_return_route);
     assert!(
@@ -312,7 +312,7 @@ fn an_outage_names_the_members_that_are_suspended() {
 fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
     // The agent ping timeouts, in seconds, of a local test cluster, of plain Mesos and of DC/OS.
     for reachable_for in [15, 75, 300] {
-        let mut service = with_policy();
+        let mut service = with_auto_replacement();
         for loss in 1..=4 {
             set_task_state(&mut service, ONE, TaskState::Unreachable);
             service.pass(5, |_, _| {});
@@ -335,7 +335,7 @@ fn an_agent_that_is_lost_again_and_again_is_one_lasting_fault() {
 #[test]
 fn a_long_loss_does_not_interrupt_the_fault_of_an_agent() {
     // An agent registers again after a random delay, which doubles up to a minute.
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     for lost_for in [1, 4, 10, 60, 1] {
         for (state, seconds) in
             [(TaskState::Unreachable, lost_for), (TaskState::Running, 2)]
@@ -351,7 +351,7 @@ fn a_long_loss_does_not_interrupt_the_fault_of_an_agent() {
     assert_eq!(service.faults(), []);
 }
 
-fn remember_agent(service: &mut Service, pod: SlotName) {
+fn master_awaits_agent(service: &mut Service, pod: SlotName) {
     let now = MonotonicTime::new(service.now, Duration::ZERO);
     let agent = super::lost_hosts::facts(pod.pod().0).id;
     service
@@ -361,9 +361,9 @@ fn remember_agent(service: &mut Service, pod: SlotName) {
 
 #[test]
 fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     for _ in 0..4 {
-        remember_agent(&mut service, ONE);
+        master_awaits_agent(&mut service, ONE);
         service.pass(30, only(ONE, silent));
     }
     assert!(!service.slot(ONE).is_to_be_replaced());
@@ -371,8 +371,8 @@ fn a_host_that_a_new_master_still_waits_for_is_neither_up_nor_down() {
     service.pass(100, only(ONE, silent));
     assert!(service.slot(ONE).is_to_be_replaced());
 
-    let mut service = with_policy();
-    remember_agent(&mut service, ONE);
+    let mut service = with_auto_replacement();
+    master_awaits_agent(&mut service, ONE);
     fail(&mut service.model, 0);
     fail(&mut service.model, 2);
     service.pass(1, |_, sources| silent(sources));
@@ -401,7 +401,7 @@ fn status_says_why_the_timer_stands_still() {
         ),
         (
             |service| {
-                remember_agent(service, ONE);
+                master_awaits_agent(service, ONE);
                 service.pass(20, only(ONE, silent));
             },
             Some("still waits for its agent"),
@@ -423,7 +423,7 @@ fn status_says_why_the_timer_stands_still() {
         ),
     ];
     for (fault, expected) in faults {
-        let mut service = with_policy();
+        let mut service = with_auto_replacement();
         fault(&mut service);
         let mut conditions = service.conditions.iter();
         let said = conditions.find(|condition| condition.code == Code::ReplacementOnHold);
@@ -497,7 +497,7 @@ fn a_leader_that_hangs_keeps_its_remedies() {
 
 #[test]
 fn a_host_can_be_given_up_while_the_leader_cannot_report_a_frozen_peer() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     service.model.target.program.executor = Some(ExecutorProgram {
         sha256: "e".repeat(64).parse().unwrap(),
         uri: None,
@@ -549,11 +549,11 @@ fn earlier_losses_of_its_agent_do_not_hide_a_fault_of_the_member() {
 
 #[test]
 fn a_suspended_process_does_not_serve_its_executor() {
-    let mut service = with_policy();
+    let mut service = with_auto_replacement();
     service.pass(
         60,
         only(ONE, |sources| {
-            led_to_other_member(sources);
+            answered_by_other_member(sources);
             sources.serves_executor = Some(true);
             sources.executor.as_mut().unwrap().process = Some(ProcessState::Suspended);
         }),

@@ -13,7 +13,7 @@ use super::*;
 const QUOTA: u64 = 2048 * MIB;
 
 /// How many seconds a simulated call to etcd takes.
-const CALLS_TAKE: u64 = 3;
+const CALL_SECONDS: u64 = 3;
 
 /// A simulated client that writes `revisions` revisions per second, each of `bytes` bytes.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ struct Writer {
     revisions: u64,
     bytes: u64,
     /// Whether each write creates a new key, whose space no compaction can free.
-    is_live: bool,
+    creates_keys: bool,
 }
 
 const IDLE: Writer = Writer::filling_in(1, 0);
@@ -35,13 +35,13 @@ impl Writer {
         Writer {
             revisions,
             bytes,
-            is_live: false,
+            creates_keys: false,
         }
     }
 
     fn live(self) -> Self {
         Writer {
-            is_live: true,
+            creates_keys: true,
             ..self
         }
     }
@@ -118,7 +118,7 @@ impl Cluster {
                 self.refused_seconds += 1;
                 return;
             }
-            let freed = if writer.is_live { 0 } else { writer.bytes };
+            let freed = if writer.creates_keys { 0 } else { writer.bytes };
             self.history.push_back((self.second, freed));
             self.in_use += writer.bytes;
             self.written += writer.bytes;
@@ -142,7 +142,7 @@ impl Cluster {
     fn answer_calls(&mut self) {
         let now = self.cared.now;
         for (id, call) in self.cared.model.in_flight.clone() {
-            if now.since(call.since).as_secs() < CALLS_TAKE {
+            if now.since(call.since).as_secs() < CALL_SECONDS {
                 continue;
             }
             let mut outcome = Outcome::Done;
@@ -206,7 +206,7 @@ impl Cluster {
 
     /// Returns the number of compactions that ran to prevent NOSPACE, and the number of automatic
     /// maintenance rounds.
-    fn acts(&self) -> (usize, u32) {
+    fn compactions_and_rounds(&self) -> (usize, u32) {
         (self.compactions.len(), self.rounds)
     }
 }
@@ -223,7 +223,7 @@ fn a_writer_that_takes_a_minute_writes_ten_quotas_without_nospace() {
         assert!(cluster.written >= 20 * QUOTA);
         // A watch that is a few seconds behind still finds its revisions.
         let youngest = cluster.compactions.iter().min().unwrap();
-        assert!(*youngest >= CALLS_TAKE, "{:?}", cluster.compactions);
+        assert!(*youngest >= CALL_SECONDS, "{:?}", cluster.compactions);
     }
 }
 
@@ -233,7 +233,7 @@ fn with_the_option_off_history_stops_writes() {
     cluster.cared.model.target.keeps_history = true;
     cluster.run(300, Writer::filling_in(60, 1));
     assert!(cluster.has_alarm);
-    assert_eq!(cluster.acts(), (0, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (0, 0));
 }
 
 #[test]
@@ -265,9 +265,12 @@ fn a_continuous_backup_that_is_stuck_is_awaited_until_writes_would_stop() {
     cluster.recorded = Some(1);
     let writer = Writer::filling_in(3000, 1);
     cluster.run(2550, writer);
-    assert_eq!(cluster.acts(), (0, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (0, 0));
     cluster.run(550, writer);
-    assert_eq!((cluster.acts(), cluster.refused_seconds), ((1, 0), 0));
+    assert_eq!(
+        (cluster.compactions_and_rounds(), cluster.refused_seconds),
+        ((1, 0), 0)
+    );
 }
 
 #[test]
@@ -276,10 +279,10 @@ fn a_prefix_restore_is_awaited() {
     cluster.is_restoring_prefix = true;
     cluster.run(55, Writer::filling_in(60, 1));
     cluster.run(600, IDLE);
-    assert_eq!(cluster.acts(), (0, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (0, 0));
     cluster.is_restoring_prefix = false;
     cluster.run(10, IDLE);
-    assert_eq!(cluster.acts(), (1, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (1, 0));
 }
 
 #[test]
@@ -290,10 +293,10 @@ fn live_keys_are_not_compacted_in_a_loop() {
     // A new revision is written every second, so there is always an older half of the history that
     // could be compacted.
     cluster.run(3600, Writer::filling_in(1_000_000, 1));
-    assert_eq!(cluster.acts(), (1, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (1, 0));
 
     cluster.run(3600, writer);
-    let (compactions, rounds) = cluster.acts();
+    let (compactions, rounds) = cluster.compactions_and_rounds();
     assert!(cluster.has_alarm && compactions <= 3, "{compactions}");
     assert_eq!(rounds, 1);
 
@@ -320,7 +323,10 @@ fn a_client_that_compacts_is_left_alone_until_nospace() {
     cluster.run(70, writer);
     assert!(cluster.refused_seconds > 0);
     cluster.run(3500, IDLE);
-    assert_eq!((cluster.acts(), cluster.has_alarm), ((0, 1), false));
+    assert_eq!(
+        (cluster.compactions_and_rounds(), cluster.has_alarm),
+        ((0, 1), false)
+    );
 
     // The client has not compacted for an hour, so the scheduler compacts again. The maintenance
     // round's compaction must not be mistaken for the client's.
@@ -349,7 +355,7 @@ fn a_compaction_that_fails_is_retried_with_a_backoff() {
     assert!((5..15).contains(&cluster.failures), "{}", cluster.failures);
     cluster.compaction_fails = false;
     cluster.run(310, IDLE);
-    assert_eq!(cluster.acts(), (1, 0));
+    assert_eq!(cluster.compactions_and_rounds(), (1, 0));
 }
 
 #[test]
@@ -370,7 +376,10 @@ fn a_round_that_has_not_compacted_ends_with_the_option() {
     cluster.compaction_fails = false;
     cluster.cared.model.target.keeps_history = true;
     cluster.run(300, IDLE);
-    assert_eq!((cluster.oldest, cluster.acts()), (1, (0, 0)));
+    assert_eq!(
+        (cluster.oldest, cluster.compactions_and_rounds()),
+        (1, (0, 0))
+    );
 }
 
 #[test]
@@ -382,7 +391,7 @@ fn a_raised_quota_clears_the_alarm_without_a_defragmentation() {
         if !is_automatic {
             cluster.cared.ask(None, Some(0));
         }
-        cluster.run(CALLS_TAKE + 1, IDLE);
+        cluster.run(CALL_SECONDS + 1, IDLE);
         assert!(cluster.has_alarm && cluster.oldest > 1, "{is_automatic}");
 
         // An update that doubles the quota has restarted all members before the first
@@ -394,7 +403,7 @@ fn a_raised_quota_clears_the_alarm_without_a_defragmentation() {
             *slot.edit_launch_config() = Some(config.clone());
         }
         let files = cluster.files;
-        cluster.run(CALLS_TAKE + 1, IDLE);
+        cluster.run(CALL_SECONDS + 1, IDLE);
         assert_eq!((cluster.has_alarm, cluster.files), (false, files));
 
         // The defragmentation still runs only if an operator has asked for it explicitly.

@@ -48,7 +48,7 @@ impl World {
         for remedy in advised(condition) {
             let is_futile = matches!(remedy.actions.last(), Some(Action::SaveVolume { pod }) if self.has_unreadable_volume(pod.0));
             if !is_futile
-                && self.is_true(remedy)
+                && self.precondition_holds(remedy)
                 && self.permanent.is_worth_trying(remedy)
                 && self.apply_remedy(remedy, condition)
             {
@@ -65,7 +65,7 @@ impl World {
             .position(|agent| agent.host == host || agent.id.0 == host)
     }
 
-    fn is_true(&self, remedy: &Remedy) -> bool {
+    fn precondition_holds(&self, remedy: &Remedy) -> bool {
         match &remedy.only_if {
             Some(Precondition::HostLost { .. }) if self.reader.waits_for_hosts => false,
             Some(Precondition::HostLost { host }) => self
@@ -110,7 +110,7 @@ impl World {
                 Action::OpenPeerPort { from, to } => {
                     self.hidden.unblocked_at = Some(self.tick);
                     let [from, to] = [from, to]
-                        .map(|host| self.url_part(self.agent_at(host).unwrap()));
+                        .map(|host| self.url_host_part(self.agent_at(host).unwrap()));
                     return self
                         .etcd
                         .blocks

@@ -14,7 +14,7 @@ use super::meeting_changes::Change;
 
 /// The heartbeat interval, in ms, that the unapproved update sets. It identifies the tasks that run
 /// the update.
-const UNAPPROVED: u64 = 170;
+const UNAPPROVED_HEARTBEAT_MS: u64 = 170;
 
 /// The time limit in ticks, which is enough for five members to join and restart.
 const ENDS_WITHIN: u64 = 2_500;
@@ -28,7 +28,7 @@ impl World {
         let approved = self.model.target.tuning.clone();
         let mut target = self.model.target.clone();
         target.update_strategy = DeployStrategy::SerialCanary;
-        target.tuning.heartbeat_interval_ms = UNAPPROVED;
+        target.tuning.heartbeat_interval_ms = UNAPPROVED_HEARTBEAT_MS;
         self.start_with(target);
 
         for _ in 0..3 {
@@ -120,7 +120,9 @@ impl World {
                 // A volume reader task starts no etcd, so its options do not matter.
                 .filter(|task| !task.spec.generation.is_reader());
             let updated: BTreeSet<SlotName> = running
-                .filter(|task| task.spec.tuning.heartbeat_interval_ms == UNAPPROVED)
+                .filter(|task| {
+                    task.spec.tuning.heartbeat_interval_ms == UNAPPROVED_HEARTBEAT_MS
+                })
                 .map(|task| task.spec.pod.current())
                 .collect();
             if updated.len() > 1 {

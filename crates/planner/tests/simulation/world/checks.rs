@@ -335,9 +335,9 @@ impl World {
     /// member.
     pub(super) fn is_older_copy(&self, wal: &Wal) -> bool {
         let mut pods = self.stored.slots().values();
-        let its =
+        let own_slot =
             pods.find(|pod| pod.membership().member_id() == Some(wal.identity.member_id));
-        let reached = its.and_then(|pod| pod.reached());
+        let reached = own_slot.and_then(|pod| pod.reached());
         reached.is_some_and(|reached| wal.log < reached.index)
     }
 }

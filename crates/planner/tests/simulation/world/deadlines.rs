@@ -10,7 +10,7 @@ use super::World;
 
 /// How many ticks work may stand still without a fault if none of its conditions has a deadline,
 /// for example because it has no waiting reason.
-const SILENT_FOR_AT_MOST: u64 = 360;
+const DEFAULT_DEADLINE_TICKS: u64 = 360;
 /// The ticks that are added to each deadline, because the simulation checks only every few ticks.
 const SLACK: u64 = 30;
 
@@ -37,9 +37,9 @@ impl World {
         let deadlines = codes.iter().filter_map(|code| {
             code.declaration().deadline?.duration(bytes, grace_period)
         });
-        let limit = deadlines
-            .max()
-            .map_or(SILENT_FOR_AT_MOST, |deadline| deadline.as_secs() + SLACK);
+        let limit = deadlines.max().map_or(DEFAULT_DEADLINE_TICKS, |deadline| {
+            deadline.as_secs() + SLACK
+        });
 
         let copies = self
             .model

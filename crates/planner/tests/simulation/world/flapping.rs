@@ -91,7 +91,7 @@ impl World {
             cluster.members.get_mut(&identity.member_id).unwrap().hangs =
                 is_victim && suspends;
             if is_victim && !suspends {
-                let host = Some(self.url_part(task.agent));
+                let host = Some(self.url_host_part(task.agent));
                 let directions = [(None, host.clone()), (host, None)];
                 self.etcd.blocks.extend(directions.map(|(from, to)| Block {
                     from,

@@ -47,11 +47,11 @@ use HiddenFault::{
 
 pub(super) const SEEN_WITHIN_TICKS: u64 = 15;
 
-const STUCK_FOR_AT_MOST: u64 = 300;
+const MAX_STUCK_TICKS: u64 = 300;
 
 /// The heartbeat interval, in ms, that stands for the bad flag of [`LockingFlag`] in the
 /// simulation.
-pub(super) const LOCKS_OUT: u64 = 15;
+pub(super) const BAD_FLAG_HEARTBEAT_MS: u64 = 15;
 
 impl HiddenFault {
     pub(crate) const OF_VOLUMES: [Self; 4] = [Unmounted, Damaged, Deleted, ReadOnly];
@@ -134,11 +134,9 @@ impl World {
                 held.volumes.extend(self.hidden.unmounted.remove(id));
             }
         }
-        for task in self
-            .tasks
-            .values()
-            .filter(|task| task.spec.tuning.heartbeat_interval_ms == LOCKS_OUT)
-        {
+        for task in self.tasks.values().filter(|task| {
+            task.spec.tuning.heartbeat_interval_ms == BAD_FLAG_HEARTBEAT_MS
+        }) {
             let identity = &task.spec.identity;
             let cluster = self.etcd.clusters.get_mut(&identity.cluster_id);
             if let Some(member) =
@@ -149,7 +147,7 @@ impl World {
         }
         // No stop is allowed while a majority applies no entries, so no remedy could fix
         // `AppliesNothing`. It therefore also ends by itself.
-        if self.tick.is_multiple_of(STUCK_FOR_AT_MOST) {
+        if self.tick.is_multiple_of(MAX_STUCK_TICKS) {
             let clusters = self.etcd.clusters.values_mut();
             clusters
                 .flat_map(|cluster| cluster.members.values_mut())
@@ -158,7 +156,7 @@ impl World {
         if !self.faulty() {
             return;
         }
-        self.stall_at_times();
+        self.maybe_stall_scheduler();
         if self.faults.restarts > 0 && self.chance.once_in(self.faults.restarts) {
             let pod = SlotName::of(
                 self.chance
@@ -201,7 +199,7 @@ impl World {
 
     /// Stalls the scheduler at random, more often while the members of a restore start. In that
     /// case, the impatient operator requests another restore during the stall.
-    fn stall_at_times(&mut self) {
+    fn maybe_stall_scheduler(&mut self) {
         if self.faults.stalls == 0 || self.is_stalled() {
             return;
         }
@@ -234,7 +232,7 @@ impl World {
             "https"
         });
         let agent = self.pick(self.agents.len() as u64);
-        let to = self.chance.once_in(3).then(|| self.url_part(agent));
+        let to = self.chance.once_in(3).then(|| self.url_host_part(agent));
         self.etcd.blocks = Vec::from_iter(self.chance.once_in(2).then_some(Block {
             from: None,
             to,
@@ -243,7 +241,7 @@ impl World {
         self.set_tls();
     }
 
-    pub(super) fn url_part(&self, agent: usize) -> String {
+    pub(super) fn url_host_part(&self, agent: usize) -> String {
         format!("//{}:", self.agents[agent].address)
     }
 
@@ -289,8 +287,8 @@ impl World {
             BlockedLink => {
                 let other = self.pick(self.agents.len() as u64);
                 let (from, to) = (
-                    self.chance.once_in(2).then(|| self.url_part(other)),
-                    Some(self.url_part(agent)),
+                    self.chance.once_in(2).then(|| self.url_host_part(other)),
+                    Some(self.url_host_part(agent)),
                 );
                 if self.chance.once_in(2) {
                     self.etcd.blocks.push(Block {
@@ -330,7 +328,7 @@ impl World {
             }
             ExpiredCertificate => drop(self.hidden.expired.insert(agent)),
             LockingFlag if self.is_well() => {
-                self.set_target(self.model.target.members, LOCKS_OUT)
+                self.set_target(self.model.target.members, BAD_FLAG_HEARTBEAT_MS)
             }
             ClosedSparePorts if self.is_well() => {
                 self.replace_against_a_firewall(self.tasks[id].spec.pod)
@@ -350,7 +348,7 @@ impl World {
             if self.tasks.values().all(|task| task.agent != spare) {
                 self.etcd.blocks.push(Block {
                     from: None,
-                    to: Some(self.url_part(spare)),
+                    to: Some(self.url_host_part(spare)),
                     scheme: None,
                 });
             }
@@ -365,7 +363,8 @@ impl World {
 
     /// Simulates `update cancel`. Returns whether there was a change to roll back.
     pub(super) fn cancel_update(&mut self) -> bool {
-        let is_locking = self.model.target.tuning.heartbeat_interval_ms == LOCKS_OUT;
+        let is_locking =
+            self.model.target.tuning.heartbeat_interval_ms == BAD_FLAG_HEARTBEAT_MS;
         if is_locking {
             self.set_target(self.model.target.members, 100);
         } else if self.faults.blocked_schemes {

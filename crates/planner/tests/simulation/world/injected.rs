@@ -5,7 +5,7 @@ use etcd_conditions::{Action, Code, Condition, Subject};
 use etcd_launch::{MemberId, SlotName};
 use etcd_planner::model::state::Slot;
 
-use super::hidden_faults::LOCKS_OUT;
+use super::hidden_faults::BAD_FLAG_HEARTBEAT_MS;
 use super::{TaskPhase, World};
 use crate::etcd::{Cluster, Member};
 
@@ -143,10 +143,10 @@ impl World {
             .spec
             .tuning
             .heartbeat_interval_ms
-            == LOCKS_OUT
+            == BAD_FLAG_HEARTBEAT_MS
         {
             faults.extend(
-                (self.model.target.tuning.heartbeat_interval_ms == LOCKS_OUT)
+                (self.model.target.tuning.heartbeat_interval_ms == BAD_FLAG_HEARTBEAT_MS)
                     .then_some(Injected::LockedOut(pod)),
             );
         } else if member.hangs {
@@ -173,7 +173,7 @@ impl World {
             });
             // A member that has never answered, and reports no broken link either, cannot be told
             // apart from a hanging member.
-            let looks = cut_off.map(|(_, other)| {
+            let symptoms = cut_off.map(|(_, other)| {
                 if member.serving || member.is_learner || !member.can_dial(other, blocks)
                 {
                     of_pod(Code::PeerLinkDown)
@@ -181,7 +181,7 @@ impl World {
                     Injected::Hang(pod)
                 }
             });
-            faults.extend(looks.min());
+            faults.extend(symptoms.min());
         }
         Some(faults)
     }

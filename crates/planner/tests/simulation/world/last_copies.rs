@@ -102,8 +102,9 @@ impl World {
         let acknowledged = self.acknowledged_in(wal);
         // Copies on a host that is off do not count, because it may never return, unless the
         // scheduler has not had time to notice that it is off.
-        let hosts = (0..self.agents.len())
-            .filter(|host| !self.agents[*host].is_dead || !self.has_settled(*host));
+        let hosts = (0..self.agents.len()).filter(|host| {
+            !self.agents[*host].is_dead || !self.is_power_state_noticed(*host)
+        });
         let elsewhere = hosts
             .flat_map(|host| wals(&self.agents[host], true))
             .filter(|other| other.identity.cluster_id == cluster)

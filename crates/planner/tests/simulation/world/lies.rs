@@ -17,10 +17,10 @@ use crate::chance::Chance;
 const ENDS_WITHIN: u64 = 1_500;
 
 /// Any action that a wrong observation triggers shows within this many ticks.
-const SETTLES_FOR: u64 = 20;
+const SETTLE_TICKS: u64 = 20;
 
 /// The minimum number of ticks between wrong observations, so that each is an isolated one.
-const LIES_APART: u64 = 4;
+const MIN_LIE_INTERVAL: u64 = 4;
 
 /// How far the wall clock jumps, which is longer than every policy delay and timeout.
 const CLOCK_STEP: Duration = Duration::from_secs(70 * 86_400);
@@ -203,15 +203,15 @@ impl World {
         if seed.is_multiple_of(2) {
             return [(chance.below(ticks + 1), lie)].into();
         }
-        let gaps = std::iter::repeat_with(|| LIES_APART + chance.below(8));
-        let moments = gaps.scan(0, |tick, gap| {
+        let gaps = std::iter::repeat_with(|| MIN_LIE_INTERVAL + chance.below(8));
+        let lie_ticks = gaps.scan(0, |tick, gap| {
             *tick += gap;
-            Some(*tick - LIES_APART)
+            Some(*tick - MIN_LIE_INTERVAL)
         });
-        let moments = moments.take_while(|tick| *tick <= ticks + LIES_APART);
+        let lie_ticks = lie_ticks.take_while(|tick| *tick <= ticks + MIN_LIE_INTERVAL);
         // Limit the count, so that backward clock jumps cannot add up to more than the wall clock's
         // value.
-        moments.take(50).map(|tick| (tick, lie)).collect()
+        lie_ticks.take(50).map(|tick| (tick, lie)).collect()
     }
 
     fn settle(
@@ -226,7 +226,7 @@ impl World {
             self.add_to(cost);
             if !self.is_well() {
                 cost.ticks = tick;
-            } else if tick > cost.ticks.max(at_least) + SETTLES_FOR {
+            } else if tick > cost.ticks.max(at_least) + SETTLE_TICKS {
                 return Ok(());
             }
         }

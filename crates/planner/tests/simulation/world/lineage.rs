@@ -54,13 +54,13 @@ impl Lineage {
     /// Returns the cluster's position in the succession, where a later cluster has a higher number.
     /// A cluster that has never had a leader comes last, because only an unfinished restore creates
     /// such a cluster.
-    fn age(&self, cluster: ClusterId) -> usize {
+    fn rank_of(&self, cluster: ClusterId) -> usize {
         let known = self.clusters.iter().position(|known| *known == cluster);
         known.unwrap_or(usize::MAX)
     }
 
     fn is_later(&self, one: ClusterId, other: ClusterId) -> bool {
-        self.clusters.contains(&one) && self.age(one) > self.age(other)
+        self.clusters.contains(&one) && self.rank_of(one) > self.rank_of(other)
     }
 }
 
@@ -185,13 +185,13 @@ impl World {
         Some(format!("the store has a backup of {later}"))
     }
 
-    pub(super) fn has_settled(&self, agent: usize) -> bool {
+    pub(super) fn is_power_state_noticed(&self, agent: usize) -> bool {
         let switched_at = self.lineage.switched_at.get(&agent);
         switched_at.is_none_or(|at| self.tick >= at + NOTICED_AFTER)
     }
 
     pub(super) fn is_noticed_up(&self, agent: usize) -> bool {
-        !self.agents[agent].is_dead && self.has_settled(agent)
+        !self.agents[agent].is_dead && self.is_power_state_noticed(agent)
     }
 
     /// Checks an advised command that the operator runs: it must not be advised again and again,
@@ -285,7 +285,7 @@ impl World {
             let counts = if agent.is_dead {
                 self.is_awaited(number)
             } else {
-                self.has_settled(number)
+                self.is_power_state_noticed(number)
             };
             // Ignore a learner's data, because no command can start a cluster from it. A restore
             // has to save it, which `check_deleted` verifies.
@@ -351,7 +351,7 @@ impl World {
                 .and_then(|placement| self.agent_number(&placement.agent_id));
             if let Some(agent) = agent.filter(|_| is_new)
                 && self.agents[agent].is_dead
-                && self.has_settled(agent)
+                && self.is_power_state_noticed(agent)
                 && self.model.observed.agents.is_some()
             {
                 return Err(format!("{pod} becomes the learner, and its host is off"));

@@ -28,14 +28,14 @@ pub(super) fn ids(identity: &Identity) -> SupersededIdentity {
 /// file.
 pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     let named = disk.guard.as_ref().map(|(identity, _)| identity);
-    let is_its = |named: &&Identity| {
+    let matches_launch = |named: &&Identity| {
         spec.identity.is_unknown() || ids(named) == ids(&spec.identity)
     };
     let own = (!spec.identity.is_unknown()).then_some(&spec.identity);
-    named.filter(is_its).or(own).cloned()
+    named.filter(matches_launch).or(own).cloned()
 }
 
-fn is_there(agent: &Agent) -> bool {
+fn is_agent_present(agent: &Agent) -> bool {
     !agent.gone && !agent.is_dead
 }
 
@@ -136,7 +136,7 @@ impl World {
 
     /// Returns the reservations that the master lists for the agents that are up.
     pub(super) fn places_on_agents(&self) -> Vec<PlaceFound> {
-        let present = self.agents.iter().filter(|agent| is_there(agent));
+        let present = self.agents.iter().filter(|agent| is_agent_present(agent));
         let places = present.flat_map(|agent| {
             let reserved = agent.reserved.values();
             reserved.map(|held| self.place_found(agent, held))
@@ -152,7 +152,7 @@ impl World {
         };
         // For a lost agent, the master only knows the resources that its tasks use.
         let lost = members().map(|(_, task)| task);
-        let lost = lost.filter(|task| !is_there(&self.agents[task.agent]));
+        let lost = lost.filter(|task| !is_agent_present(&self.agents[task.agent]));
         let lost = lost.map(|task| PlaceFound {
             pod: task.spec.pod.pod(),
             placement: Placement {

@@ -20,8 +20,8 @@ const DONE_WITHIN: u64 = 2_500;
 /// Within this many ticks, Mesos and the scheduler have noticed a lost host.
 const NOTICED_WITHIN: u64 = 70;
 /// Without faults, an operation passes all its stages within this many ticks.
-const OPERATION_TAKES: u64 = 30;
-const LAST_RETURN: u64 = 400;
+const OPERATION_TICKS: u64 = 30;
+const MAX_ABSENCE_TICKS: u64 = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
@@ -82,7 +82,7 @@ impl World {
         } else if self.chance.once_in(2) {
             let operation = self.pick_operation();
             self.begin_operation(operation)?;
-            for _ in 0..self.chance.below(OPERATION_TAKES) {
+            for _ in 0..self.chance.below(OPERATION_TICKS) {
                 self.continue_operation(operation)?;
             }
             last = Some(operation);
@@ -104,7 +104,7 @@ impl World {
     fn recover_after_scale_in(&mut self, never_return: &[usize]) -> Result<(), String> {
         self.begin_operation(Operation::Shrink)?;
         if self.chance.once_in(4) {
-            let ticks = self.chance.below(OPERATION_TAKES);
+            let ticks = self.chance.below(OPERATION_TICKS);
             self.pass(ticks)?;
         } else {
             self.finish(Operation::Shrink)?;
@@ -327,7 +327,8 @@ impl World {
             {
                 self.add_an_agent();
             } else {
-                returns.push((self.tick + 1 + self.chance.below(LAST_RETURN), agent));
+                returns
+                    .push((self.tick + 1 + self.chance.below(MAX_ABSENCE_TICKS), agent));
             }
         }
         returns
@@ -360,7 +361,7 @@ impl World {
         mut operation: Option<Operation>,
     ) -> Result<(), String> {
         // An impatient operator declares hosts gone that later return.
-        let patience = [0, 100, LAST_RETURN + 50][self.pick(3)];
+        let patience = [0, 100, MAX_ABSENCE_TICKS + 50][self.pick(3)];
         let (start, last_return) =
             (self.tick, returns.iter().map(|(tick, _)| *tick).max());
         self.reader.waits_until = start + NOTICED_WITHIN;

@@ -138,7 +138,7 @@ impl World {
         self.permanent.by_agent.insert(agent, fault);
         self.hidden.injected_at = Some(self.tick);
         if fault == PermanentFault::PeerPortIsClosed {
-            let host = Some(self.url_part(agent));
+            let host = Some(self.url_host_part(agent));
             for (from, to) in [(None, host.clone()), (host, None)] {
                 self.etcd.blocks.push(Block {
                     from,

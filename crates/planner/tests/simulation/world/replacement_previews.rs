@@ -26,7 +26,7 @@ enum SpareAgent {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Twist {
+enum Complication {
     Plain,
     ExcludedHost,
     DeadHost,
@@ -43,7 +43,7 @@ pub(crate) struct ReplacementCase {
     pub(crate) members: u16,
     how: ReplaceOptions,
     spare: SpareAgent,
-    twist: Twist,
+    complication: Complication,
     /// Whether `--to` names the last agent without a member.
     has_destination: bool,
 }
@@ -52,8 +52,8 @@ impl ReplacementCase {
     /// Returns the test case for `seed`. The lengths of the lists are coprime, so any 1,320
     /// consecutive seeds cover every combination.
     pub(crate) fn of_seed(seed: u64) -> Self {
+        use Complication::*;
         use SpareAgent::*;
-        use Twist::*;
         let (members, force) = by_seed(
             seed,
             &[
@@ -76,7 +76,7 @@ impl ReplacementCase {
             has_destination: place == NewPlace::Elsewhere && seed % 13 < 7,
             how: ReplaceOptions { place, force },
             spare: by_seed(seed, &[Free, Missing, Full, Free, Missing]),
-            twist: by_seed(
+            complication: by_seed(
                 seed,
                 &[
                     Plain,
@@ -96,11 +96,14 @@ impl ReplacementCase {
     }
 
     fn is_queued(self) -> bool {
-        matches!(self.twist, Twist::BehindReplacement | Twist::BehindGrowth)
+        matches!(
+            self.complication,
+            Complication::BehindReplacement | Complication::BehindGrowth
+        )
     }
 
     pub(crate) fn spare_agents(self) -> usize {
-        let for_growth = if self.twist == Twist::BehindGrowth {
+        let for_growth = if self.complication == Complication::BehindGrowth {
             2
         } else {
             0
@@ -131,7 +134,7 @@ struct Outcome {
     is_cancelled: bool,
     /// Whether the old member was the leader at the time of the preview, or may just have
     /// transferred leadership for a restart.
-    has_led: bool,
+    was_leader: bool,
     /// The other pods that were joining or awaiting replacement when this replacement first changed
     /// the member list.
     overtaken: BTreeSet<SlotName>,
@@ -217,7 +220,9 @@ impl Outcome {
             "The member's host is unreachable, so a replacement in place waits until it returns" => {
                 self.has_stayed() && self.is_pending
             }
-            "The leader changes, so every lease gets its full time again" => self.has_led,
+            "The leader changes, so every lease gets its full time again" => {
+                self.was_leader
+            }
             "For a moment, both members vote" => {
                 self.have_both_voted || self.has_stayed()
             }
@@ -231,7 +236,7 @@ impl Outcome {
             // `replace_as_previewed` checks this sentence, because it knows the agents.
             _ if sentence.starts_with("Agents that the placement rules allow") => true,
             _ if sentence.starts_with("The constraint ") => {
-                case.twist == Twist::ExcludedHost
+                case.complication == Complication::ExcludedHost
             }
             _ if sentence.starts_with("Clients: the address ")
                 || sentence.starts_with("WARNING: ") =>
@@ -295,7 +300,7 @@ impl World {
             ));
         }
         self.inbox.push(event);
-        let cancel_at = (case.twist == Twist::Cancel).then(|| {
+        let cancel_at = (case.complication == Complication::Cancel).then(|| {
             let latest = if case.spare == SpareAgent::Full {
                 80
             } else {
@@ -341,7 +346,7 @@ impl World {
         if !outcome.overtaken.is_empty() && !case.is_queued() {
             return Err(format!("other members have changed: {outcome:?}"));
         }
-        if case.twist == Twist::ExcludedHost
+        if case.complication == Complication::ExcludedHost
             && case.how.place != NewPlace::InPlace
             && outcome.is_in_place()
         {
@@ -370,7 +375,7 @@ impl World {
             members: self.model.target.members,
             how,
             spare: SpareAgent::Free,
-            twist: Twist::BehindReplacement,
+            complication: Complication::BehindReplacement,
             has_destination: false,
         };
         self.watch_replacement(pod, None)?.compare(preview, case)
@@ -389,12 +394,12 @@ impl World {
         }
         let task = self.tasks.values().find(|task| task.spec.pod == pod);
         let agent = task.unwrap().agent;
-        match case.twist {
-            Twist::Plain
-            | Twist::Cancel
-            | Twist::BehindReplacement
-            | Twist::BehindGrowth => {}
-            Twist::ExcludedHost => {
+        match case.complication {
+            Complication::Plain
+            | Complication::Cancel
+            | Complication::BehindReplacement
+            | Complication::BehindGrowth => {}
+            Complication::ExcludedHost => {
                 let mut target = self.model.target.clone();
                 let rules = format!(
                     "hostname:UNIQUE,hostname:IS_NOT:{}",
@@ -403,16 +408,16 @@ impl World {
                 target.placement = rules.parse().unwrap();
                 self.start_with(target);
             }
-            Twist::DeadHost => self.kill_host(agent),
+            Complication::DeadHost => self.kill_host(agent),
         }
         // Wait until late agents have registered, and a dead host counts as down.
         let until = self.tick + 45;
         self.run_until(45, |world| world.tick >= until)?;
-        if case.twist == Twist::BehindReplacement && case.members > 1 {
+        if case.complication == Complication::BehindReplacement && case.members > 1 {
             let other = SlotName::of((pod.pod().0 + 1) % case.members);
             self.inbox
                 .push(Command::replace(other, NewPlace::Any).by("bob"));
-        } else if case.twist == Twist::BehindGrowth && case.members > 1 {
+        } else if case.complication == Complication::BehindGrowth && case.members > 1 {
             self.set_target(
                 case.members + 2,
                 self.model.target.tuning.heartbeat_interval_ms,
@@ -448,7 +453,7 @@ impl World {
             is_pending: false,
             is_cancelled: false,
             overtaken: BTreeSet::new(),
-            has_led: self.current_cluster().unwrap().leader == Some(old_id)
+            was_leader: self.current_cluster().unwrap().leader == Some(old_id)
                 || slot.restart().is_some(),
         };
         let mut quiet_ticks = 0;
@@ -522,10 +527,10 @@ fn may_be_refused(case: ReplacementCase) -> bool {
     if case.members == 1 {
         return lacks_agent
             || place == NewPlace::InPlace
-            || case.twist == Twist::DeadHost;
+            || case.complication == Complication::DeadHost;
     }
     let has_to_move = match place {
-        NewPlace::Any => case.twist == Twist::ExcludedHost,
+        NewPlace::Any => case.complication == Complication::ExcludedHost,
         NewPlace::InPlace => false,
         NewPlace::Elsewhere => true,
     };
