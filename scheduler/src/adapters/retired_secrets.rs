@@ -1,6 +1,8 @@
-//! The tokens and passwords that this process must not use, although its files have them.
+//! The tokens and passwords that have been revoked, and that this scheduler must not use even if
+//! its credential files still contain them.
 //!
-//! They are checked where a token is accepted and where the password is set, so no later read of a file gets around that.
+//! The check is made where a token is accepted and where the password is set, so reloading a file
+//! cannot bypass it.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -9,10 +11,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use sha2::{Digest, Sha256};
 
-/// People choose passwords, so guesses must be slow.
+/// The number of PBKDF2 iterations for the digest of a password. Passwords are chosen by people, so
+/// guessing them from a digest must be slow.
 pub(crate) const PASSWORD_ITERATIONS: NonZeroU32 = NonZeroU32::new(50_000).unwrap();
 
-/// Digests with one key.
+/// The digests of revoked tokens and passwords. All of them are salted with `key`.
 #[derive(Debug)]
 pub(crate) struct RetiredSecrets {
     pub(crate) key: String,
@@ -49,7 +52,8 @@ impl RevokedSecrets {
         self.contains(|secrets| secrets.has_token(token))
     }
 
-    /// `source` is the value of `etcd.root_password`. Only a file can differ between the schedulers.
+    /// Whether `password` has been revoked. `source` is the value of `etcd.root_password`. Only a
+    /// password from a file is checked, since other sources cannot differ between the schedulers.
     pub(crate) fn has_password(&self, source: &str, password: &str) -> bool {
         source.starts_with('/') && self.contains(|secrets| secrets.has_password(password))
     }
@@ -60,7 +64,8 @@ impl RevokedSecrets {
     }
 }
 
-/// A token with its scope, however its line is written and whoever it names.
+/// Identifies a token by a hash of its scope and value. The formatting of its line in the token
+/// file and the owner's name do not matter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TokenId([u8; 32]);
 

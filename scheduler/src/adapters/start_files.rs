@@ -1,4 +1,5 @@
-//! The files that only a start reads: the options file, and the scheduler's binary.
+//! Detects changes to the files that are read only at startup: the options file and the scheduler's
+//! binary.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -8,15 +9,17 @@ use std::sync::OnceLock;
 static AT_START: OnceLock<StartFiles> = OnceLock::new();
 
 struct StartFiles {
-    /// With its content, since a new owner or timestamp is no change.
+    /// The path and content of the options file. The content is compared, since a new owner or
+    /// timestamp is not a change.
     options: Option<(PathBuf, Vec<u8>)>,
-    /// With its inode. A running binary can only be replaced.
+    /// The path and inode of the binary. A running binary cannot be modified in place, so any
+    /// change gives it a new inode.
     binary: Option<(PathBuf, u64)>,
 }
 
 impl StartFiles {
     fn read(options: Option<&Path>, binary: Option<PathBuf>) -> Self {
-        // A pipe can be read only once.
+        // Skip anything but a regular file: a pipe can be read only once.
         let options = options.filter(|path| path.is_file());
         StartFiles {
             options: options
@@ -41,8 +44,8 @@ impl StartFiles {
     }
 }
 
-/// Notes the options file and the binary, so that `status` can say when they have changed. To be called before the
-/// options are loaded.
+/// Records the options file and the binary, so that `status` can report when they have changed.
+/// Call this before the options are loaded.
 pub(crate) fn note_start_files(options: Option<&Path>) {
     AT_START.get_or_init(|| StartFiles::read(options, std::env::current_exe().ok()));
 }

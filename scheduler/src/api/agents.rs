@@ -26,7 +26,7 @@ async fn list(_: Authorized<ListAgents>, State(state): State<ApiState>) -> Respo
     answer::ok(&agents(&state.published()))
 }
 
-/// Every agent with something of the service, by host name.
+/// Returns every agent on which the service has a pod or a volume, sorted by hostname.
 pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     let persisted = &published.state;
     let mut found: BTreeMap<(&Hostname, &AgentId), Agent> = BTreeMap::new();
@@ -82,7 +82,8 @@ fn empty(published: &Published, placement: &Placement) -> Agent {
     }
 }
 
-/// An operator and Mesos' statuses know more than the list of agents.
+/// Returns the state of a pod's agent if an operator has declared the host gone, or if the pod's
+/// task is unreachable. Both take precedence over the master's list of agents.
 fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
     if published.state.slots().get(pod)?.notes().host_gone {
         return Some(AgentState::Gone);
@@ -91,7 +92,8 @@ fn state_by_pod(published: &Published, pod: SlotName) -> Option<AgentState> {
     is_lost.then_some(AgentState::Unreachable)
 }
 
-/// Refuses as long as the host is not known to be empty, so that no client mistakes the answer.
+/// Reports whether a host may be deleted. The response is an error unless the host is known to be
+/// empty, so that no client can mistake a "no" for success.
 async fn may_delete(
     Authorized(MayDeleteAgent { host }): Authorized<MayDeleteAgent>,
     State(state): State<ApiState>,

@@ -10,17 +10,19 @@ use super::refusal::Refused;
 
 type Pairs = Vec<(String, String)>;
 
-/// A request whose client has the scope for it, and whose parameters are valid.
+/// A request whose client has the required scope, and whose parameters are valid.
 ///
-/// A request that can change something is refused if its query has a parameter that the struct lacks. Otherwise a
-/// misspelt `dry_run` would be dropped, and the request carried out. Reads ignore such parameters, as the SDK does.
+/// A request that can change something is refused if it has an unknown query parameter. Otherwise a
+/// misspelt `dry_run` would be ignored, and the request carried out. GET requests ignore unknown
+/// parameters, as the DC/OS SDK does.
 pub(crate) struct Authorized<R>(pub(crate) R);
 
 impl<R: ApiRequest, S: Send + Sync> FromRequestParts<S> for Authorized<R> {
     type Rejection = Refused;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
-        // `http::access_check` has authenticated the client, before any body was read.
+        // `http::access_check` has already authenticated the client and stored its scope, before
+        // any body was read.
         let scope = parts.extensions.get().copied().unwrap_or(Scope::Public);
         judge_scope(scope, R::ROUTE.scope)?;
 

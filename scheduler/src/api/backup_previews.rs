@@ -1,4 +1,5 @@
-//! The dry runs of the commands about backups. Each answers with the backup as it is, and says in its notes what would be done.
+//! The dry runs of the backup commands. Each responds with the unchanged backup, whose `notes`
+//! describe what the command would do.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::refusal::{Answer, Refused};
 use super::{ApiState, answer};
 use crate::state::commands::Actor;
 
-/// What a new backup would mean now.
+/// Returns the notes that describe what creating a backup now would do.
 pub(crate) fn notes_of_new_backup(state: &ApiState) -> Vec<String> {
     let mut notes = vec!["A backup of all data would be written into the store. Retention may then delete older ones.".to_owned()];
     let last = state.backups.facts().attempt;

@@ -1,4 +1,5 @@
-//! The requests that become commands to the event loop. Those to plans are in `plan_commands.rs`.
+//! The handlers that turn API requests into commands for the event loop. Commands that control
+//! plans are in `plan_commands.rs`.
 
 use axum::body::Bytes;
 use axum::extract::{Extension, State};
@@ -237,7 +238,8 @@ pub(super) async fn submit_or_try(
     }
 }
 
-/// Sends a command to the event loop, and waits until it is persisted. Returns what the operator should know.
+/// Sends a command to the event loop, and waits until it is persisted. The result has the
+/// operation's ID and any remarks for the operator.
 pub(crate) async fn submit(
     state: &ApiState,
     by: Actor,
@@ -253,7 +255,8 @@ pub(crate) async fn submit(
     asking::ask_loop(state, by, command).await
 }
 
-/// As with the SDK, the body may name the pod's tasks. Our pods have one, `node`.
+/// Validates the optional list of task names in the request body, which the DC/OS SDK's API allows.
+/// Each pod has a single task, `node`.
 fn validate_tasks(pod: SlotName, body: &[u8]) -> Result<(), Refused> {
     if body.is_empty() {
         return Ok(());

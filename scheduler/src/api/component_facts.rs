@@ -1,4 +1,5 @@
-//! Collects the typed facts of the scheduler's components, from which the planner's `status` makes conditions.
+//! Collects the facts that the scheduler's components report, from which the planner's `status`
+//! function derives conditions.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,8 @@ pub(super) fn collect(state: &ApiState, published: &Published) -> ComponentFacts
     let warnings = reports::warnings(backups, &state.members.breaker);
     let slow_disk = |pod| Some((pod, state.history.slow_write_ms(pod)?));
     let standbys = state.store.standby_reports().unwrap_or_default();
-    // The borrow blocks the controllers that write findings, so it ends before any other lock is taken.
+    // This borrow blocks the controllers that write `findings`, so it must end before any other
+    // lock is taken.
     let (role, manual_rollback) = {
         let findings = state.findings.borrow();
         (findings.role.clone(), findings.manual_rollback.clone())

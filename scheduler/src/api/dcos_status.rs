@@ -1,8 +1,9 @@
-//! `/v1/dcos-status`: the state of the service as DC/OS' list of services shows it.
+//! `/v1/dcos-status`: the service's status for the list of services in the DC/OS UI.
 //!
-//! Marathon's `check` asks for it without a token, so the answer is a status code and nothing else. Unlike a health
-//! check, it never restarts the scheduler. `/v1/health` cannot serve: it needs a token, the UI does not know its 207,
-//! and it reads 203 as a lack of resources.
+//! Marathon's `check` requests it without a token, so the response is only a status code. Unlike a
+//! health check, that check never restarts the scheduler. `/v1/health` cannot be used instead: it
+//! needs a token, and the DC/OS UI does not know its status 207 and interprets its 203 as a lack of
+//! resources.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -15,10 +16,11 @@ use super::{ApiState, Authorized};
 use crate::state::freshness;
 use crate::state::published::Published;
 
-/// The plans that bring the members to the options.
+/// The plans that apply the configured options to the members.
 const ROLLOUTS: [&str; 3] = ["deploy", "update", "switch-tls"];
 
-/// The numbers are those of `fromHttpCode` in `ServiceStatus.ts` of dcos-ui 5.2 and 6.1.
+/// The service states that the DC/OS UI can show. The values are the HTTP status codes that
+/// `fromHttpCode` expects, in `ServiceStatus.ts` of dcos-ui 5.2 and 6.1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DcosStatus {
     Running = 200,
@@ -44,7 +46,8 @@ pub(super) async fn show(
     _: Authorized<GetDcosStatus>,
     State(state): State<ApiState>,
 ) -> DcosStatus {
-    // Each update restarts the scheduler, which must not look like an outage.
+    // On DC/OS each update restarts the scheduler. Wait for its first probes, so that the restart
+    // does not look like an outage.
     freshness::wait_for_probes(&state.published).await;
     let published = state.published();
     classify(&published, &state.status_of(&published).conditions)

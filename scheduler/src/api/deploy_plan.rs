@@ -1,8 +1,9 @@
-//! The plan `deploy` as tools of the DC/OS SDK see it.
+//! Presents the plan `deploy` as the tools of the DC/OS SDK expect it.
 //!
-//! After the first deployment, the SDK serves its update plan under the name `deploy`, so
-//! its tools wait for and control only that name. This view is for `/v1/plans/deploy` and
-//! `/v1/plan` alone. Everything else reads the planner's own plans.
+//! After the first deployment, the SDK serves its update plan under the name `deploy`, so its tools
+//! wait for and control only that plan. This module therefore merges the active update into
+//! `deploy`. The merged view is used only for `/v1/plans/deploy` and `/v1/plan`. Everything else
+//! reads the planner's own plans.
 
 use etcd_launch::SlotName;
 use etcd_planner::model::overrides::PlanName;
@@ -10,7 +11,7 @@ use etcd_planner::plans::{PlanView, Status, StepView};
 
 use crate::state::published::Published;
 
-/// The plans that bring deployed members to new options, in the order in which they run.
+/// The plans that apply new options to deployed members, in the order in which they run.
 const ROLLOUTS: [PlanName; 2] = [PlanName::Update, PlanName::SwitchTls];
 
 /// The plan that the API shows under `name`.
@@ -25,14 +26,16 @@ pub(super) fn shown(published: &Published, name: &str) -> Option<PlanView> {
     if let Some((_, rollout)) = active_rollout(published) {
         merge(published, &mut plan, rollout);
     }
-    // As in the SDK, also if the members run with the options from before.
+    // As in the SDK, any error sets the status to ERROR, even if the members still run with the
+    // previous options.
     if !plan.errors.is_empty() {
         plan.status = Status::Error;
     }
     Some(plan)
 }
 
-/// The plans that a command to `plan` goes to.
+/// Returns the plans that a command addressed to `plan` is sent to. A command for `deploy` goes to
+/// the active rollout, and to `deploy` itself only while that is active too.
 pub(super) fn recipients(published: &Published, plan: PlanName) -> Vec<PlanName> {
     let rollout = active_rollout(published).filter(|_| plan == PlanName::Deploy);
     let Some((rollout, _)) = rollout else {
@@ -48,7 +51,8 @@ pub(super) fn recipients(published: &Published, plan: PlanName) -> Vec<PlanName>
     }
 }
 
-/// Whether members restart for a TLS switch now. During its pause they do not.
+/// Whether members are being restarted to switch TLS on or off. This is false while the switch is
+/// paused.
 pub(super) fn is_switching_tls(published: &Published) -> bool {
     active_rollout(published).is_some_and(|(name, plan)| {
         name == PlanName::SwitchTls && plan.status != Status::Waiting
@@ -64,7 +68,8 @@ fn active_rollout(published: &Published) -> Option<(PlanName, &PlanView)> {
     })
 }
 
-/// A rollout also waits for pods that are not deployed yet. Those are left to `deploy`.
+/// Returns the incomplete steps of `rollout` for pods that are already deployed. A rollout also
+/// waits for new pods, but `deploy` keeps its own steps for those.
 fn open_steps<'a>(
     published: &'a Published,
     rollout: &'a PlanView,
@@ -105,7 +110,8 @@ fn merge(published: &Published, deploy: &mut PlanView, rollout: &PlanView) {
     deploy.errors.extend(rollout.errors.iter().cloned());
 }
 
-/// New members join before a rollout continues, so their status comes first.
+/// Combines the status of `deploy` with that of a rollout. An incomplete `deploy` takes precedence
+/// unless the rollout has failed, because new members join before a rollout continues.
 fn combined(deploy: Status, rollout: Status) -> Status {
     if deploy == Status::Complete || rollout == Status::Error {
         rollout

@@ -7,7 +7,7 @@ use etcd_api::requests::service::GetDoctorReport;
 
 use super::{ApiState, Authorized, answer};
 
-/// How commands in findings call the CLI.
+/// The name of the CLI in the commands that findings suggest.
 pub(crate) const CLI: &str = "dcos-etcd";
 
 pub(crate) async fn show(

@@ -1,7 +1,8 @@
-//! Keeps a download that is cut or mixed from looking complete.
+//! Prevents a download that is truncated, or mixes two files, from looking complete to the client.
 //!
-//! HTTP/1.0 has no chunks, and nginx uses it for its backends by default. There, only a `Content-Length` tells a lost
-//! connection from the end of the file. So a stream that fails must not have sent that many bytes.
+//! HTTP/1.0 has no chunked encoding, and nginx uses it for its backends by default. Only the
+//! `Content-Length` then distinguishes a lost connection from the end of the file. So a stream that
+//! fails must do so before it has sent that many bytes.
 
 use std::future::ready;
 use std::io;
@@ -10,7 +11,8 @@ use axum::BoxError;
 use axum::http::{HeaderMap, header};
 use futures_util::{Stream, TryStreamExt};
 
-/// Fails instead of passing on more than the announced length, at which a client would stop reading.
+/// Makes a stream fail instead of yielding the chunk that exceeds the announced `length`. A client
+/// would stop reading at that length, and take the download for complete.
 pub(super) fn at_most<E: Into<BoxError>>(
     length: u64,
     pieces: impl Stream<Item = Result<Vec<u8>, E>>,
@@ -27,7 +29,8 @@ pub(super) fn at_most<E: Into<BoxError>>(
     })
 }
 
-/// The byte at which a client wants to resume the file with this entity tag. 0 if it gets the whole file.
+/// Returns the byte offset at which the client wants to resume the download of the file with this
+/// `etag`, or 0 if it gets the whole file.
 pub(super) fn resume_offset(headers: &HeaderMap, etag: &str) -> u64 {
     let is_other_file = headers
         .get(header::IF_RANGE)
@@ -38,7 +41,8 @@ pub(super) fn resume_offset(headers: &HeaderMap, etag: &str) -> u64 {
     open_range_start(headers).unwrap_or(0)
 }
 
-/// A range with an end is for readers that want the middle of a file, which is useless for an archive.
+/// Parses a `Range` header of the form `bytes=START-`. Ranges with an end are not supported, since
+/// the middle of an archive is useless to a client.
 fn open_range_start(headers: &HeaderMap) -> Option<u64> {
     let range = headers.get(header::RANGE)?.to_str().ok()?;
     range

@@ -1,4 +1,5 @@
-//! Events for the faults that the scheduler finds outside the planner. The event loop announces the planner's.
+//! Adds events to the event log for the faults that the scheduler's components find. The event loop
+//! does the same for the planner's faults.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use crate::told::events::faults::Faults;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs for as long as the scheduler does.
+/// Periodically adds events for changes in the components' faults. Runs for as long as the
+/// scheduler does.
 pub(crate) async fn announce(state: ApiState) {
     let mut faults = Faults::default();
     loop {

@@ -1,6 +1,8 @@
-//! Stores the changes that controllers make as operations.
+//! Records the changes that controllers make, such as backups, as operations in the persisted
+//! state.
 //!
-//! A backup must not depend on the state store. So the change goes ahead without an ID if the event loop cannot store one.
+//! A backup must not depend on the state store. So if the event loop cannot store the operation,
+//! the change proceeds without an operation ID.
 
 use std::time::Duration;
 
@@ -13,10 +15,11 @@ use crate::state::commands::{Actor, LoopCommand, OperationStart};
 use crate::state::facts::Fact;
 use crate::state::task::spawn_detached;
 
-/// The event loop stores an operation within milliseconds.
+/// How long a response waits for its operation ID. The event loop normally stores an operation
+/// within milliseconds.
 const STORED_WITHIN: Duration = Duration::from_secs(1);
 
-/// For a change that has succeeded.
+/// Records an operation for a change that has already succeeded, and adds its ID to `response`.
 pub(super) async fn record(
     state: &ApiState,
     by: Actor,
@@ -26,7 +29,8 @@ pub(super) async fn record(
     with_id(response, report_start(state, by, request, Goal::Stored)).await
 }
 
-/// For a change that has begun. `work` ends with its result.
+/// Records an operation for a change that is in progress, and adds its ID to `response`. The
+/// operation ends with the result of `work`.
 pub(super) async fn track(
     state: &ApiState,
     by: Actor,
@@ -43,7 +47,8 @@ pub(super) async fn track(
     with_id(response, stored).await
 }
 
-/// For a restore of single keys that has begun. Its controller reports the result.
+/// Records an operation for a prefix restore that is in progress, and adds its ID to `response`.
+/// The backup service reports the result.
 pub(super) async fn track_prefix_restore(
     state: &ApiState,
     by: Actor,
@@ -59,8 +64,9 @@ pub(super) async fn track_prefix_restore(
     .await
 }
 
-/// Runs `report_end` in a task of its own once the operation is stored, and passes the ID on. A start is a command and
-/// an end is a fact, so an end that was sent earlier could overtake its start.
+/// Runs `report_end` in a separate task once the operation is stored, and forwards the operation's
+/// ID. The start and the end of an operation reach the event loop through different queues, so an
+/// end that was sent earlier could overtake its start.
 fn once_stored<F: Future<Output = ()> + Send>(
     stored: oneshot::Receiver<OperationId>,
     report_end: impl FnOnce(OperationId) -> F + Send + 'static,
@@ -68,7 +74,7 @@ fn once_stored<F: Future<Output = ()> + Send>(
     let (forward, forwarded) = oneshot::channel();
     spawn_detached(async move {
         if let Ok(id) = stored.await {
-            // The client may have its response already.
+            // Sending fails if the response has already been sent without the ID.
             let _ = forward.send(id);
             report_end(id).await;
         }
@@ -89,7 +95,7 @@ fn report_start(
         goal,
         reply,
     };
-    // A full queue drops the reply, which the receiver notices.
+    // If the queue is full, `reply` is dropped, so the receiver gets an error instead of an ID.
     let _ = state.commands.try_send(LoopCommand::StartOperation(start));
     stored
 }

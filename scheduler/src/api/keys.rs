@@ -1,7 +1,9 @@
-//! Keys of backups and of the cluster: looks, usage, and the restore of a prefix.
+//! The routes for the keys in backups and in the cluster: listing, diff, history, usage, and the
+//! restore of a prefix.
 //!
-//! A large database is read for a while. So these answers come line by line, and say each second what
-//! they wait for. The work ends when the client goes.
+//! Reading a large database takes a while. So these responses are streamed as JSON lines, with a
+//! line each second that reports what the request is waiting for. The work is cancelled when the
+//! client disconnects.
 
 use std::io;
 use std::pin::pin;
@@ -33,7 +35,7 @@ use etcd_backup_service::Job;
 use etcd_backup_service::{BackupError, KeyspaceError, spawn_thread};
 
 const WAITING_EVERY: Duration = Duration::from_secs(1);
-/// Lines are sent together up to so many bytes.
+/// Output lines are buffered until they reach this number of bytes, and then sent together.
 const SENT_AT_ONCE: usize = 64 << 10;
 
 pub(crate) fn routes() -> Routes {
@@ -48,7 +50,7 @@ pub(crate) fn routes() -> Routes {
         .add(stop)
 }
 
-/// Where the lines of an answer go.
+/// Sends the JSON lines of a streamed response to the client.
 #[derive(Clone)]
 struct Lines {
     sender: mpsc::Sender<Vec<u8>>,
@@ -56,7 +58,7 @@ struct Lines {
 }
 
 fn append(text: &mut Vec<u8>, line: &KeyLine) {
-    // Plain data can always be written into memory.
+    // Serializing plain data into a `Vec` cannot fail.
     let _ = serde_json::to_writer(&mut *text, line);
     text.push(b'\n');
 }
@@ -65,11 +67,12 @@ impl Lines {
     async fn send(&self, line: KeyLine) {
         let mut text = Vec::new();
         append(&mut text, &line);
-        // Fails only if the client has gone.
+        // Sending fails only if the client has disconnected.
         let _ = self.sender.send(text).await;
     }
 
-    /// Sends all that a look tells, as fast as the client takes it.
+    /// Runs `look` on a separate thread, and sends each line that it produces, as fast as the
+    /// client reads them.
     async fn send_all(
         self,
         look: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
@@ -89,7 +92,8 @@ impl Lines {
         .await
     }
 
-    /// Says what is waited for, until the client goes.
+    /// Sends a line each second that reports what the job is waiting for. Returns when the client
+    /// disconnects.
     async fn keep_company(&self) {
         while tokio::time::timeout(WAITING_EVERY, self.sender.closed())
             .await
@@ -100,7 +104,8 @@ impl Lines {
     }
 }
 
-/// An answer that begins at once, and has the lines of some work.
+/// Returns a response that starts immediately and streams the lines that `work` sends. The last
+/// line reports the success or the error of `work`.
 fn in_lines<Work>(work: impl FnOnce(Lines) -> Work) -> Response
 where
     Work: Future<Output = Result<(), KeyspaceError>> + Send + 'static,
@@ -130,7 +135,7 @@ where
     (headers, Body::from_stream(body)).into_response()
 }
 
-/// The id of a complete backup, also for `latest`.
+/// Resolves `id`, which may be `latest`, to the ID of a complete backup.
 async fn complete(state: &ApiState, id: &str) -> Result<String, BackupError> {
     let backup = state.backups.show(id).await?;
     let found = backup.content.map(|_| backup.id);
@@ -232,7 +237,8 @@ async fn history(
                 lines.send(line).await;
             }
         };
-        // At the limit, older segments are not read.
+        // Once the limit is reached, the read is cancelled, so that older segments of the
+        // continuous backup are not read.
         let mut send = pin!(send);
         let read = tokio::select! {
             biased;
@@ -270,7 +276,7 @@ async fn restore(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     state.require_members()?;
-    // An empty variable in a script must not mean all keys.
+    // An empty prefix is refused, so that an unset variable in a script cannot restore all keys.
     let prefixes = &request.prefix;
     if prefixes.iter().any(String::is_empty) || prefixes.is_empty() != request.all_keys {
         return Err(Refused::bad_request(
@@ -283,7 +289,7 @@ async fn restore(
     if request.with_leased && request.skip_leased {
         return Err(Refused::bad_request("with_leased excludes skip_leased"));
     }
-    // They are stored and shown, so control characters become escapes.
+    // The prefixes are stored and displayed, so control characters in them are escaped.
     let mut prefixes = prefixes
         .iter()
         .map(|prefix| etcd_keys::text::written(&etcd_keys::text::bytes(prefix)));
@@ -317,7 +323,8 @@ async fn restore(
             Ok(())
         }));
     }
-    // What is stored has to begin, also if the client goes.
+    // Run in a detached task, so that a restore that has been stored also starts if the client
+    // disconnects.
     let begun = spawn_detached(async move {
         let begun = state
             .backups

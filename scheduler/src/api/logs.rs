@@ -1,4 +1,4 @@
-//! `/v1/pod/{pod}/logs`: what a pod's etcd writes, from its agent.
+//! `/v1/pod/{pod}/logs`: the log of a pod's etcd or executor, read from its agent.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::{ApiState, Authorized, answer};
 use crate::adapters::mesos::log_lines::Writer;
 use crate::adapters::mesos::logs::{NoLog, Reader, Start};
 
-/// Without another wish.
+/// The number of log lines that are returned if the request does not specify one.
 const LINES: usize = 100;
 
-/// The page shows so many, if the agent answers at once.
+/// The number of log lines that the web UI shows for a pod.
 const LINES_OF_PAGE: usize = 20;
 const PAGE_WITHIN: Duration = Duration::from_secs(2);
 
@@ -55,7 +55,8 @@ pub(crate) async fn show(
     }))
 }
 
-/// The last lines of a pod's etcd for the page, or why there are none.
+/// Returns the last lines of a pod's etcd log for the web UI, or a message that explains why they
+/// are unavailable.
 pub(crate) async fn newest(state: &ApiState, pod: &str) -> Result<Vec<String>, String> {
     let published = state.published();
     let pod = known_pod(&published, pod).ok();

@@ -1,4 +1,5 @@
-//! `/v1/migration`: the CLI runs a migration, and may be interrupted after the data has been replaced.
+//! `/v1/migration`: tracks whether a migration is running or incomplete. The CLI performs the
+//! migration, and may be interrupted after the data has been replaced.
 
 use axum::extract::{Extension, State};
 use etcd_api::Message;

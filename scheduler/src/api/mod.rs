@@ -1,19 +1,19 @@
 //! The scheduler's HTTP API.
 //!
-//! Paths of the DC/OS SDK keep the SDK's shapes and status codes; ours are
-//! clean JSON. Reads are answered from the published picture and never disturb
-//! the event loop; writes go to the loop as [`crate::state::commands::Order`]s.
+//! Routes that come from the DC/OS SDK keep the SDK's response formats and status codes, and all
+//! others use plain JSON. Reads are answered from the published cluster state and never involve the
+//! event loop. Writes are sent to the event loop as [`crate::state::commands::Order`]s.
 //!
 //! | question | file |
 //! |---|---|
-//! | who may do what? | the scope of each request in `etcd_api::requests`; `access.rs` and `admin_router.rs` find out who asks |
-//! | how are answers written? | `answer.rs` |
-//! | how does the API refuse, and in which words? | `refusal.rs` |
+//! | who may do what? | the scope of each request in `etcd_api::requests`; `access.rs` and `admin_router.rs` authenticate the client |
+//! | how are responses built? | `answer.rs` |
+//! | which errors does the API return, with which messages? | `refusal.rs` |
 //! | which command does a request become? | `commands.rs`, `plan_commands.rs`, `plan_starts.rs` |
-//! | how does the event loop learn of a command? | `asking.rs` |
+//! | how does a command reach the event loop? | `asking.rs` |
 //! | which routes are there? | `routes()` below. A handler's first parameter names its request |
-//! | how does a snapshot get out? | `snapshot.rs` |
-//! | how are keys told, line by line? | `keys.rs` |
+//! | how is a snapshot downloaded? | `snapshot.rs` |
+//! | how are lists of keys streamed? | `keys.rs` |
 //! | plans, pods, configurations, debug, endpoints, events, state, health, status, metrics | one file each |
 
 pub(crate) mod access;
@@ -106,70 +106,72 @@ use crate::told::offer_history::OfferHistory;
 use etcd_backup_service::BackupService;
 use etcd_backup_service::{BackupError, RunningBackup};
 
-/// What answers are made from.
+/// The state that all API handlers share.
 #[derive(Clone)]
 pub(crate) struct ApiState {
-    /// The newest picture.
+    /// The latest cluster state that the event loop has published.
     pub(crate) published: PublishedReceiver,
-    /// To the event loop.
+    /// Sends commands to the event loop.
     pub(crate) commands: mpsc::Sender<LoopCommand>,
-    /// The event loop learns here that a job has ended.
+    /// Notifies the event loop that a job, such as a backup, has ended.
     pub(crate) facts: FactSender,
-    /// Opens connections to members.
+    /// Opens connections to etcd members.
     pub(crate) members: Client,
-    /// The members whose databases are being read whole.
+    /// The members whose whole database is being read at present, for example for a snapshot.
     pub(crate) readers: Readers,
-    /// Reads the secrets that options name.
+    /// Reads the secrets that options refer to.
     pub(crate) secrets: SecretReader,
-    /// What controllers report for `status`. The API writes only the alternative to `update cancel`.
+    /// What the controllers report for `status`. The API itself writes only `manual_rollback`.
     pub(crate) findings: watch::Sender<Findings>,
-    /// The tasks that the supervisor is restarting.
+    /// The background tasks that have crashed, and that the supervisor is restarting.
     pub(crate) crashed_tasks: watch::Receiver<CrashedTasks>,
-    /// It is `None` without `scheduler.mesos_credential`.
+    /// Whether the Mesos credential file is usable, or `None` if `scheduler.mesos_credential` is
+    /// not set.
     pub(crate) mesos_credential: Option<MesosCredentialStatus>,
-    /// What happened.
     pub(crate) events: Arc<EventLog>,
-    /// What became of offers.
+    /// The recent Mesos offers, and what the scheduler did with each.
     pub(crate) offer_history: Arc<OfferHistory>,
-    /// Counters.
     pub(crate) metrics: Arc<Metrics>,
-    /// For configurations.
+    /// The state store, which has the stored configurations.
     pub(crate) store: Arc<Store>,
-    /// Programs for agents.
+    /// The binaries that agents download from the scheduler.
     pub(crate) artifacts: Arc<Artifacts>,
-    /// The Mesos master, once the scheduler knows how to ask it.
+    /// The client of the Mesos master's operator API. It is set shortly after startup, once the
+    /// scheduler has logged in.
     pub(crate) master: Arc<OnceLock<OperatorClient>>,
-    /// Commands are judged by a young list of agents.
+    /// The latest list of agents. Handlers refresh it, so that a command is validated against a
+    /// recent list.
     pub(crate) agent_list: ListAge,
-    /// Who may do what.
+    /// Authenticates clients, and determines their scope.
     pub(crate) access: Arc<Access>,
-    /// The options that hold.
+    /// The options that are in effect.
     pub(crate) options: Arc<Options>,
-    /// How the service was in the last day.
+    /// Samples of the service's health over the last 24 hours.
     pub(crate) history: Arc<History>,
-    /// Backups in a store.
     pub(crate) backups: Arc<BackupService>,
     /// The task that verifies a backup, which downloads it through the API.
     pub(crate) verification: Arc<VerificationTasks>,
     /// The backup that a restore is checking, which the executors download through the API.
     pub(crate) restore_sources: Arc<RestoreSources>,
 
-    /// Snapshots under way.
+    /// The snapshot downloads that are in progress.
     pub(crate) snapshots: Arc<snapshot::Slots>,
-    /// The JSON of `/v1/status`, for the requests that wait for it together.
+    /// The JSON body of `/v1/status`. Concurrent requests share one computation of it.
     pub(crate) status: shared_answer::SharedAnswer<Option<bytes::Bytes>>,
-    /// The planner's `status`. The test of the interfaces replaces it, to show a condition of every code at once.
+    /// The planner's `status` function. A test replaces it, to make the API show a condition of
+    /// every code at once.
     pub(crate) compute_status: fn(&Model, &SchedulerFacts) -> Status,
-    /// The certificate authorities.
+    /// The CAs of the etcd cluster.
     pub(crate) certificates: Arc<Certificates>,
-    /// The certificate of this API, if it has TLS.
+    /// The TLS certificate of this API, or `None` if the API uses plain HTTP.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// How the scheduler was started.
+    /// The options and the Marathon environment with which the scheduler was started.
     pub(crate) started: Arc<StartOptions>,
 }
 
 impl ApiState {
-    /// Why the CAs cannot be used, if members need them.
+    /// Returns why the CAs cannot be used, or `None` if they are usable or the members do not need
+    /// them.
     fn ca_failure(&self) -> Option<String> {
         let published = self.published();
         let is_needed = are_needed(&published.target, &published.state);
@@ -178,7 +180,8 @@ impl ApiState {
             .filter(|_| is_needed && !published.waits_for_state_copy())
     }
 
-    /// Whether the next scheduler starts without this one's state directory.
+    /// Whether the state directory is in a temporary Mesos sandbox, so that the next scheduler will
+    /// start without it.
     fn has_temporary_sandbox(&self) -> bool {
         let sandbox = self.started.marathon.sandbox_with_state(&self.options);
         sandbox.is_some_and(|sandbox| sandbox.is_temporary)
@@ -191,24 +194,28 @@ impl ApiState {
         });
     }
 
-    /// Lists the backup store before somebody relies on a saved volume. Returns false if one no longer counts as saved.
+    /// Lists the backup store to confirm that the backups of saved volumes still exist, before a
+    /// client relies on them. Returns false if a volume no longer counts as saved.
     async fn confirm_saved_volumes(&self) -> bool {
         proofs::confirm_saved_volumes(&self.backups, &self.published).await
     }
 
-    /// Starts a backup for an operator, even if a member has failed during the last one.
+    /// Starts a backup at an operator's request. This resets the circuit breaker, which suspends
+    /// snapshots if a member has failed during the last one.
     pub(crate) async fn create_backup(
         &self,
         by: &Actor,
         label: Option<String>,
     ) -> Result<RunningBackup, BackupError> {
-        // The breaker would otherwise remember the snapshot that this interrupts.
+        // Interrupt before the reset. Otherwise the circuit breaker would still remember the
+        // interrupted snapshot.
         self.backups.interrupt_default_backup().await;
         self.members.breaker.reset();
         self.backups.create(&by.to_string(), label).await
     }
 
-    /// Refuses a request that needs members while an operator has stopped them.
+    /// Returns an error if an operator has stopped the cluster. Handlers that need running members
+    /// call this first.
     pub(crate) fn require_members(&self) -> Result<(), CommandRefusal> {
         let published = self.published.borrow();
         match ClusterStopped::of(&published.state) {
@@ -217,12 +224,14 @@ impl ApiState {
         }
     }
 
-    /// The latest cluster state, without the answers of members that have expired since.
+    /// Returns the latest cluster state, without the probe results that have expired since it was
+    /// published.
     pub(crate) fn published(&self) -> Arc<Published> {
         freshness::current(&self.published)
     }
 
-    /// What operators see of this state, with the current facts of all components.
+    /// Computes the status that operators see, from `published` and the current facts of all
+    /// components.
     pub(crate) fn status_of(&self, published: &Published) -> Status {
         let facts = SchedulerFacts {
             publication_age: published.taken.elapsed(),
@@ -281,13 +290,15 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
         .add(metrics::openmetrics)
 }
 
-/// Only what agents fetch and send. Mesos' fetcher cannot check the certificate of the API, so
-/// programs are offered without TLS. Their paths are secret, and agents check the checksums.
+/// Returns only the routes through which agents download and upload files. They are also served
+/// without TLS, because the Mesos fetcher cannot verify the API's certificate. Their paths are
+/// secret, and agents verify the checksums of the binaries.
 pub(crate) fn programs() -> Routes {
     Routes::new().add(artifacts::fetch).add(artifacts::receive)
 }
 
-/// Reads the store beside the event loop, off the threads that serve others.
+/// Runs `reading` with the state store on a blocking thread, so that it delays neither the event
+/// loop nor other requests.
 async fn from_store<T: Send + 'static>(
     state: &ApiState,
     reading: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,

@@ -1,4 +1,4 @@
-//! `operation list` and `update history`.
+//! The routes behind the CLI commands `operation list` and `update history`.
 
 use crate::adapters::store::option_keys;
 use axum::extract::{Extension, State};
@@ -42,7 +42,8 @@ async fn show(
     Ok(answer::ok(&with_keys(&state, scope, find(&state, id)?)))
 }
 
-/// The operations that are kept, the oldest first, as a client with this scope may read them.
+/// Returns the stored operations, oldest first. Error messages name etcd keys only if `scope`
+/// allows writing.
 pub(crate) fn all(
     state: &ApiState,
     published: &Published,
@@ -65,7 +66,8 @@ fn with_keys(state: &ApiState, scope: Scope, mut operation: Operation) -> Operat
     operation
 }
 
-/// Why a restore was refused, if that names keys. The stored cause names none, since every token can read it.
+/// Returns the reason why the restore of this operation was refused, if that reason names etcd
+/// keys. The stored cause omits the keys, since every token can read it.
 fn refusal_with_keys(state: &ApiState, id: OperationId) -> Option<String> {
     let published = state.published();
     let Goal::Restore { number, .. } = published.state.operations().get(id)?.goal else {
@@ -86,7 +88,8 @@ async fn list_updates(
         };
         let old = stored_target(&state, &update.from).await?;
         let new = stored_target(&state, &update.to).await?;
-        // Options that cannot be read are replaced by an update, which has to be listed too.
+        // An update that has replaced unreadable options must be listed too, although its changes
+        // are unknown.
         let changes = match (
             option_keys::read(&old.options),
             option_keys::read(&new.options),
@@ -135,7 +138,7 @@ async fn announce_target(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     super::configurations::understood(&id)?;
-    // The names become part of the stored request, so only those of real options are kept.
+    // The option names are stored as part of the operation's request, so unknown names are dropped.
     let names = options.iter().flat_map(|names| names.split(','));
     let known = names.filter_map(etcd_config::find_option);
     let command = Command::AnnounceUpdate(known.map(|row| row.name.to_owned()).collect());

@@ -1,4 +1,5 @@
-//! Turns the start of a plan into a command. The plans `maintenance` and `restore` take parameters.
+//! Converts a request to start a plan into a command for the event loop. The plans `maintenance`
+//! and `restore` take parameters.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +13,20 @@ use etcd_planner::model::plan_command::PlanVerb;
 
 use crate::state::commands::Command;
 
-/// What the start of a plan asks for.
+/// A parsed request to start a plan.
 #[derive(Debug)]
 pub(super) struct Start {
     pub(super) command: Command,
-    /// The scope that the client needs.
+    /// The scope that the client needs for the command.
     pub(super) scope: Scope,
     pub(super) is_dry_run: bool,
 }
 
+/// Parses the parameters of a request to start `plan`.
+///
 /// # Errors
 ///
-/// What is wrong with the parameters.
+/// Returns a message that describes what is wrong with the parameters.
 pub(super) fn parse(
     plan: PlanName,
     variables: &BTreeMap<String, String>,
@@ -66,9 +69,11 @@ pub(super) fn parse(
     })
 }
 
+/// Builds the command for a defragmentation.
+///
 /// # Errors
 ///
-/// If a pod's name is invalid, or revisions are to be kept without a compaction.
+/// Fails if the pod's name is invalid, or if `KEEP_REVISIONS` is set without `FREE_SPACE`.
 pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
     let pod = request.pod.as_deref().map(pod).transpose()?;
     let keep_revisions = match request.keep_revisions {
@@ -82,9 +87,12 @@ pub(crate) fn defragment(request: &Defragment) -> Result<Command, String> {
     })
 }
 
+/// Builds the command for the restore of a backup.
+///
 /// # Errors
 ///
-/// If the name of a fenced pod is invalid, or leased keys are to be both dropped and kept.
+/// Fails if the name of a fenced pod is invalid, or if both `DROP_LEASED_KEYS` and `WITH_LEASED`
+/// are set.
 pub(crate) fn restore(request: &Restore) -> Result<Command, String> {
     let mut backup = request.backup.clone();
     match (request.drop_leased_keys, request.with_leased) {
@@ -111,7 +119,8 @@ fn decode<T: PlanStart>(variables: &BTreeMap<String, String>) -> Result<T, Strin
         .map_err(|error| error.to_string())
 }
 
-/// A parameter that was dropped in silence could be a misspelt dry run.
+/// Refuses any parameter that is not in `known`. If a misspelt dry-run parameter were silently
+/// ignored, the plan would really run.
 fn refuse_unknown(
     variables: &BTreeMap<String, String>,
     known: &[&str],
@@ -137,7 +146,8 @@ fn pod(name: &str) -> Result<SlotName, String> {
     Pod::try_from(name.to_owned()).map(|pod| pod.0)
 }
 
-/// The SDK's rule for parameters: a JSON object of environment variables.
+/// Parses the parameters of a plan from the request body. As in the DC/OS SDK, they are a JSON
+/// object whose keys are valid names of environment variables.
 pub(super) fn read_parameters(body: &[u8]) -> Result<BTreeMap<String, String>, String> {
     if body.is_empty() {
         return Ok(BTreeMap::new());
@@ -165,7 +175,8 @@ mod tests {
         Ok(parse(plan, &read_parameters(body.as_bytes())?)?.command)
     }
 
-    /// `status` calls the old member of a pod so.
+    /// `status` shows the old member of a pod that is being replaced under a name like
+    /// `etcd-2-leaving`, so `FENCED` has to accept that name.
     #[test]
     fn leaving_members_may_be_fenced() {
         let body = r#"{"POD": "etcd-0", "FENCED": "etcd-1,etcd-2-leaving"}"#;

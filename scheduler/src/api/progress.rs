@@ -1,4 +1,5 @@
-//! How far planned work is, beyond its steps.
+//! Computes progress details that the steps of a plan do not show: rounds of a TLS switch, data
+//! transfers and phases of a restore.
 
 use etcd_api::status::RestorePhase;
 use etcd_launch::volume_jobs::JobState;
@@ -7,7 +8,8 @@ use etcd_planner::model::state::Membership;
 
 use crate::state::published::Published;
 
-/// The rounds of restarts that all members have behind them, while TLS is switched on or off.
+/// Returns how many rounds of restarts all members have completed in the current switch of TLS on
+/// or off.
 pub(super) fn complete_tls_rounds(published: &Published) -> Option<usize> {
     let launch_configs = published
         .state
@@ -29,7 +31,8 @@ pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u
     ) {
         return published.transfers.get(&pod).copied();
     }
-    // etcd does not report how much of the leader's snapshot has arrived.
+    // etcd does not report how much of the leader's snapshot a learner has received, so estimate it
+    // from the size of the learner's data.
     let received = published
         .disk_room
         .get(&pod)?
@@ -40,16 +43,18 @@ pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u
     u8::try_from(percent.min(99)).ok()
 }
 
-/// The current and the next WAL file.
+/// The disk space that etcd preallocates for the current and the next WAL file.
 const PREALLOCATED_WAL_BYTES: u64 = 2 * 64_000_000;
 
-/// What an executor does for a restore, from the phase of its launch and the jobs on its volume.
+/// Returns the phase of a restore on one executor. It is derived from the phase of the executor's
+/// launch, and from the jobs on its volume that stage the backup and export the old data.
 pub(super) fn restore_phase(
     launch: Option<&Phase>,
     stage: Option<&JobState>,
     export: Option<&JobState>,
 ) -> Option<RestorePhase> {
-    // A member that waits for the space of the replaced data uploads it first.
+    // A member that needs the disk space of the replaced data uploads that data first, so the
+    // export is matched before the launch phase.
     match (launch, stage, export) {
         (_, Some(JobState::Transferring { .. }), _) => Some(RestorePhase::Downloading),
         (_, Some(JobState::Processing), _) => Some(RestorePhase::Building),

@@ -1,4 +1,5 @@
-//! `/v1/debug/reservations/...`: reservations that no service uses, and those that a service may need.
+//! `/v1/debug/reservations/...`: lists and frees reservations that no task uses, including those
+//! that a service may still need.
 
 use axum::extract::{Extension, State};
 use etcd_api::debug::UnusedReservation;
@@ -63,7 +64,8 @@ async fn free(
     });
     let unused = unused.ok_or(Refusal::NotUnused(id))?;
     let left = unused.reservation();
-    // The picture that it was judged by may be older than the newest place of a pod.
+    // Let the event loop confirm that the reservation is unused. The published state that it was
+    // checked against may predate a pod's newest reservation.
     let command = Command::FreeReservation {
         id: left.id.clone(),
         host: left.host.clone(),

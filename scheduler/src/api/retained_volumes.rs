@@ -1,4 +1,5 @@
-//! `backup create --retained`: the request to save a pod's retained volumes, and its result.
+//! The routes behind `backup create --retained`, which save a pod's retained volumes as backups and
+//! report the result.
 
 use axum::Extension;
 use axum::extract::State;
@@ -18,7 +19,7 @@ pub(super) async fn save(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    // The pod may have left the service, so its name need not be a known one.
+    // The pod may have been removed from the service, so only the syntax of its name is checked.
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     state.confirm_saved_volumes().await;
     let mode = if dry_run { Mode::DryRun } else { Mode::Run };
@@ -33,7 +34,7 @@ pub(super) async fn save(
     ))
 }
 
-/// This route gives the planner's refusals as plain text.
+/// Converts the planner's refusal of a save into a plain-text error response.
 fn refuse_save(refusal: Refusal) -> Refused {
     let error = match refusal {
         Refusal::Command(CommandRefusal::Save(error)) => error,
@@ -53,7 +54,8 @@ pub(super) async fn list(
 ) -> Answer {
     let Pod(pod) = Pod::try_from(pod).map_err(Refused::bad_request)?;
     let current = || state.published.borrow().volumes.clone();
-    // A client polls while a save is in progress, and acts on the answer only afterwards.
+    // Listing the backup store is skipped while a save is in progress: the client is only polling
+    // then, and does not act on the response yet.
     if !current().iter().any(|volume| volume.state.is_in_progress()) {
         state.confirm_saved_volumes().await;
     }
@@ -64,7 +66,7 @@ pub(super) async fn list(
     let list = api::RetainedVolumes {
         volumes: of_pod.map(describe).collect(),
     };
-    // A client acts on a result, so the next scheduler has to know it too.
+    // The client may act on this result, so persist it first for the next scheduler.
     state.backups.persist().await;
     Ok(answer::ok(&list))
 }

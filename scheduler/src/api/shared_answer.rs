@@ -1,16 +1,17 @@
-//! Lets concurrent requests share one computation of an answer.
+//! Lets concurrent requests share one computation of a response.
 
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-/// An answer that is the same for all clients, and costs more than to send it.
+/// A response that is the same for all clients, and is more expensive to compute than to send.
 ///
-/// A request gets a result whose computation began after it arrived. So it never misses a change that its client has
-/// seen before, which a cache could not promise: controllers have facts that are not in the published state. All
-/// requests that arrive during one computation share the next one, and only one runs at a time, off the threads that
-/// probe the members.
+/// Each request gets a result whose computation began after the request arrived, so it never misses
+/// a change that its client has already seen. A cache could not guarantee that, because controllers
+/// have facts that are not in the published state. All requests that arrive during one computation
+/// share the next one. Only one computation runs at a time, on a blocking thread, so that it does
+/// not delay the probes of the members.
 #[derive(Clone, Default)]
 pub(crate) struct SharedAnswer<T>(Arc<Mutex<Option<Computed<T>>>>);
 
@@ -20,7 +21,8 @@ struct Computed<T> {
 }
 
 impl<T: Clone + Send + 'static> SharedAnswer<T> {
-    /// `None` if `compute` has panicked, or the scheduler is stopping.
+    /// Returns a result that was computed after this call began. Returns `None` if `compute` has
+    /// panicked, or the scheduler is stopping.
     pub(super) async fn get(
         &self,
         compute: impl FnOnce() -> T + Send + 'static,
@@ -33,7 +35,7 @@ impl<T: Clone + Send + 'static> SharedAnswer<T> {
             return Some(computed.body.clone());
         }
         let began = Instant::now();
-        // The thread holds the lock, since it continues if this client disconnects.
+        // The blocking thread owns the lock, since it keeps running if this client disconnects.
         let task = tokio::task::spawn_blocking(move || {
             let body = compute();
             *latest = Some(Computed {

@@ -1,4 +1,5 @@
-//! `stop` and `start`.
+//! The routes behind the CLI commands `stop` and `start`, which stop and start the whole etcd
+//! cluster.
 
 use axum::extract::{Extension, State};
 use etcd_api::Message;
@@ -42,8 +43,9 @@ fn respond(accepted: Accepted, notes: Vec<String>, is_dry_run: bool) -> Answer {
     Ok(answer::with_operation(response, accepted.operation))
 }
 
-/// A sentence for each kind of certificate that nothing renews while the cluster is stopped. A member gets a new one at
-/// each start if the scheduler issues it.
+/// Returns a sentence with the expiry date of each kind of certificate that is not renewed while
+/// the cluster is stopped. Member certificates that the scheduler issues are omitted, since a
+/// member gets a new one at each start.
 fn expiries(state: &ApiState) -> Vec<String> {
     let published = state.published();
     let has_tls = published.target.tls.has_certificates();

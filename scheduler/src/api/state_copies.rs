@@ -1,4 +1,6 @@
-//! `/v1/state/restore`, `ignore` and `kept`.
+//! The routes for rebuilding a lost state. `/v1/state/restore` restores the CAs and options from
+//! their copy in the backup store, `ignore` continues without that copy, and `kept` records that an
+//! operator has a current copy of the credential files.
 
 use std::sync::Arc;
 
@@ -38,7 +40,8 @@ fn refusal(why: impl std::fmt::Display) -> Refused {
     Refusal::NotNow(format!("Refused: {why}.")).into()
 }
 
-/// The controllers behind these routes. A router without a state store has none.
+/// The controllers that the routes of this module need. A router without a state store does not
+/// have this extension.
 #[derive(Clone)]
 pub(crate) struct StateOwners {
     pub(crate) secrets: Arc<SecretWatcher>,
@@ -117,7 +120,8 @@ fn describe(changes: &[Change]) -> Vec<String> {
         .collect()
 }
 
-/// Asks the options gate about the copy's options. If it refuses their etcd, this scheduler keeps its own.
+/// Validates the options of a state copy with the options gate. If the gate refuses the copy's etcd
+/// binaries, this scheduler keeps its own, and a warning is added.
 async fn validate(
     state: &ApiState,
     published: &Published,

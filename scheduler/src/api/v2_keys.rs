@@ -1,4 +1,5 @@
-//! `/v1/v2-keys`: the part of a migration that no snapshot has. The CLI may not reach the members itself.
+//! `/v1/v2-keys`: writes the etcd v2 keys of a migration, which a snapshot does not contain. The
+//! scheduler does this for the CLI, which may be unable to reach the members.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use super::{ApiState, Authorized, answer};
 use crate::adapters::members::client::Connection;
 use crate::adapters::members::snapshots;
 
-/// Enough for the largest value that a member takes.
+/// The size limit of the request body. It is enough for the largest value that etcd accepts.
 const BODY_LIMIT_BYTES: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! `volume list`.
+//! The route behind the CLI command `volume list`.
 
 use axum::extract::State;
 use etcd_api::requests::agents::ListVolumes;
@@ -13,7 +13,8 @@ pub(super) async fn list(
     _: Authorized<ListVolumes>,
     State(state): State<ApiState>,
 ) -> Answer {
-    // Whoever reads "saved" may release the volume next.
+    // An operator who sees a volume as "saved" may release it next, so first confirm that its
+    // backups still exist.
     state.confirm_saved_volumes().await;
     let volumes: Vec<ServiceVolume> = state
         .published

@@ -1,4 +1,4 @@
-//! The file of `scheduler.mesos_credential`.
+//! Reads and reloads the credential file that `scheduler.mesos_credential` names.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,15 +10,17 @@ use mesos_v1::Credential;
 use crate::adapters::credential_file::{Changes, CredentialFile};
 use crate::adapters::secrets::Unusable;
 
-/// The credential of `scheduler.mesos_credential`, and the file that it follows.
+/// The Mesos credential, together with the file from which it is reloaded
+/// (`scheduler.mesos_credential`).
 #[derive(Clone)]
 pub(crate) struct MesosCredentialFile {
-    /// Its clones in the Mesos clients see each new secret.
+    /// The Mesos clients hold clones of this value, which all see a new secret when the file
+    /// changes.
     pub(crate) credential: Credential,
     pub(crate) file: Arc<CredentialFile<Vec<Credential>>>,
 }
 
-/// Tells whether the credential's file can be used, and gives no access to its secrets.
+/// Reports whether the Mesos credential file is usable, without giving access to its secrets.
 #[derive(Clone)]
 pub(crate) struct MesosCredentialStatus(Arc<CredentialFile<Vec<Credential>>>);
 
@@ -45,7 +47,7 @@ impl MesosCredentialFile {
         MesosCredentialStatus(Arc::clone(&self.file))
     }
 
-    /// Copies each new content of the file to the credential. It never returns.
+    /// Updates the credential whenever the file changes. Never returns.
     pub(crate) async fn follow(self) {
         let mut changes = Changes::subscribe();
         loop {
@@ -55,7 +57,8 @@ impl MesosCredentialFile {
     }
 }
 
-/// The whole file is one credential, or else each line is one.
+/// Reads the credential file. It is parsed as a single credential, or, if that fails, as one
+/// credential per line.
 pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unusable> {
     let unusable = |why| Unusable::new("scheduler.mesos_credential", path.display(), why);
     let text = text_file::read(path).map_err(|why| unusable(why.to_string()))?;
@@ -73,7 +76,7 @@ pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unus
                 "{why}. Write {{\"principal\": \"...\", \"secret\": \"...\"}}"
             ))
         })?;
-    // Mesos refuses a framework with another principal than its credential's.
+    // Mesos refuses a framework whose principal differs from the principal of its credential.
     if let Some([found, _]) = pairs.iter().find(|[found, _]| found != principal) {
         return Err(unusable(format!(
             "it is for {found}. Set service.principal = {found}"
@@ -85,7 +88,8 @@ pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unus
         .collect())
 }
 
-/// Principal and secret: as JSON, or with a space between them. Mesos itself reads both forms.
+/// Parses a principal and a secret, given as JSON or separated by whitespace. Mesos itself accepts
+/// both forms.
 fn parse(text: &str) -> Result<[String; 2], String> {
     if text.trim_start().starts_with(['{', '[']) {
         return json_text::texts(text, ["principal", "secret"]);

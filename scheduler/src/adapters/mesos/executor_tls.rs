@@ -1,4 +1,5 @@
-//! Gives executors what they need to verify an agent with TLS. Agents pass on none of their own settings.
+//! Passes the CA certificates and the agent's hostname to each executor, so that it can verify the
+//! TLS certificate of its agent. Agents do not pass their own TLS settings on to executors.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -9,8 +10,9 @@ use mesos_v1::v1;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// Linux allows 128 KiB for one variable, and Mesos passes the whole environment in one. A larger bundle is left to
-/// the agent's own certificate store.
+/// The largest CA bundle that is passed to executors. Linux allows 128 KiB per environment
+/// variable, and Mesos passes the whole environment in a single variable. With a larger bundle,
+/// executors use the certificate store of their host.
 const MAX_CA_BYTES: usize = 48 << 10;
 
 pub(crate) struct ExecutorTls {
@@ -18,7 +20,7 @@ pub(crate) struct ExecutorTls {
 }
 
 impl ExecutorTls {
-    /// Takes only the certificates, since the file may also have a key.
+    /// Keeps only the certificates in `pem`, since the file may also contain a private key.
     pub(crate) fn new(pem: &[u8]) -> Self {
         let mut authorities = String::new();
         for certificate in CertificateDer::pem_slice_iter(pem).flatten() {
@@ -37,7 +39,8 @@ impl ExecutorTls {
         ExecutorTls { authorities }
     }
 
-    /// Adds the variables to each executor that the call launches.
+    /// Adds the CA bundle and the agent's hostname to the environment of each executor that `call`
+    /// launches.
     pub(crate) fn add_to(&self, call: &mut Call, model: &Model) {
         let operations = call
             .accept

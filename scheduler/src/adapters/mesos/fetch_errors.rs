@@ -1,7 +1,8 @@
-//! Finds out which file Mesos' fetcher could not get for a launch.
+//! Finds out which file the Mesos fetcher failed to download for a launch.
 //!
-//! The task's status says only that the fetcher has failed. Its log in the sandbox has the URL and the cause, and the
-//! URL tells the option. The log is read after the status, so the result describes the pod's next failure.
+//! The task status reports only that the fetcher has failed. The fetcher's log in the sandbox has
+//! the URL and the cause, and the URL identifies the option that is wrong. The log can only be read
+//! after the status has arrived, so the result is used to describe the pod's next failure.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +18,20 @@ use super::log_lines::Writer;
 use super::logs::Reader;
 use crate::state::published::PublishedReceiver;
 
-/// In the status (`FetcherProcess::run`), and before the URL in the log (`main` of `launcher/fetcher.cpp`).
+/// The text that Mesos puts into the task status (`FetcherProcess::run`), and in front of the URL
+/// in the fetcher's log (`main` of `launcher/fetcher.cpp`).
 pub(crate) const FETCH_FAILED: &str = "Failed to fetch";
 
-/// The fetcher exits with its error, and the agent may add a few lines.
+/// How many lines at the end of the log are searched. The error is the fetcher's last output, but
+/// the agent may append a few lines.
 const LAST_LINES: usize = 10;
 
-/// For each pod, what its last failed fetch was about, and under which options.
+/// For each pod, the target (configuration) of its last launch whose fetch failed, and a
+/// description of the error.
 pub(crate) type FetchErrors = BTreeMap<SlotName, (TargetId, String)>;
 
-/// Runs until the event loop ends.
+/// Reads the fetcher's log of each launch whose fetch has failed, and publishes the cause in
+/// `errors`. Runs until the event loop ends.
 pub(crate) async fn watch_fetches(
     master: &OperatorClient,
     mut published: PublishedReceiver,
@@ -62,7 +67,8 @@ pub(crate) async fn watch_fetches(
     }
 }
 
-/// The lines have no passwords, signatures and secret paths.
+/// Finds the fetcher's error in the log, and describes it with the option that supplied the URL.
+/// Passwords, signatures and secret paths have already been redacted from `lines`.
 fn describe(lines: &[String], target: &Target) -> Option<String> {
     let start = format!("{FETCH_FAILED} '");
     let (url, cause) = lines

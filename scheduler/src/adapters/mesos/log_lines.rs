@@ -1,6 +1,6 @@
-//! Which lines of a sandbox' log are shown, and what is left out of them.
+//! Selects the lines of a sandbox log that are shown to operators, and redacts secrets from them.
 //!
-//! etcd, its executor and Mesos write to the same file.
+//! etcd, its executor and Mesos all write to the same file.
 
 use std::ops::Range;
 
@@ -10,19 +10,20 @@ use serde::de::IgnoredAny;
 
 use crate::adapters::artifacts::ARTIFACT_PATH;
 
-/// Whose lines are wanted. Lines whose writer is not known, as after a crash, are in both.
+/// The process whose log lines are requested. Lines of unknown origin, such as the output of a
+/// crash, are shown for both variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
-    /// The member.
     Etcd,
-    /// The executor, and Mesos before it.
+    /// The executor, and the Mesos processes that run before it, such as the fetcher.
     Executor,
 }
 
-/// How lines of etcd begin.
+/// The prefix of every line in etcd's JSON log.
 const OF_ETCD: &str = r#"{"level":"#;
 
-/// Fields of etcd's lines that can have tokens, and the keys of clients.
+/// The fields of etcd's log lines that are redacted, because they can contain auth tokens or the
+/// keys that clients access.
 const SECRET: [&str; 8] = [
     "detail",
     "key",
@@ -35,8 +36,9 @@ const SECRET: [&str; 8] = [
 ];
 const LEFT_OUT: &str = r#""left out""#;
 
-/// The lines of a part of a log that are wanted, as text for people. Mesos' fetcher logs the URL of
-/// `backup.restore_from`, which leads to all data.
+/// Returns the log lines that belong to `writer`, with secrets redacted. `restore_from` is the
+/// value of `backup.restore_from`. It is redacted too, because the Mesos fetcher logs that URL and
+/// it gives access to all data.
 pub(crate) fn shown(
     lines: &[u8],
     writer: Writer,
@@ -53,7 +55,8 @@ pub(crate) fn shown(
 fn is_wanted(line: &str, writer: Writer) -> bool {
     let line = line.trim_end();
     let (of_etcd, of_executor) = (line.starts_with(OF_ETCD), is_of_executor(line));
-    // Mesos may divide a line between two files. The rest of one could be a secret.
+    // Log rotation may split one of etcd's lines across two files. The second half is dropped,
+    // since it could contain a secret whose field name was cut off.
     let is_rest = !of_etcd && !of_executor && line.ends_with('}');
     !is_rest
         && match writer {
@@ -68,7 +71,7 @@ fn is_of_executor(line: &str) -> bool {
     let (first, second) = (word(), word());
     let levels = ["ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
     let is_ours = first.ends_with('Z') && levels.contains(&second);
-    // `I1220 15:29:47.123456`
+    // Mesos' lines begin like `I1220 15:29:47.123456`.
     let day = first.strip_prefix(['I', 'W', 'E', 'F']).unwrap_or_default();
     let is_of_mesos = day.len() >= 4 && day.bytes().all(|byte| byte.is_ascii_digit());
     is_ours || is_of_mesos || first == "etcd-executor:"
@@ -79,25 +82,26 @@ fn without_secrets(line: &str, restore_from: Option<&str>) -> String {
     if let Some(url) = restore_from.filter(|from| from.contains("://")) {
         line = line.replace(url, HIDDEN);
     }
-    // No URL goes on after these, and stack traces have an `@`, too.
+    // A quote or a space ends a URL. Each word is redacted separately, since an `@` later in the
+    // line, as in a stack trace, would be mistaken for the end of a password.
     let words = line.split_inclusive(['"', ' ']);
     let mut shown: String = words.map(hide_url_secrets).collect();
     for name in SECRET {
         shown = without_field(&shown, name);
     }
-    // The path from which a launch fetches its programs is secret.
+    // The URL path from which a launch downloads its binaries is secret.
     let mut parts = shown.split(ARTIFACT_PATH);
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let rest = part.trim_start_matches(|letter: char| letter.is_ascii_hexdigit());
         shown.extend([ARTIFACT_PATH, "...", rest]);
     }
-    // Terminals obey some of these.
+    // Remove control characters, which a terminal could interpret as commands.
     shown.retain(|letter| letter == '\t' || !letter.is_control());
     shown
 }
 
-/// The line without the values of a field of its JSON, which may be cut.
+/// Redacts every value of the JSON field `name` in `line`. The line may be truncated.
 fn without_field(line: &str, name: &str) -> String {
     let field = format!("\"{name}\":");
     let (mut shown, mut rest) = (String::new(), line);
@@ -114,7 +118,8 @@ fn without_field(line: &str, name: &str) -> String {
     shown + rest
 }
 
-/// Where the first line begins that is not cut. Only the first piece of a file begins with one.
+/// Returns the offset of the first line that begins within `piece`, a chunk of a log file. Only the
+/// first chunk of a file (`is_first`) is known to begin at the start of a line.
 fn first_line(piece: &[u8], is_first: bool) -> usize {
     let end = piece.iter().position(|byte| *byte == b'\n');
     match end {
@@ -124,10 +129,12 @@ fn first_line(piece: &[u8], is_first: bool) -> usize {
     }
 }
 
-/// The whole lines in a piece. An incomplete one is left for later, unless nothing follows. Of
-/// a line that is longer than a piece, only the beginning counts.
+/// Returns the range of the complete lines in `piece`, a chunk of a log file. An incomplete last
+/// line is left for the next chunk, unless `is_last` is set. A line that is longer than a whole
+/// chunk is truncated.
 ///
-/// Other pieces than the first must begin one byte early, to see whether a line begins there.
+/// Every chunk but the first must include the byte before the wanted offset, which shows whether a
+/// line begins at that offset.
 pub(crate) fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<usize> {
     let begin = first_line(piece, is_first);
     let lines = &piece[begin..];
@@ -141,8 +148,8 @@ pub(crate) fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<
     begin..begin + end
 }
 
-/// Counts wanted lines from the end of a piece, down to zero. Returns where the last counted line
-/// begins.
+/// Walks backwards through `piece`, a chunk of a log file, and decrements `wanted` for each line of
+/// `writer` until it reaches zero. Returns the offset of the last line visited.
 pub(crate) fn count_back(
     piece: &[u8],
     is_first: bool,
@@ -151,7 +158,7 @@ pub(crate) fn count_back(
 ) -> usize {
     let first = first_line(piece, is_first);
     if first == piece.len() {
-        // A piece of a very long line.
+        // The whole chunk lies within one very long line.
         return 0;
     }
     let mut begin = piece.len();
@@ -187,7 +194,7 @@ mod tests {
             true,
         );
         check("etcd-executor: no such file", false, true);
-        // Crashes, shells, and the end of a line that was divided.
+        // Output of a crash or a shell, and the second half of a line that log rotation has split.
         check("panic: no space left on device", true, true);
         check("sh: 1: exec: ./etcd-executor: not found", true, true);
         check("", true, true);
@@ -244,7 +251,7 @@ mod tests {
         check("a\nb\nc", [true, false], "a\nb\n");
         check("a\nb\nc", [true, true], "a\nb\nc");
         check("\nb\nc", [false, false], "b\n");
-        // It begins within a line.
+        // The chunk begins in the middle of a line.
         check("a\nb\nc", [false, false], "b\n");
         check("a", [false, true], "");
         check("\n", [false, false], "");
@@ -274,7 +281,7 @@ mod tests {
             2,
             ("a\netcd-executor: x\nb\n", 0),
         );
-        // The beginning of a long line is in an earlier piece.
+        // The line begins in an earlier chunk, so it is not counted.
         check("aaa", false, 1, ("aaa", 1));
         check("aaa\n", false, 1, ("aaa\n", 1));
     }

@@ -1,8 +1,8 @@
-//! The log of a pod, read from its sandbox on the agent. This works for as long as Mesos keeps the
-//! sandbox, also after the executor has ended.
+//! Reads the log of a pod from its sandbox on the agent. This works for as long as Mesos keeps the
+//! sandbox, even after the executor has exited.
 //!
-//! Each answer is a small part of the log, and says where the next part begins. The scheduler
-//! remembers nothing between two answers.
+//! The log is paginated: each response has a small part of it, and a cursor for the next part. The
+//! scheduler keeps no state between requests.
 
 use std::fmt;
 use std::ops::Range;
@@ -20,68 +20,71 @@ use tokio::time::timeout;
 use super::log_lines::{self, Writer};
 use crate::state::published::Published;
 
-/// How many logs are read at the same time. Each needs some hundred kilobytes.
+/// Limits how many logs are read concurrently. Each read needs a few hundred kilobytes of memory.
 static READERS: Semaphore = Semaphore::const_new(8);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The same for the end of the log of an earlier launch, whose agent may be lost.
+/// The timeout for reading the remaining lines of an earlier launch. It is short, because the agent
+/// of that launch may be lost.
 const REST_WITHIN: Duration = Duration::from_secs(3);
 
-/// The last lines are looked for in so many pieces: 4 MB.
+/// How many chunks (4 MB in total) are read backwards at most to find the last lines of a log.
 const PIECES_BACK: usize = 64;
 
-/// Why there is no log.
+/// Why a pod's log cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NoLog {
-    /// It waits for a place, or for its turn.
+    /// The pod is still waiting for a reservation, or for its turn to be launched.
     #[error(
         "{0} is not launched yet, so it has no log. `status` says what it waits for."
     )]
     NotLaunched(SlotName),
-    /// The sandbox, or the file in it, does not exist.
+    /// The sandbox or its log file does not exist.
     #[error(
         "Agent {1} has no log of {0}. Mesos deletes logs some time after the end of a task."
     )]
     Deleted(SlotName, Hostname),
-    /// The master has not listed its agents.
+    /// The scheduler has not received the list of agents from the master yet.
     #[error(
         "The scheduler does not know the address of any agent yet. Try again in a minute."
     )]
     NotListed,
-    /// The master does not list the agent.
+    /// The pod's agent is not in the master's list of agents.
     #[error(
         "Agent {0} is not connected to Mesos. Its logs can be read when the agent is back."
     )]
     Away(Hostname),
-    /// The agent does not know the scheduler's credential, or got none.
+    /// The agent has answered 401: the scheduler sent no credential, or one that the agent does not
+    /// know.
     #[error(
         "Agent {0} demands a credential that it knows. Set scheduler.mesos_credential, and allow \
          its principal on the agents."
     )]
     Credential(Hostname),
-    /// An ACL of the agent.
+    /// The agent has answered 403, because its ACLs deny access to the sandbox.
     #[error(
         "Agent {0} does not let the scheduler read logs. Allow service.principal in the ACL \
          `access_sandboxes` of the agents."
     )]
     Forbidden(Hostname),
-    /// Anything else.
+    /// The request to the agent has failed for any other reason.
     #[error("Agent {0} does not show its logs: {1}")]
     Unreadable(Hostname, String),
-    /// No answer, or too many ask.
+    /// The read has timed out, because the agent did not respond or too many logs are being read at
+    /// once.
     #[error("Agent {0} did not send the log within {1} s.")]
     Late(Hostname, u64),
-    /// A place in a log that no answer has named.
+    /// The client has sent a malformed log cursor.
     #[error("`after` must be the value `next` of an earlier answer.")]
     BadMark,
 }
 
-/// The file with the log.
+/// The name of the current log file in the sandbox.
 const PRESENT: &str = "stderr";
-/// Mesos can begin a new one when it is large, and keeps the one before.
+/// The name of the previous log file, which exists once Mesos has rotated the log.
 const BEFORE: &str = "stderr.1";
 
-/// A place in a log.
+/// A position in a pod's log. Clients get it as a string, and send it back to continue reading.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     agent: AgentId,
@@ -140,51 +143,50 @@ impl FromStr for Mark {
     }
 }
 
-/// Where to begin.
+/// Where to start reading a log.
 #[derive(Clone, Debug)]
 pub(crate) enum Start {
-    /// So many lines before the end.
+    /// This number of lines before the end of the log.
     Last(usize),
-    /// After an earlier answer.
+    /// At the cursor that an earlier response has returned.
     After(Mark),
 }
 
-/// A part of a log.
+/// The log lines that one request returns, with the cursor for the next request.
 #[derive(Debug)]
 pub(crate) struct Part {
-    /// Where the pod was launched last.
+    /// The host on which the pod was last launched.
     pub(crate) host: Hostname,
-    /// The lines, oldest first.
+    /// The log lines, oldest first.
     pub(crate) lines: Vec<String>,
-    /// Where the next part begins.
+    /// The cursor at which the next request continues.
     pub(crate) next: Mark,
-    /// Whether there is a next part already.
+    /// Whether more lines are already available at `next`.
     pub(crate) more: bool,
-    /// Whether the next part is from a newer launch.
+    /// Whether `next` points into the log of a newer launch of the pod.
     pub(crate) restarted: bool,
 }
 
-/// Reads the log of a pod.
+/// Reads the log of one pod from its sandbox.
 pub(crate) struct Reader<'a> {
-    /// Knows the way to the agents.
+    /// The client through which files are read from agents.
     pub(crate) master: &'a OperatorClient,
-    /// Says where the pod is and was.
+    /// The cluster state, which has the pod's launch and the addresses of the agents.
     pub(crate) published: &'a Published,
-    /// The pod.
     pub(crate) pod: SlotName,
-    /// Whose lines are wanted.
+    /// Selects the lines of etcd or those of the executor.
     pub(crate) writer: Writer,
 }
 
 impl Reader<'_> {
-    /// Reads a part of the log.
+    /// Reads the next batch of log lines, beginning at `start`.
     ///
     /// # Errors
     ///
-    /// When there is no log, or the agent does not show it.
+    /// Fails if the log does not exist, or if the agent does not return it in time.
     pub(crate) async fn read(&self, start: Start) -> Result<Part, NoLog> {
         let reading = async {
-            // It is never closed.
+            // `acquire` cannot fail, since the semaphore is never closed.
             let _turn = READERS.acquire().await;
             self.read_now(start).await
         };
@@ -192,11 +194,11 @@ impl Reader<'_> {
         part.unwrap_or_else(|_| Err(self.late(ANSWER_WITHIN)))
     }
 
-    /// Reads the last lines.
+    /// Reads the last `count` lines of the log.
     ///
     /// # Errors
     ///
-    /// As [`Reader::read`].
+    /// Fails for the same reasons as [`Reader::read`].
     pub(crate) async fn last_lines(&self, count: usize) -> Result<Vec<String>, NoLog> {
         let mut start = Start::Last(count);
         let mut lines = Vec::new();
@@ -211,7 +213,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Why there is no log when the time is over.
+    /// Returns the error to report when a read has timed out after `within`.
     pub(crate) fn late(&self, within: Duration) -> NoLog {
         self.launch()
             .map_or(NoLog::NotLaunched(self.pod), |launch| {
@@ -244,7 +246,8 @@ impl Reader<'_> {
             Some(mark) => sandbox.after(mark, has_ended).await?,
             None => None,
         };
-        // Mesos makes the sandbox a moment after the launch.
+        // Mesos creates the sandbox shortly after the launch, so a starting task may have no log
+        // yet.
         let state = self.published.task_state(self.pod);
         let is_starting = !has_ended && state != Some("TASK_RUNNING");
         match part {
@@ -254,7 +257,8 @@ impl Reader<'_> {
         }
     }
 
-    /// What an earlier launch has written since, and then the newest launch.
+    /// Continues at a cursor that points into an earlier launch of the pod. Returns the remaining
+    /// lines of that launch, or, if there are none, a cursor to the start of the current launch.
     async fn after_other_launch(
         &self,
         mark: &Mark,
@@ -274,7 +278,7 @@ impl Reader<'_> {
                     ..sandbox.part(Vec::new(), beginning, true)
                 })
             }
-            // The pod waits for its next place.
+            // The pod has no launch, since it is waiting for its next reservation.
             (_, None) => Ok(Part {
                 host: self.host(&mark.agent),
                 lines: Vec::new(),
@@ -303,7 +307,8 @@ impl Reader<'_> {
         })
     }
 
-    /// The name of an agent that the master does not list.
+    /// Returns the hostname of an agent from the persisted reservations, so that it also works for
+    /// an agent that the master does not list. Falls back to the agent ID.
     fn host(&self, agent: &AgentId) -> Hostname {
         let pods = self.published.state.slots().values();
         let mut places = pods.filter_map(|pod| pod.placement());
@@ -312,7 +317,7 @@ impl Reader<'_> {
     }
 }
 
-/// The sandbox of one launch.
+/// The Mesos sandbox of one launch of a pod.
 struct Sandbox<'a> {
     master: &'a OperatorClient,
     writer: Writer,
@@ -321,12 +326,12 @@ struct Sandbox<'a> {
     directory: String,
 }
 
-/// What an agent gives of a file.
+/// An agent's response to a request for part of a sandbox file.
 #[derive(Deserialize)]
 struct Piece {
-    /// The size of the file, if only that was asked for.
+    /// The size of the file, if the request named no byte range.
     offset: u64,
-    /// Cut anywhere, so it may be no text.
+    /// The requested bytes. They may be cut within a character, so they need not be valid UTF-8.
     #[serde(with = "serde_bytes")]
     data: Vec<u8>,
 }
@@ -342,7 +347,8 @@ impl Sandbox<'_> {
         }
     }
 
-    /// `None` if there is no such file.
+    /// Requests a byte range of a sandbox file, or only its size if `part` is `None`. Returns
+    /// `None` if the file does not exist.
     async fn ask(
         &self,
         file: &'static str,
@@ -381,7 +387,8 @@ impl Sandbox<'_> {
         Ok(piece.map(|piece| piece.data).unwrap_or_default())
     }
 
-    /// Where the last lines begin. `None` if there is no log.
+    /// Returns the position at which the last `wanted` lines of the log begin, or `None` if there
+    /// is no log.
     async fn last(
         &self,
         beginning: &Mark,
@@ -409,8 +416,8 @@ impl Sandbox<'_> {
         Ok(found)
     }
 
-    /// The lines from there on. If the launch has ended, nothing follows them. `None` if there is
-    /// no log.
+    /// Reads the next lines, beginning at `mark`. If the launch has ended, an incomplete last line
+    /// is included, since nothing will be appended to it. Returns `None` if there is no log.
     async fn after(&self, mark: &Mark, has_ended: bool) -> Result<Option<Part>, NoLog> {
         let &Mark { file, offset, .. } = mark;
         let leads_to =
@@ -420,7 +427,7 @@ impl Sandbox<'_> {
             (PRESENT, Some(size)) if size == offset => {
                 return Ok(Some(self.part(Vec::new(), mark.clone(), false)));
             }
-            // Mesos has begun a new file since.
+            // The file has shrunk, so Mesos has rotated the log since the last request.
             (PRESENT, Some(size)) if size < offset => {
                 return Ok(leads_to(BEFORE, offset));
             }

@@ -1,5 +1,5 @@
-//! Mesos and DC/OS as the scheduler meets them: its framework, agents, offers, tasks,
-//! logins.
+//! The scheduler's interface to Mesos and DC/OS: its framework, agents, offers, tasks and
+//! authentication.
 
 pub(crate) mod adoption;
 pub(crate) mod agents;

@@ -1,4 +1,5 @@
-//! The quota of the service's role, and the other frameworks in it. Only conditions read these.
+//! Polls the quota of the service's Mesos role, and the other frameworks that use the role. The
+//! results only feed the conditions that `status` shows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,7 @@ struct Role {
     quota: Quota,
 }
 
-/// Mesos has these from 1.9 on.
+/// The quota of a role, by resource name. Mesos reports these fields since version 1.9.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Quota {
@@ -35,7 +36,8 @@ struct Quota {
 }
 
 impl Page {
-    /// The quotas of the roles above apply too.
+    /// Returns how much of each resource is left under the quotas of the role `own` and of its
+    /// parent roles, which apply too.
     fn headroom(&self, own: &str) -> Vec<Headroom> {
         let roles = self.roles.iter().filter(|role| {
             role.name == own || own.starts_with(&format!("{}/", role.name))
@@ -53,7 +55,8 @@ impl Page {
     }
 }
 
-/// Runs until the event loop ends.
+/// Polls the master's `/roles` endpoint, and passes the role's remaining quota and its other
+/// frameworks to `publish`. Runs until the event loop ends.
 pub(crate) async fn watch(
     master: OperatorClient,
     role: String,
@@ -75,7 +78,8 @@ pub(crate) async fn watch(
         let others: Vec<String> = ids
             .filter(|id| own.as_ref().is_some_and(|own| own.0 != *id))
             .collect();
-        // The list of frameworks can be large, so it is read only for a new name.
+        // The list of frameworks can be large, so it is requested only to get the name of a
+        // framework that is new in the role.
         if others.iter().any(|id| !facts.neighbours.contains_key(id)) {
             facts.neighbours = others.iter().map(|id| (id.clone(), id.clone())).collect();
             let frameworks = master.get_frameworks().await.unwrap_or_default().frameworks;

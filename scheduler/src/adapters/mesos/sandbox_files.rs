@@ -1,4 +1,4 @@
-//! Finds a directory in the sandbox of an earlier scheduler, and the way to download its files.
+//! Lists and downloads the files of a directory in the Mesos sandbox of an earlier scheduler.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -16,16 +16,17 @@ use tokio::time::{sleep, timeout};
 use super::agents;
 use super::translate;
 
-/// Mesos' default, and that of every DC/OS.
+/// The default port of a Mesos agent, which every DC/OS cluster uses too.
 const AGENT_PORT: u16 = 5051;
 
-/// An agent that sends nothing for so long is away.
+/// An agent that sends nothing for this long is considered unreachable.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A store has `SERVICE/CLUSTER/ID/FILE`.
+/// How many directory levels are listed. The files of a backup store are at
+/// `SERVICE/CLUSTER/ID/FILE`.
 const DIRECTORY_LEVELS: usize = 4;
 
-/// Why an agent does not show a sandbox. Each text continues "Agent HOST".
+/// Why a sandbox cannot be read. Each message completes a sentence that begins with "Agent HOST".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("no longer has that sandbox")]
@@ -53,7 +54,8 @@ struct DirectoryEntry {
     mode: String,
 }
 
-/// Lists all files below a directory on an agent. `master` is set a moment after the start, once the scheduler has logged in.
+/// Lists all files below a directory on an agent. First waits for `master` to be set, which happens
+/// shortly after startup, once the scheduler has logged in.
 pub(crate) async fn open_once_logged_in(
     master: &OnceLock<OperatorClient>,
     host: &str,
@@ -86,7 +88,8 @@ async fn open(
             master.set_agent_hostname(address, host);
             master.agent_files(address)
         }
-        // An agent serves its files also while it has no master. But another machine may have its address by now.
+        // An agent serves its files even while it is not registered with a master. No credential is
+        // sent, because another machine may have its address by now.
         None => master
             .agent_files(&format!("{host}:{AGENT_PORT}"))
             .anonymous(),
@@ -116,7 +119,7 @@ async fn registered_address(master: &OperatorClient, host: &str) -> Option<Strin
     Some(agent.address)
 }
 
-/// The size of each file, by its path below `root`.
+/// Returns the path (relative to `root`) and the size in bytes of each file below `root`.
 async fn list(
     agent: &AgentFiles,
     root: &str,

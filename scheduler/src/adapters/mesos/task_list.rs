@@ -1,7 +1,9 @@
-//! Asks the Mesos master which clusters the service's tasks name in their labels, and asks the etcd of each task that
-//! the state does not know who its members are.
+//! Lists the service's tasks, with the etcd cluster ID in their labels, so that the planner can
+//! detect an outdated state. If the persisted state does not know a task, the task's etcd is asked
+//! for its member list.
 //!
-//! The answer has all tasks of all frameworks, so the master is asked only when the planner needs it.
+//! The master's response has all tasks of all frameworks, so it is requested only when the planner
+//! needs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +23,19 @@ use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
 
-/// The event loop has taken in an answer after this time.
+/// How long to wait after reporting a task list, so that the event loop can process it before the
+/// next check.
 const AFTER_ANSWER: Duration = Duration::from_millis(250);
 
-/// Launches wait for the list, so a silent etcd must not hold it up for long.
+/// The timeout for probing the etcd of an unknown task. Launches wait for the task list, so an
+/// unresponsive etcd must not delay it for long.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The pause after an error doubles from the first of these to the second.
+/// The initial backoff after an error. It doubles with each failure, up to `LONGEST_PAUSE`.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(120);
 
+/// Lists the service's tasks whenever the planner needs them, and reports them to the event loop.
 /// Runs until the event loop ends.
 pub(crate) async fn watch_tasks(
     master: &OperatorClient,
@@ -70,7 +75,9 @@ pub(crate) async fn watch_tasks(
     }
 }
 
-/// Adds the answers of the tasks that may be newer members than the state has. A task without an answer stays in doubt.
+/// Probes the etcd of each task that the persisted state does not know, and stores the response in
+/// the task. Such a task may be a member that joined after the state was written, and it stays
+/// suspect if it does not respond.
 async fn ask_unknown_members(
     master: &OperatorClient,
     members: &Client,

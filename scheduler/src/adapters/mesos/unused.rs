@@ -1,5 +1,5 @@
-//! Reservations that no task uses. Offers show only those of this service's roles, so the
-//! operator API of the master lists and frees them.
+//! Lists and frees reservations that no task uses. This goes through the master's operator API,
+//! because offers contain only the reservations of this service's roles.
 
 use std::sync::Arc;
 
@@ -8,28 +8,29 @@ use mesos_v1::{OperatorClient, OperatorError};
 use crate::adapters::mesos::translate::unused::{self, Idle, Unused};
 use crate::state::published::PublishedReceiver;
 
-/// Asks the master for them.
+/// Asks the master for the reservations that neither a task nor a known service uses.
 ///
 /// # Errors
 ///
-/// When the master does not answer, or refuses.
+/// Fails if the master does not respond, or refuses the request.
 pub(crate) async fn find(
     master: &OperatorClient,
     published: &PublishedReceiver,
 ) -> Result<Vec<Idle>, OperatorError> {
     let agents = master.get_agents().await?.agents;
-    // A service registers before it reserves anything, so its framework is among these.
+    // The frameworks are listed after the agents. A service registers before it reserves anything,
+    // so this list has the framework of every reservation just seen.
     let frameworks = master.get_frameworks().await?;
     let now = Arc::clone(&published.borrow());
     let own = (now.target.service.as_str(), &now.state);
     Ok(unused::find(&agents, &frameworks, own))
 }
 
-/// Destroys the volume of one, and unreserves its resources.
+/// Destroys the volumes of a reservation, and unreserves its resources.
 ///
 /// # Errors
 ///
-/// When the master refuses, for example because a task has begun to use them.
+/// Fails if the master refuses, for example because a task has started to use the resources.
 pub(crate) async fn free(
     master: &OperatorClient,
     unused: &Unused,

@@ -1,10 +1,12 @@
-//! A framework by which this scheduler sees whether the master hides something.
+//! A temporary framework with which the scheduler detects whether the Mesos master hides objects
+//! from it.
 //!
-//! A master with an authorizer leaves out what a principal may not view, and answers 200 all the same. So
-//! what an answer lacks may still exist. Before anything counts as absent, the scheduler registers this
-//! framework just as it would register the service, and looks for it in the master's answers.
+//! A master with an authorizer omits whatever a principal may not view, and still answers 200. So
+//! an object that is missing from a response may exist nevertheless. Before the scheduler concludes
+//! that no earlier service exists, it registers this framework just as it would register the
+//! service, and checks that the master's responses list it.
 //!
-//! The framework takes no offers, and Mesos removes it as soon as its connection ends.
+//! The framework takes no offers, and Mesos removes it as soon as its connection closes.
 
 use std::time::Duration;
 
@@ -12,28 +14,30 @@ use mesos_v1::{SchedulerSession, SessionConfig, SessionEvent, SubscriptionError}
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// For one look. The next one waits again.
+/// How long one call of [`Witness::id`] waits for the registration. The next call waits again.
 const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Why there is no such framework.
+/// Why the temporary framework is not registered.
 #[derive(Debug)]
 pub(crate) enum NoWitness {
-    /// No master has taken it yet.
+    /// No master has accepted the registration yet. The string is the reason.
     NotYet(String),
-    /// The master refuses frameworks like this one for good.
+    /// The master has refused the registration permanently.
     Refused(SubscriptionError),
 }
 
-/// The framework. It is registered from the first question on.
+/// The temporary framework that tests what the master shows. It registers at the first call of
+/// [`Witness::id`].
 pub(crate) struct Witness {
     config: SessionConfig,
     session: Option<mpsc::Receiver<SessionEvent>>,
-    /// Its id at the leading master, or why it has none.
+    /// The framework ID at the leading master, or the reason why the framework is not registered.
     id: Result<String, String>,
 }
 
 impl Witness {
-    /// One that resembles this framework. It has another name, so that nobody takes it for the service.
+    /// Creates a temporary framework with the settings of the service's framework in `config`. It
+    /// gets another name, so that it is not mistaken for the service.
     pub(crate) fn of(mut config: SessionConfig) -> Self {
         let framework = &mut config.framework;
         framework.id = None;
@@ -47,21 +51,20 @@ impl Witness {
         }
     }
 
-    /// The roles that it is registered with.
     pub(crate) fn roles(&self) -> &[String] {
         &self.config.framework.roles
     }
 
-    /// The principal that the service names to the master.
     pub(crate) fn principal(&self) -> &str {
         self.config.framework.principal()
     }
 
-    /// The id under which the leading master knows it.
+    /// Returns the framework ID at the leading master, and registers the framework first if
+    /// necessary.
     ///
     /// # Errors
     ///
-    /// When the master does not know it now.
+    /// Fails if the framework is not registered at present.
     pub(crate) async fn id(&mut self) -> Result<String, NoWitness> {
         let session = match &mut self.session {
             Some(session) => session,
@@ -74,7 +77,7 @@ impl Witness {
         };
         loop {
             let patience = match self.id {
-                // Only what has come already.
+                // Once registered, only process the events that have already arrived.
                 Ok(_) => Duration::ZERO,
                 Err(_) => REGISTERED_WITHIN,
             };
@@ -94,7 +97,8 @@ impl Witness {
                     error: SubscriptionError::FrameworkRemoved,
                 })
                 | None => {
-                    // Its connection had ended for a moment.
+                    // The connection was interrupted, so Mesos has removed the framework. The next
+                    // call registers a new one.
                     self.session = None;
                     let why = "Mesos has removed the temporary discovery framework";
                     self.id = Err(why.to_owned());

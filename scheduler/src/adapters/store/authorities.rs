@@ -1,5 +1,8 @@
-//! The CAs, encrypted once with each key. The first ciphertext also has an entry of its own, which is rewritten with them:
-//! the store deletes no entry, and a retired key would open an outdated one.
+//! Stores the CAs, encrypted separately with each encryption key.
+//!
+//! The first ciphertext is also stored in an entry of its own, which is always rewritten together
+//! with the list. The store never deletes entries, so an outdated copy would otherwise remain that
+//! a retired key could decrypt.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,12 +15,13 @@ const FORMAT: u32 = 1;
 #[derive(Serialize, Deserialize)]
 struct Ciphertexts {
     format: u32,
-    /// They count only while the first one is that of [`Store::authorities`].
+    /// One ciphertext per encryption key. The list is valid only while its first item equals
+    /// [`Store::authorities`].
     all: Vec<String>,
 }
 
 impl Store {
-    /// Empty if there are no CAs.
+    /// Returns the CAs as one ciphertext per encryption key, or an empty list if there are no CAs.
     pub(crate) fn encrypted_cas(&self) -> Result<Vec<String>, StoreError> {
         let first = self.authorities()?;
         let stored: Option<Ciphertexts> = self.value(KEY, WHAT)?;
@@ -27,7 +31,8 @@ impl Store {
         Ok(stored.map_or(Vec::from_iter(first), |stored| stored.all))
     }
 
-    /// A crash between the two writes leaves only the first ciphertext.
+    /// Stores the CAs as one ciphertext per encryption key. This takes two writes, and after a
+    /// crash between them only the first ciphertext is valid.
     pub(crate) fn put_encrypted_cas(&self, all: Vec<String>) -> Result<(), StoreError> {
         if let Some(first) = all.first() {
             self.put_authorities(first)?;

@@ -1,4 +1,5 @@
-//! Small values that a controller keeps for the next scheduler. Releases before 1.2.0 ignore them.
+//! Small values that a controller persists in the state store, so that they survive a restart of
+//! the scheduler. Releases before 1.2.0 ignore these entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tracing::warn;
 use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES};
 
 const FORMAT: u32 = 1;
-/// A slow state store does not hold up backups. The write continues.
+/// How long [`Entry::save`] waits for the write, so that a slow state store does not delay backups.
+/// After the timeout, the write continues in the background.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
@@ -30,7 +32,9 @@ impl<T> Entry<T>
 where
     T: Clone + Default + PartialEq + Serialize + DeserializeOwned + Send + 'static,
 {
-    /// Also returns the stored value. One that is damaged or of a newer release does not prevent a start.
+    /// Opens the entry, and returns it with its stored value. A value that is damaged or from a
+    /// newer release is replaced by the default, so that it does not prevent the scheduler from
+    /// starting.
     pub(crate) fn open(
         store: &Arc<Store>,
         key: &'static str,
@@ -65,7 +69,8 @@ where
         Ok(stored.map(|stored| stored.value).unwrap_or_default())
     }
 
-    /// Writes a value at once, for a caller that keeps no `Entry`. It blocks.
+    /// Writes a value immediately, for callers that keep no `Entry`. Blocks until the write is
+    /// done.
     pub(super) fn write(store: &Store, key: &str, value: &T) -> Result<(), StoreError> {
         let versioned = Versioned {
             format: FORMAT,

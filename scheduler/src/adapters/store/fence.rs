@@ -1,11 +1,13 @@
-//! Keeps a scheduler that may have lost the lock from acting.
+//! Prevents a scheduler that may have lost the leader lock from acting.
 
 use std::sync::Arc;
 
 use etcd_backup_service::LockNotHeld;
 use mesos_v1::Election;
 
-/// A state directory has no election: the kernel holds its lock as long as the process runs.
+/// Checks that this scheduler still holds the leader lock. It contains `None` if the state is in a
+/// local directory, which needs no election: the kernel holds the file lock for as long as the
+/// process runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fence(pub(crate) Option<Arc<dyn Election>>);
 

@@ -1,4 +1,5 @@
-//! The options before the last change, so that an operator can go back to them.
+//! Finds the options that were in effect before the last change, so that an operator can roll back
+//! to them.
 
 use etcd_config::{Change, OptionRow, Options, find_option, option_table};
 use etcd_planner::PersistedState;
@@ -7,8 +8,9 @@ use serde_json::Value;
 
 use super::{Store, StoreError, option_keys};
 
-/// Each host may keep etcd elsewhere, and no step back changes the binaries.
-/// Nor does it change options that this release does not know.
+/// Returns the part of `options` that a rollback may change. It omits options that this release
+/// does not know, and `scheduler.etcd_dir`, since that path may differ between hosts and a rollback
+/// never changes the binaries.
 pub(super) fn revertible(options: &Value) -> Value {
     let mut options = option_keys::known(options);
     if let Some(Value::Object(scheduler)) = options.get_mut("scheduler") {
@@ -30,7 +32,8 @@ fn is_set_at_start(change: &Change) -> bool {
 }
 
 impl Store {
-    /// The options that `update cancel` returns to unless the update has failed, as an options file has them.
+    /// Returns the options that `update cancel` restores if the update has not failed, in the
+    /// format of an options file.
     pub(crate) fn options_before(
         &self,
         state: &PersistedState,
@@ -41,7 +44,7 @@ impl Store {
         }
     }
 
-    /// The options file that leads back from the target `current` to the target `earlier`.
+    /// Returns the options file that rolls back from the target `current` to the target `earlier`.
     pub(super) fn options_to_return(
         &self,
         earlier: &TargetId,
@@ -50,8 +53,9 @@ impl Store {
         self.options_file(earlier, &self.changes(earlier, current)?)
     }
 
-    /// The options that were given for a target, and its values of those changed options that only a start of the
-    /// scheduler sets.
+    /// Builds an options file from the options that were set explicitly for the target `id`. Each
+    /// option in `changes` that can only be set at scheduler startup is added with its value in
+    /// that target.
     fn options_file(
         &self,
         id: &TargetId,
@@ -71,10 +75,12 @@ impl Store {
         Ok(Some(file))
     }
 
-    /// The target before the last change of options, once `new` has replaced `old`. `earlier` is that target while `old`
-    /// is the current one.
+    /// Returns the target that `update cancel` should restore once `new` has replaced `old`, or
+    /// `None` if there is nothing to roll back to. `earlier` is the corresponding target while
+    /// `old` is current.
     ///
-    /// A rollback does not count as a change. Otherwise, an operator who cancels twice would be where they began.
+    /// A rollback does not count as a change. Otherwise, a second `update cancel` would undo the
+    /// first.
     pub(crate) fn before_last_change(
         &self,
         earlier: Option<&TargetId>,
@@ -87,7 +93,7 @@ impl Store {
         else {
             return Ok(None);
         };
-        // Other binaries come with a package version, which no option takes back.
+        // New binaries come with a package version, which restoring the options cannot roll back.
         if changes.iter().any(names_a_binary) {
             return Ok(None);
         }
@@ -101,7 +107,7 @@ impl Store {
         Ok((!is_rollback).then(|| old.clone()))
     }
 
-    /// The options that an operator has changed between two targets.
+    /// Returns the options that an operator has changed between two targets.
     pub(crate) fn changes(
         &self,
         from: &TargetId,
@@ -149,7 +155,8 @@ mod tests {
     use crate::adapters::store::StoredTarget;
     use crate::samples;
 
-    /// Options `a`, `b` and `c`, and one target of a release that did not note what was given.
+    /// Creates a store with the targets `a`, `b` and `c`, and the target `old` from a release that
+    /// did not record which options were set explicitly.
     fn store_with_targets(directory: &tempfile::TempDir) -> Store {
         let store = Store::open(directory.path()).unwrap();
         for name in ["a", "b", "c", "old"] {

@@ -6,7 +6,8 @@ use std::path::Path;
 use super::{Backend, STATE_KEY, STORE_FILE, Store, StoreError, Table};
 
 impl Store {
-    /// Fills an empty store in ZooKeeper from the file in this directory, if there is one.
+    /// Copies the state from the file store in `directory` to ZooKeeper, if that file exists and
+    /// ZooKeeper has no state yet.
     pub(crate) fn migrate_from(
         self,
         directory: &Path,
@@ -32,7 +33,7 @@ impl Store {
             return Ok(self);
         }
         if is_empty {
-            // The persisted state comes last, so an interrupted copy starts over.
+            // The persisted state is copied last, so that an interrupted copy starts over.
             for table in [Table::Targets, Table::Records] {
                 let mut keys = file.names(table)?;
                 keys.sort_by_key(|key| key == STATE_KEY);
@@ -44,7 +45,8 @@ impl Store {
             }
             tracing::info!(from = %path.display(), "moved the state store to ZooKeeper");
         }
-        // It is stale from now on, and must not be copied again if ZooKeeper loses its data.
+        // The file is stale from here on. Rename it, so that it is not copied again if ZooKeeper
+        // loses its data.
         fs::rename(&path, path.with_extension("moved"))
             .map_err(StoreError::system("rename", &path))?;
         Ok(self)

@@ -1,4 +1,5 @@
-//! Reads stored options. Keys that this release does not know are ignored, so that one of them does not cost all others.
+//! Reads stored options. Keys that this release does not know are ignored, so that a single unknown
+//! key does not make all options unreadable.
 
 use etcd_config::load::Origin;
 use etcd_config::{GivenOptions, Options, find_option, option_table};
@@ -6,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::StoredTarget;
 
-/// An options document without the keys that this release does not know. What is malformed stays, so that reading it
-/// fails.
+/// Returns an options document without the keys that this release does not know. Malformed parts
+/// are kept, so that parsing the result fails.
 pub(crate) fn known(document: &Value) -> Value {
     let Value::Object(sections) = document else {
         return document.clone();
@@ -31,10 +32,11 @@ pub(crate) fn known(document: &Value) -> Value {
     known
 }
 
-/// Reads the known keys of a target's options.
+/// Parses the stored options of a target, and ignores unknown keys.
 pub(crate) fn read(options: &Value) -> serde_json::Result<Options> {
     let known = known(options);
-    // All options would get their defaults, whatever the members run with.
+    // Without any known key, every option would get its default, regardless of what the members run
+    // with.
     if known.as_object().is_none_or(serde_json::Map::is_empty) {
         return Err(serde::de::Error::custom("no stored option is known"));
     }
@@ -42,7 +44,8 @@ pub(crate) fn read(options: &Value) -> serde_json::Result<Options> {
 }
 
 impl StoredTarget {
-    /// The options that were given. None if they cannot be read.
+    /// Returns the options that were set explicitly for this target, or an empty set if they cannot
+    /// be read.
     pub(crate) fn given_options(&self) -> GivenOptions {
         let given = self.given.as_ref().and_then(|given| {
             let text = known(given).to_string();

@@ -1,4 +1,5 @@
-//! The newest partial restore, so that the next scheduler goes on with it.
+//! Persists the latest partial restore (a restore of key prefixes), so that it can resume after a
+//! restart of the scheduler.
 
 use etcd_api::keys::PartialRestore;
 use etcd_keys::restoring::Deletions;
@@ -9,7 +10,8 @@ use super::{FormatOnly, Store, StoreError, TARGET_LIMIT_BYTES, Table};
 pub(super) const KEY: &str = "partial-restore";
 const WHAT: &str = "the partial restore";
 const FORMAT: u32 = 3;
-/// It names keys, and JSON can double their length.
+/// The size limit of the entry. It is twice the usual limit, because the entry contains etcd keys,
+/// and JSON escaping can double their length.
 pub(super) const LIMIT_BYTES: usize = 2 * TARGET_LIMIT_BYTES;
 
 #[derive(Serialize, Deserialize)]
@@ -22,22 +24,25 @@ const DELETIONS_KEY: &str = "partial-restore-deletions";
 const DELETIONS_WHAT: &str = "the record of deleted keys";
 const DELETIONS_FORMAT: u32 = 1;
 
-/// The deletions have an entry of their own, because they are written beside the task that writes the restore.
+/// The deletions that were recorded for a partial restore. They have a separate entry, because they
+/// are written concurrently with the task that writes the restore's own entry.
 #[derive(Serialize, Deserialize)]
 struct DeletionsEntry {
     format: u32,
-    /// The start of the restore that they belong to. The entry outlasts that restore.
+    /// The start time of the restore that the deletions belong to. It identifies that restore,
+    /// since the entry remains after the restore has ended.
     begun_at_ms: u64,
     deletions: Deletions,
 }
 
 impl Store {
-    /// What was recorded before a compaction for the restore that began at this time. An entry that is damaged or of a
-    /// newer release counts as missing, so the restore reports the keys that it cannot decide on.
+    /// Returns the key deletions that were recorded before a compaction, for the restore that began
+    /// at `begun_at_ms`. An entry that is damaged or from a newer release counts as missing, and
+    /// the restore then reports the keys that it cannot decide on.
     ///
     /// # Errors
     ///
-    /// When the store cannot be read.
+    /// Fails if the store cannot be read.
     pub(crate) fn partial_restore_deletions(
         &self,
         begun_at_ms: u64,
@@ -54,11 +59,12 @@ impl Store {
         }
     }
 
-    /// Replaces the recorded deletions.
+    /// Replaces the recorded key deletions of the partial restore.
     ///
     /// # Errors
     ///
-    /// When they cannot be written, or exceed the limit of an entry, as about 30,000 separate runs of keys do.
+    /// Fails if the store cannot be written, or if the deletions exceed the size limit of the
+    /// entry, which holds about 30,000 separate runs of keys.
     pub(crate) fn put_partial_restore_deletions(
         &self,
         begun_at_ms: u64,
@@ -72,11 +78,11 @@ impl Store {
         self.put_value(DELETIONS_KEY, DELETIONS_WHAT, &entry, LIMIT_BYTES)
     }
 
-    /// The newest partial restore, if there was one.
+    /// Returns the latest partial restore, or `None` if there has never been one.
     ///
     /// # Errors
     ///
-    /// When it is damaged or of a newer release.
+    /// Fails if the entry is damaged or from a newer release.
     pub(crate) fn partial_restore(&self) -> Result<Option<PartialRestore>, StoreError> {
         let Some(json) = self.get(Table::Records, KEY)? else {
             return Ok(None);
@@ -86,11 +92,11 @@ impl Store {
         Ok(Some(self.parse::<Entry>(WHAT, &json)?.restore))
     }
 
-    /// Stores it in place of the one before.
+    /// Stores `restore` in place of the previous partial restore.
     ///
     /// # Errors
     ///
-    /// When it cannot be written.
+    /// Fails if the store cannot be written.
     pub(crate) fn put_partial_restore(
         &self,
         restore: PartialRestore,
@@ -107,7 +113,7 @@ impl Store {
 mod tests {
     use super::*;
 
-    /// As the first release wrote it.
+    /// A stored partial restore in format 1.
     const FIRST: &str = r#"{"format": 1, "restore": {
         "order": {"backup": "20261218-014000", "prefix": "/app/", "delete_new": true,
             "drop_ended_leases": false, "cluster_id": "c1", "revision": 7},

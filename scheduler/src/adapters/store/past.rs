@@ -1,5 +1,5 @@
-//! What the scheduler tells of the past. It lies beside the state: in a file of its own, or in
-//! ZooKeeper in a node of its own. So damage to it costs nothing else.
+//! Persists the scheduler's recent events and history samples. They are stored apart from the
+//! state, in a separate file or ZooKeeper node, so that damage to them affects nothing else.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -7,17 +7,17 @@ use std::path::PathBuf;
 
 use super::{Backend, Store, Table, sealed};
 
-/// ZooKeeper takes less than 1 MB.
+/// The size limit of the stored events and samples. A ZooKeeper node must be smaller than 1 MB.
 pub(crate) const PAST_LIMIT_BYTES: usize = 512 * 1024;
 
 const PAST_KEY: &str = "past";
 
 impl Store {
-    /// What the scheduler before has left.
+    /// Returns the encoded events and samples that the previous scheduler has stored.
     ///
     /// # Errors
     ///
-    /// When it is damaged or cannot be read.
+    /// Fails if they are damaged or cannot be read.
     pub(crate) fn past(&self) -> io::Result<Option<Vec<u8>>> {
         let sealed = match &self.backend {
             Backend::File(_) => read(self.past_file())?,
@@ -32,16 +32,16 @@ impl Store {
         sealed.map(unseal).transpose()
     }
 
-    /// Leaves this for the next scheduler.
+    /// Stores the encoded events and samples for the next scheduler.
     ///
     /// # Errors
     ///
-    /// When it cannot be written.
+    /// Fails if they cannot be written.
     pub(crate) fn put_past(&self, past: &[u8]) -> io::Result<()> {
         let sealed = sealed::seal(past);
         match &self.backend {
             Backend::File(_) => {
-                // Nobody waits for the disk. The checksum tells whether all of it got there.
+                // The file is not synced to disk. The checksum detects an incomplete write.
                 let unfinished = self.path.with_extension("past.unfinished");
                 fs::write(&unfinished, sealed)?;
                 fs::rename(unfinished, self.past_file())
@@ -52,7 +52,8 @@ impl Store {
         }
     }
 
-    /// Beside the file of the store.
+    /// Returns the path of the file with the events and samples, next to the file of the state
+    /// store.
     pub(super) fn past_file(&self) -> PathBuf {
         self.path.with_extension(PAST_KEY)
     }
@@ -65,7 +66,7 @@ fn read(file: PathBuf) -> io::Result<Option<Vec<u8>>> {
         Err(error) => return Err(error),
     };
     let mut sealed = Vec::new();
-    // The checksum of a longer one does not match then.
+    // A longer file is truncated here, and then fails the checksum test.
     let longest = 2 * PAST_LIMIT_BYTES as u64;
     file.take(longest).read_to_end(&mut sealed)?;
     Ok(Some(sealed))
@@ -93,7 +94,7 @@ mod tests {
             let why = open().past().unwrap_err().to_string();
             assert_eq!(why, "its checksum does not match");
         }
-        // Whatever is in its place, the store itself opens.
+        // The store still opens if there is a directory in place of the file.
         fs::remove_file(&file).unwrap();
         fs::create_dir(&file).unwrap();
         let store = open();

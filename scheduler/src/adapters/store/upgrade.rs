@@ -1,11 +1,14 @@
-//! Converts the state of earlier releases. The upgrade is one-way: they refuse the result.
+//! Converts the state store of earlier releases. The upgrade is one-way: earlier releases refuse
+//! the converted state.
 //!
-//! Neither backend can write several entries in one transaction. So each step is a single write that release 1.7.0
-//! still reads, and that changes nothing a second time. The state comes last, and its new format is the commit point.
-//! After a kill before that, either release can start, and this one runs all steps again.
+//! Neither backend can write several entries in one transaction. So each step is a single,
+//! idempotent write whose result release 1.7.0 can still read. The state is written last, and its
+//! new format is the commit point. If the scheduler is killed before that write, either release can
+//! start, and this release repeats all steps.
 //!
-//! Standbys and previews read the state without the lock, so the state is converted in memory until then. Targets are
-//! immutable, and are always converted as they are read.
+//! Standbys and previews read the state without holding the lock, so until the commit the state is
+//! converted in memory on each read. Targets are immutable, and are always converted when they are
+//! read.
 
 mod backup_state;
 mod defaults;
@@ -28,15 +31,19 @@ pub(super) use self::targets::convert_target;
 use super::{FormatOfStateEntry, STATE_KEY, Store, StoreError};
 use crate::state::clock;
 
-/// Earlier releases created this empty table. Its node in ZooKeeper is still ours to protect and delete.
+/// An empty table that earlier releases created. The scheduler still has to protect its ZooKeeper
+/// node with ACLs, and to delete the node with the store.
 pub(super) const UNUSED_TABLE: &str = "properties";
 
-/// This format lacks the key of each reservation's ID, and the subjects of some operations. Release 2.0.0 would ignore
-/// that key, and take a volume with the new one for lost, so the next format makes it refuse the state.
+/// The state format of release 2.0.0. It does not record which label key holds each reservation's
+/// ID, nor the subjects of some operations. Release 2.0.0 would ignore the recorded label key and
+/// consider a volume with the new label lost, so later states have a higher format, which that
+/// release refuses.
 const FORMAT_OF_2_0_0: u32 = 5;
 
 impl Store {
-    /// Whether an earlier release wrote the state, so that [`Store::upgrade`] has to precede any other write.
+    /// Whether an earlier release wrote the state, in which case [`Store::upgrade`] must run before
+    /// any other write.
     pub(crate) fn needs_upgrade(&self) -> Result<bool, StoreError> {
         self.has_format_before(STATE_FORMAT)
     }
@@ -47,7 +54,8 @@ impl Store {
         Ok(stored.is_some_and(|stored| stored.state.format < format))
     }
 
-    /// Converts the state if it needs that, and returns the version of the state. The caller holds the lock.
+    /// Converts the state if necessary, and returns the version number of the stored state. The
+    /// caller must hold the leader lock.
     pub(crate) fn upgrade(&self) -> Result<u64, StoreError> {
         let Some(stored) = self.load()? else {
             return Ok(0);
@@ -67,7 +75,8 @@ impl Store {
     }
 }
 
-/// A scheduler starts without an optional entry that it cannot read, so such an entry does not prevent the upgrade.
+/// Ignores the error of an upgrade step whose entry is damaged or from a newer release. The
+/// scheduler can start without such an optional entry, so it must not prevent the upgrade either.
 fn skip_if_damaged<T: Default>(step: Result<T, StoreError>) -> Result<T, StoreError> {
     match step {
         Err(error @ (StoreError::Damaged { .. } | StoreError::Newer { .. })) => {

@@ -1,4 +1,5 @@
-//! The dry run of a restore checks the members' disks as the planner will.
+//! Checks the free disk space of the members for the dry run of a restore, with the same rules that
+//! the planner applies to the real restore.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::state::published::PublishedReceiver;
 /// How long the check waits for the executors' reports.
 const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Checks that each disk has space for `bytes`, with the reports since `asked_at`.
+/// Checks that each member's disk has space for `bytes`. First waits briefly for disk reports that
+/// are newer than `asked_at`.
 pub(super) async fn check(
     published: &PublishedReceiver,
     asked_at: Timestamp,

@@ -1,4 +1,4 @@
-//! The body of a request that brings a snapshot.
+//! Receives the body of a request that uploads a snapshot.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use crate::api::refusal::{Refusal, Refused};
 use etcd_backup_service::Upload;
 
-/// Passes the body to `receive`. If that fails because the client has stopped sending, the answer says so.
+/// Passes the request body to `receive`. If `receive` fails because the client has stopped sending,
+/// the error is replaced with a request timeout.
 pub(super) async fn receive<T, E, F>(
     body: Body,
     length: Option<u64>,
@@ -38,7 +39,8 @@ where
     }
 }
 
-/// The server fails the reads of a silent connection with this error.
+/// Whether `error` was caused by a read timeout, which the HTTP server raises when a client stops
+/// sending.
 fn is_timeout(error: &(dyn Error + 'static)) -> bool {
     iter::successors(Some(error), |error| (*error).source())
         .filter_map(|error| error.downcast_ref::<io::Error>())

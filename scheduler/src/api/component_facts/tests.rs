@@ -1,4 +1,5 @@
-//! The commands that only set options are applied here. The system test `doctor::` types the others.
+//! Tests the findings of `doctor`. Suggested commands that only set options are applied here. The
+//! system tests in `doctor::` run the other commands.
 
 mod triggers;
 
@@ -18,7 +19,8 @@ use serde_json::json;
 use crate::options_gate::target::target;
 use crate::samples;
 
-/// The findings for a service with 1,500 MB and a verified backup, once it has these options.
+/// Returns the `doctor` findings for a service with these options, a database of 1,500 MB and a
+/// verified backup.
 fn findings(options: &Options) -> Vec<Finding> {
     findings_after(options, |_, _| {})
 }
@@ -198,7 +200,7 @@ fn the_production_examples_leave_only_what_depends_on_the_site() {
     ] {
         let mut options = with(&samples::options(), file);
         if options.scheduler.zookeeper.is_none() {
-            // The DC/OS package has these defaults.
+            // Add the defaults that the DC/OS package sets.
             options.scheduler.zookeeper = Some("zk://master.mesos:2181".to_owned());
             options.scheduler.dcos_url = Some("http://master.mesos".to_owned());
         }
@@ -302,7 +304,7 @@ fn stalled_disks_explain_an_outage_if_they_cost_the_quorum() {
     }
 }
 
-/// The causes of the conditions with this code.
+/// Returns the cause of each condition of `model` that has `code`.
 fn causes(model: &Model, code: Code) -> Vec<String> {
     let conditions = samples::conditions(model, ComponentFacts::default()).into_iter();
     let found = conditions.filter(|condition| condition.code == code);
@@ -334,7 +336,8 @@ fn an_alarm_is_listed_once() {
     assert_eq!(leaderless, "etcd-2: etcdserver: no leader");
 }
 
-/// A healthy service whose `etcd-1` has a database file and data in use of these shares of its quota.
+/// Returns a healthy model in which the database of `etcd-1` has this file size and this size in
+/// use, both in percent of the quota.
 fn filled(file_percent: u64, in_use_percent: u64) -> Model {
     let mut model = samples::healthy_model();
     let quota = model.target.tuning.quota_backend_bytes;

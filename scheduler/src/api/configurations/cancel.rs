@@ -1,4 +1,4 @@
-//! The options to which `update cancel` returns, and the change that it undoes.
+//! Determines which options `update cancel` restores, and which change it undoes.
 
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ use crate::api::{ApiState, from_store};
 use crate::controllers::options::rollback::{self, Rollback};
 use crate::state::published::Published;
 
-/// The options that `update cancel` returns to, as an options file has them.
+/// Returns the options that `update cancel` restores, in the format of an options file.
 ///
 /// # Errors
 ///
-/// If there are none. After a failed update, the refusal says what to do instead.
+/// Fails if there are no options to restore. After a failed update, the error tells the operator
+/// what to do instead.
 pub(crate) async fn previous_options(
     state: &ApiState,
     published: &Published,
@@ -45,7 +46,8 @@ pub(crate) async fn previous_options(
         .iter()
         .any(|it| it.name == "deploy" && !it.errors.is_empty())
     {
-        // The last change was refused at the start. The stored one is an earlier change.
+        // The last change was refused at startup and never stored, so cancelling would undo an
+        // earlier change instead.
         return Err(no_previous(NOTHING_BEFORE));
     }
     let options =
@@ -53,7 +55,8 @@ pub(crate) async fn previous_options(
     options.ok_or_else(|| no_previous(NOTHING_BEFORE))
 }
 
-/// The last options that all members ran, unless the update to the current target has completed.
+/// Returns the last options that all members ran with, or `None` if the update to the current
+/// target has completed.
 pub(super) async fn options_before_update(
     state: &ApiState,
     published: &Published,
@@ -69,7 +72,8 @@ pub(super) async fn options_before_update(
     .await
 }
 
-/// Says which completed update a cancel undoes. The operator may have a later change in mind, which was refused.
+/// Describes the completed update that `update cancel` would undo. The operator may mean a later
+/// change, which was refused and never took effect.
 pub(super) fn describe_undo(state: &PersistedState, options: &[&str]) -> String {
     let before = state.previous_targets().before_last_change.as_ref();
     let mut operations = state.operations().all().iter();

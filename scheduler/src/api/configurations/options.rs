@@ -38,7 +38,8 @@ pub(crate) fn option_change(change: &Change) -> OptionChange {
     }
 }
 
-/// A string of flags is stored cut at its commas, although a flag's value may have some.
+/// Formats an option's value for display. A string in `etcd.extra_flags` is stored split at its
+/// commas, so flags whose values contain commas are joined again.
 fn shown_value(option: &str, value: &Value) -> serde_json::Value {
     match value {
         Value::List(items)

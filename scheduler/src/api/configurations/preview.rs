@@ -1,4 +1,5 @@
-//! What a change of options will do, for its dry run and for the answer to the change itself.
+//! Predicts the effects of a change of options. The prediction is the response to both the dry run
+//! and the real change.
 
 use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
 use etcd_config::{Change, ChangeClass, Options};
@@ -117,7 +118,8 @@ pub(super) async fn build(
     Ok(preview)
 }
 
-/// Asks the planner, with a model that has the proposed target.
+/// Asks the planner which members the change would restart, replace, add or remove, using a model
+/// that has the proposed target.
 fn predict(
     published: &Published,
     mut state: PersistedState,
@@ -131,7 +133,8 @@ fn predict(
     }
     let target = permit.target();
     if restarts_scheduler {
-        // To a start, the same archive at another URL is no change.
+        // When the scheduler starts, it does not treat a new URL for the same archive as a change,
+        // so the prediction must not either.
         for launch_config in state.launch_configs_mut() {
             for programs in target.all_programs() {
                 launch_config.program.adopt(programs);
@@ -139,7 +142,7 @@ fn predict(
         }
     }
     let mut model = Model::new(id.clone(), target.clone(), state);
-    // The session has the masters' region.
+    // The prediction needs the region of the masters, which is part of the Mesos session.
     model.observed.mesos = published.mesos.clone();
     let mut totals = AgentTotals::new();
     if let Some(list) = agents {
@@ -159,7 +162,8 @@ fn predict(
     rollout::preview(&model, &circumstances)
 }
 
-/// The option table has the usual effect of an option. The members decide the actual one.
+/// Describes one changed option. The option table gives its usual effect, which is corrected if the
+/// predicted rollout affects no member, or replaces members without restarting them.
 fn describe(change: &Change, rollout: &Rollout) -> OptionChange {
     let mut described = option_change(change);
     if change.class.restarts_members() {
@@ -203,7 +207,8 @@ fn exceeded_quota(
     let reserved: Vec<_> = slots
         .filter_map(|slot| Some(slot.placement()?.needs))
         .collect();
-    // A successor is reserved beside the old member.
+    // A replacement needs quota for one more member, since the new member is reserved while the old
+    // one still exists.
     let members = wanted.members
         + u16::from(rollout.prerequisites.contains(&Prerequisite::Volumes));
     let findings = state.findings.borrow();
@@ -236,7 +241,8 @@ async fn backup_warnings(state: &ApiState, permit: &Permit) -> Vec<String> {
     warnings
 }
 
-/// Any change gives the options of a failed update another attempt, unless it sets them back.
+/// Returns a warning if the change would retry the options of a failed update. Any change does so,
+/// unless it reverts those options.
 fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     rollout.members.iter().find_map(|member| {
         let slot = published.state.slots().get(member.pod)?;
@@ -253,7 +259,9 @@ fn repeated_update(published: &Published, rollout: &Rollout) -> Option<String> {
     })
 }
 
-/// Marathon runs the scheduler as `service.user` too, and nothing changes the owner of its files.
+/// Returns a warning if `service.user` changes while backups are stored in a local directory.
+/// Marathon also runs the scheduler as that user, and nothing changes the owner of the existing
+/// backup files.
 fn store_owner_warning(changes: &[Change], options: &Options) -> Option<String> {
     let directory = options.backup.store.as_ref()?.strip_prefix("file://")?;
     let is_changed = |option| changes.iter().any(|change| change.option == option);

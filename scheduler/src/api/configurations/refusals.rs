@@ -1,4 +1,4 @@
-//! The responses to a change of options that is refused.
+//! Builds the error responses for a refused change of options.
 
 use axum::http::StatusCode;
 use etcd_api::configurations::{ChangeReason, ChangeRefused};
@@ -8,10 +8,11 @@ use crate::api::answer;
 use crate::api::refusal::Refused;
 use crate::options_gate::{Refusals, Rule};
 
-/// The limit for a value, and for the reason against it, in a refusal.
+/// The length to which an error response shortens a refused value, and also the reason for refusing
+/// it.
 const MAX_REFUSAL_CHARS: usize = 1000;
 
-/// A refusal with the status 409, whose reason is about no single option.
+/// Builds a 409 response whose reason does not concern a particular option.
 pub(super) fn conflict(code: &str, reason: impl Into<String>) -> Refused {
     let reason = ChangeReason {
         option: None,
@@ -38,7 +39,8 @@ pub(super) fn not_understood(errors: LoadErrors) -> Refused {
     response(StatusCode::BAD_REQUEST, "not_understood", reasons.collect())
 }
 
-/// The gate's refusals, after an `introduction` if there is one.
+/// Builds the error response for the refusals of the options gate, which validates changes of
+/// options. `introduction` is listed before them.
 pub(super) fn refused_by_gate(
     introduction: Option<String>,
     refusals: &Refusals,
@@ -49,7 +51,8 @@ pub(super) fn refused_by_gate(
         detail: None,
     }));
     let (mut status, mut code) = (StatusCode::CONFLICT, "unusable");
-    // A refusal without a previous value holds whatever the service has, so the request itself is wrong.
+    // A refusal without a previous value (`from`) applies regardless of the service's current
+    // options. The request itself is then invalid, which is a 400 and not a 409.
     let mut depends_on_service = false;
     for (rule, refusal) in &refusals.0 {
         let option = refusal.option;

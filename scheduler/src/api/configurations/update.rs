@@ -1,5 +1,5 @@
-//! `PUT /v1/configurations/target`: asks the options gate about a request, and gives the permitted target to the event
-//! loop.
+//! `PUT /v1/configurations/target`: validates a change of options with the options gate, and
+//! submits the resulting target to the event loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,34 +29,37 @@ use crate::state::published::Published;
 use crate::state::{clock, freshness};
 use crate::told::history::largest_database;
 
-/// How often a change without `If-Match` is tried, if other clients change the target first.
+/// How many times a change without `If-Match` is attempted if other clients keep changing the
+/// target concurrently.
 const ATTEMPTS: u32 = 3;
 
-/// How long the event loop needs to publish another client's target.
+/// How long to wait before a retry, so that the event loop can publish the target that another
+/// client has set.
 const PUBLICATION_DELAY: Duration = Duration::from_millis(50);
 
 /// Which options a request asks for.
 #[derive(Clone, Copy)]
 pub(crate) enum Requested<'a> {
-    /// The current options, with those of this options file.
+    /// Merge this options file into the current options.
     Merge(&'a [u8]),
-    /// Only the options of this file.
+    /// Replace the current options with this options file.
     Replace(&'a [u8]),
-    /// The options before the last change. After a failed update, the last ones that all members ran.
+    /// Restore the options from before the last change. After a failed update, these are the last
+    /// options that all members ran with.
     Cancel,
 }
 
 pub(crate) struct UpdateRequest<'a> {
     pub(crate) options: Requested<'a>,
     pub(crate) dry_run: bool,
-    /// The request's headers, of which `If-Match` counts.
+    /// The request's headers. Only `If-Match` is read.
     pub(crate) headers: &'a HeaderMap,
 }
 
-/// Whether the event loop has taken a permitted target.
+/// Whether the event loop has accepted a validated target.
 pub(crate) enum Submission {
     Accepted,
-    /// Another client has changed the target first, to this one.
+    /// Another client has changed the target first. The value is the ID of that client's target.
     Overtaken(TargetId),
 }
 
@@ -111,7 +114,8 @@ fn operation_of(published: &Published, change: &TargetChange) -> Option<Operatio
         .map(|operation| operation.id)
 }
 
-/// Changes the options, or only says what would change. After an error, nothing has changed.
+/// Changes the options, or in a dry run only reports what would change. If an error is returned,
+/// nothing has changed.
 pub(crate) async fn update(
     state: &ApiState,
     by: &Actor,
@@ -132,7 +136,9 @@ pub(crate) async fn update(
             current = Some(unreadable::estimate(stored, &state.started));
             replaces_unreadable = true;
         }
-        // A start on DC/OS cannot tell a replacement from any other update, so the CLI sends it here too.
+        // On DC/OS, options are normally changed through the package. Replacing unreadable options
+        // is the exception: a starting scheduler cannot tell that from any other update, so the CLI
+        // also sends it to this route.
         if !dry_run && !replaces_unreadable {
             refuse_on_dcos(state)?;
         }
@@ -194,7 +200,7 @@ fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
     Err(conflict("managed_elsewhere", reason))
 }
 
-/// Whether `If-Match`, if it is there, names this target.
+/// Whether the `If-Match` header is absent or matches the current target.
 fn matches(headers: &HeaderMap, present: &TargetId) -> bool {
     let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
     if wanted.peek().is_none() {
@@ -250,7 +256,8 @@ async fn propose(
     proposal.map_err(not_understood)
 }
 
-/// Tries what the proposal names, and asks the gate.
+/// Tests the binaries, files and backup store that the proposed options name, and then has the
+/// options gate validate the change.
 pub(crate) async fn validate(
     state: &ApiState,
     published: &Published,
@@ -300,7 +307,7 @@ async fn run_validation<T: Send + 'static>(
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let guard = RUNNING.lock().await;
     let task = tokio::task::spawn_blocking(move || {
-        // The thread holds the lock, since it goes on if the client disconnects.
+        // The blocking thread owns the lock, since it keeps running if the client disconnects.
         let _guard = guard;
         validate()
     });
@@ -312,7 +319,7 @@ async fn run_validation<T: Send + 'static>(
     }
 }
 
-/// Stores the permitted target, and asks the event loop to go on under it.
+/// Stores the validated target, and asks the event loop to switch to it.
 pub(crate) async fn submit(
     state: &ApiState,
     by: &Actor,
@@ -365,7 +372,8 @@ pub(crate) async fn submit(
         .backups
         .reconfigure(&wanted.options.backup, &wanted.given)
         .await;
-    // The new target replaces the options of this start, even refused ones.
+    // Record the options that this scheduler was started with as handled, even if they were
+    // refused: the new target supersedes them.
     let given = state.started.given.to_json();
     from_store(state, move |store| store.put_start_options(&given)).await?;
     let rollback = cancel::find_rollback(state, changed).await;

@@ -1,4 +1,5 @@
-//! The cluster as the backup service sees it. Every request goes through the scheduler's one client, with its checks.
+//! Implements the backup service's `Cluster` trait. Every request to etcd goes through the
+//! scheduler's shared client and its safety checks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(crate) struct ManagedCluster {
     members: Client,
     readers: Readers,
     verification: Arc<VerificationTasks>,
-    /// The last view, and the state that it was made of.
+    /// A cache of the last `ClusterView`, with the published state from which it was built.
     last: Mutex<(Arc<Published>, Arc<ClusterView>)>,
 }
 
@@ -76,7 +77,7 @@ impl Cluster for ManagedCluster {
         published.mark_unchanged();
         while Arc::ptr_eq(&self.view(), seen) {
             if published.changed().await.is_err() {
-                // The event loop has ended, so the view stays as it is.
+                // The event loop has ended, so the view will never change again.
                 std::future::pending::<()>().await;
             }
         }

@@ -1,4 +1,5 @@
-//! Has the backup service compare members whose databases are too large for `HashKV`, and gives the planner the hashes.
+//! Checks the consistency of members whose databases are too large for `HashKV`. The backup service
+//! hashes their snapshots, and the hashes are reported to the planner.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::state::published::PublishedReceiver;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(6 * 3600);
-/// This is no multiple of the usual compaction intervals, since a compaction between two snapshots spoils a round.
+/// The delay after a failed or incomplete comparison. It is deliberately not a multiple of the
+/// usual compaction intervals, since a compaction between two snapshots invalidates the comparison.
 const RETRY_INTERVAL: Duration = Duration::from_secs(17 * 60);
 
 pub(crate) async fn compare_large_databases(

@@ -1,4 +1,5 @@
-//! The scheduler as the host of the backup service: its lock, its clocks, its state store and its events.
+//! Implements the backup service's `Host` trait, which gives it access to the scheduler's leader
+//! lock, clocks, state store and event log.
 
 use std::sync::{Arc, OnceLock};
 
@@ -25,7 +26,7 @@ use crate::state::facts::{Fact, FactSender};
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
 
-/// The key of the service's entry in the state store.
+/// The key of the backup service's entry in the state store.
 pub(crate) const STATE_KEY: &str = "backup-state";
 
 pub(crate) struct SchedulerHost {
@@ -33,7 +34,8 @@ pub(crate) struct SchedulerHost {
     pub(crate) fence: Fence,
     pub(crate) state: Entry<PersistedState>,
     pub(crate) secrets: SecretReader,
-    /// This is set a moment after the start, once the scheduler has logged in.
+    /// The client of the Mesos master's operator API. It is set shortly after startup, once the
+    /// scheduler has logged in.
     pub(crate) master: Arc<OnceLock<OperatorClient>>,
     pub(crate) facts: FactSender,
     pub(crate) events: Arc<EventLog>,
@@ -53,7 +55,7 @@ pub(crate) fn settings(options: &Options, marathon: &Marathon) -> HostSettings {
     }
 }
 
-/// Uses the state store on another thread, since its calls block.
+/// Runs `call` with the state store on a blocking thread, since the store's methods block.
 pub(crate) async fn with_store<T: Send + 'static>(
     store: &Arc<Store>,
     call: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,

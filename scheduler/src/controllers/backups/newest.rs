@@ -1,4 +1,5 @@
-//! Tells the planner how far the best backup of each cluster goes, so that it can rank them with the volumes.
+//! Reports the Raft position of each cluster's most advanced backup to the planner, which compares
+//! it with the data on the volumes to find the newest data.
 
 use std::collections::BTreeSet;
 
@@ -21,22 +22,26 @@ use etcd_backup_service::{BackupError, BackupService, RecorderStatus};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// An intact cluster serves within this time of its adoption, and so costs no download.
+/// How long after an adoption no backup is downloaded for comparison. An intact cluster serves
+/// within this time, which makes the download unnecessary.
 const ADOPTION_TAKES: Duration = Duration::from_secs(10);
 
-/// What the planner needs to know while no cluster serves. A change of it makes the last report outdated.
+/// What the planner needs to know about backups while no cluster is serving. If this value changes,
+/// the last report is outdated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Request {
-    /// The recorded cluster, unless it is being adopted or has been stopped.
+    /// The ID of the cluster in the persisted state, or `None` if no cluster is formed or it is
+    /// being adopted.
     current: Option<ClusterId>,
-    /// The clusters whose archives have to be read: the current one, and those on volumes that can be read.
+    /// The clusters whose backups have to be read: the current cluster, and the clusters whose data
+    /// is on readable volumes.
     to_compare: BTreeSet<ClusterId>,
-    /// The recorder may still add segments of the current cluster.
+    /// The status of the continuous backup, which may still add segments for the current cluster.
     recorder: RecorderStatus,
 }
 
 impl Request {
-    /// `None` while no list of backups is needed.
+    /// Returns what the planner needs at present, or `None` if it needs no list of backups.
     fn of(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
         let of_volumes = etcd_planner::clusters_to_compare(&published.model);
@@ -65,7 +70,7 @@ pub(crate) struct NewestFinder {
     backups: Arc<BackupService>,
     published: PublishedReceiver,
     facts: FactSender,
-    /// What the planner has been told.
+    /// The last result that was reported to the planner.
     reported: watch::Sender<StoredBackups>,
 }
 
@@ -83,10 +88,14 @@ impl NewestFinder {
         }
     }
 
-    /// Runs as long as the event loop, and reads the store only while no cluster serves. A scheduler without state starts
-    /// no volume before the first report, since a backup may be the only sign of a newer cluster.
+    /// Reports the most advanced backups to the planner for as long as the event loop runs. The
+    /// backup store is read only while no cluster is serving.
+    ///
+    /// A scheduler without state starts no member from an existing volume before the first report,
+    /// since a backup may be the only evidence of a newer cluster.
     pub(crate) async fn watch_newest(&self) {
-        // After a restart of this task, the planner may still have an earlier result.
+        // If this task has been restarted, the planner may still have an outdated result, so reset
+        // it.
         self.send(&StoredBackups::Pending).await;
         let mut is_reading = false;
         let mut answered: Option<(Instant, Request, Vec<BackupId>)> = None;
@@ -96,7 +105,9 @@ impl NewestFinder {
             let request = Request::of(&published, &self.backups);
             if std::mem::replace(&mut is_reading, request.is_some()) != request.is_some()
             {
-                // The planner's deadline begins with this report, and no result outlasts its outage.
+                // Reset the result when an outage begins or ends. This report starts the planner's
+                // deadline for reading the backups, and keeps a result from being reused in a later
+                // outage.
                 self.reported.send_replace(StoredBackups::Pending);
                 self.send(&StoredBackups::Pending).await;
                 answered = None;
@@ -104,7 +115,8 @@ impl NewestFinder {
             let Some(request) = request else {
                 continue;
             };
-            // A retained volume that was saved and released meanwhile has only its backup left.
+            // A new backup also makes the result outdated: it may be all that is left of a retained
+            // volume that has been saved and released since.
             let ids = self.backup_ids();
             let is_current =
                 |(at, last, last_ids): &(Instant, Request, Vec<BackupId>)| {
@@ -117,7 +129,8 @@ impl NewestFinder {
             }
             match Box::pin(self.read(&request)).await {
                 Ok(()) => {}
-                // The catalog now knows of the damage, so the next attempt gets another point.
+                // The catalog has recorded the damage, so the next attempt picks another recovery
+                // point.
                 Err(BackupError::Damaged { .. } | BackupError::DamagedSegment { .. }) => {
                     continue;
                 }
@@ -130,14 +143,15 @@ impl NewestFinder {
         }
     }
 
-    /// The full backups of the last listing, and those that this scheduler has stored since.
+    /// Returns the IDs of the full backups in the last listing of the store, and of those that this
+    /// scheduler has stored since.
     fn backup_ids(&self) -> Vec<BackupId> {
         let catalog = self.backups.facts().catalog;
         let backups = catalog.listing().backups.iter();
         backups.map(|entry| entry.id.clone()).collect()
     }
 
-    /// Tells the planner what has changed.
+    /// Sends `backups` to the planner, unless it equals the last report.
     async fn report(&self, backups: StoredBackups) {
         if self.reported.send_replace(backups.clone()) != backups {
             self.send(&backups).await;
@@ -151,8 +165,9 @@ impl NewestFinder {
             .await;
     }
 
-    /// Reports the listing, and then the positions that are requested. Every file of such a recovery point is read, so
-    /// that the advice names only what can be built.
+    /// Reports the most advanced recovery point of each cluster, and then reports again with the
+    /// Raft positions that `request` asks for. All files of such a recovery point are read, so that
+    /// operators are only advised to restore a point that is intact.
     async fn read(&self, request: &Request) -> Result<(), BackupError> {
         self.backups.list_recovery_points(REFRESH_INTERVAL).await?;
         let catalog = self.backups.facts().catalog;
@@ -212,7 +227,7 @@ impl NewestFinder {
         Ok(())
     }
 
-    /// The last report about a recovery point.
+    /// Returns what was last reported to the planner about the recovery point `id`.
     fn known(&self, id: &str) -> Option<StoredBackup> {
         let StoredBackups::Listed(backups) = &*self.reported.borrow() else {
             return None;
@@ -221,7 +236,7 @@ impl NewestFinder {
     }
 }
 
-/// The recovery point that goes furthest in each cluster.
+/// Returns the most advanced recovery point of each cluster.
 fn best_points(
     catalog: &Catalog,
     current: Option<ClusterId>,
@@ -229,7 +244,7 @@ fn best_points(
     let mut best = Vec::new();
     let mut points = catalog.best_of_each_cluster();
     if let Some(current) = current {
-        // The current cluster is ranked with what `restore latest` would restore.
+        // For the current cluster, use the recovery point that `restore latest` would restore.
         let current = current.to_string();
         points.retain(|(point, _)| point.base.cluster_id != current);
     }
@@ -239,7 +254,8 @@ fn best_points(
         }
     }
     if let Some((cluster_id, latest)) = current.zip(catalog.newest_of_current()) {
-        // Reading newer data that may still exist either names the obstacle or marks it as damaged.
+        // If a newer recovery point was skipped but its data may still exist, use that one. Reading
+        // it either yields the error to report, or marks it as damaged.
         let point = match Latest::obstacle(&latest.skipped) {
             Some((newer, _)) => newer.clone(),
             None => latest.point,

@@ -1,4 +1,4 @@
-//! Gives the backup service each change of its options and credentials.
+//! Passes each change of the backup options and credentials on to the backup service.
 
 use std::sync::Arc;
 
@@ -15,15 +15,16 @@ pub(crate) struct OptionsFollower {
     pub(crate) backups: Arc<BackupService>,
     pub(crate) published: PublishedReceiver,
     pub(crate) store: Arc<Store>,
-    /// The target whose options are in effect.
+    /// The target whose options the backup service is using.
     pub(crate) applied: Mutex<TargetId>,
 }
 
 impl OptionsFollower {
-    /// Applies each new target, also one whose request was interrupted after the event loop had taken it.
+    /// Applies the backup options of each new target. The API handler does that too, but its
+    /// request may be interrupted after the event loop has accepted the target.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut published = self.published.clone();
-        // A target may have come while this task was being restarted.
+        // The target may have changed while this task was being restarted.
         published.mark_changed();
         while published.changed().await.is_ok() {
             let id = published.borrow().target_id.clone();
@@ -44,7 +45,8 @@ impl OptionsFollower {
     }
 }
 
-/// Notices an unusable file of credentials before the next backup is due.
+/// Reloads the backup store's credentials whenever their file changes, so that an unusable file is
+/// reported before the next backup is due.
 pub(crate) async fn watch_credentials(backups: Arc<BackupService>) {
     let mut changes = Changes::subscribe();
     loop {

@@ -1,7 +1,9 @@
-//! Tells the planner whether the backups on which it relies can be restored, and has the store listed before it deletes data.
+//! Reports to the planner whether the backups that it relies on can be restored, and lists the
+//! backup store before the planner deletes data.
 //!
-//! The planner publishes that it needs a listing which begins after some time. It gets the backup service's `ListingProof` as
-//! a [`BackupProof`], and only this module translates one into the other.
+//! The planner publishes that it needs a listing that begins after a certain time. It then receives
+//! the backup service's `ListingProof` as a [`BackupProof`]. Only this module may convert one into
+//! the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +24,15 @@ use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
-/// How often the planner's needs are checked while nothing is published.
+/// How long the loops in this module wait for a change before they check again anyway.
 const TICK: Duration = Duration::from_secs(1);
-/// The delay after listings that have failed.
+/// The backoff after a failed listing of the backup store.
 const BACKOFF: Backoff = Backoff::from_secs(1, 15);
-/// The delay after listings that were too slow to be of use. Each of them is many requests.
+/// The backoff after a listing that was too slow to serve as a proof. It is long, because each
+/// listing takes many requests.
 const SLOW_BACKOFF: Backoff = Backoff::from_secs(15, 600);
-/// The CLI waits 30 s for an answer.
+/// The timeout for each of the two waits in [`confirm_saved_volumes`]. Together they must stay
+/// below the 30 s that the CLI waits for a response.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -43,7 +47,7 @@ impl ProofReporter {
         tokio::join!(self.report(), self.list_on_demand());
     }
 
-    /// Tells the planner of each change in what is known of the backups that it names.
+    /// Reports each change in the status of the backups that the persisted state refers to.
     async fn report(&self) {
         let mut changes = self.backups.subscribe();
         let mut reported = (None, BackupChecks::new());
@@ -76,7 +80,8 @@ impl ProofReporter {
         }
     }
 
-    /// Lists the store whenever a deletion waits for that, and after a failed listing while the planner relies on a backup.
+    /// Lists the backup store whenever a deletion is waiting for a new listing. Also retries a
+    /// failed listing for as long as the planner relies on a backup.
     async fn list_on_demand(&self) {
         let last_listing = || self.backups.proof(std::iter::empty());
         let mut published = self.published.clone();
@@ -106,7 +111,8 @@ impl ProofReporter {
             };
             failures = if backoff.is_some() { failures + 1 } else { 0 };
             let delay = backoff.map_or(Duration::ZERO, |backoff| backoff.delay(failures));
-            // A listing that began in the millisecond of the request does not count, and the next one has to be later.
+            // Wait at least 1 ms: a listing that begins in the same millisecond as the planner's
+            // request does not count.
             sleep(delay.max(Duration::from_millis(1))).await;
         }
     }
@@ -142,8 +148,9 @@ fn to_checks(statuses: &BTreeMap<String, BackupStatus>) -> BackupChecks {
         .collect()
 }
 
-/// Lists the store before somebody relies on a saved volume, since a file can be deleted or cut short at any time. Returns
-/// false if a volume that counted as saved no longer does.
+/// Lists the backup store to confirm that the backups of saved volumes are still restorable, since
+/// a file can be deleted or truncated at any time. Returns false if a volume that counted as saved
+/// no longer does.
 pub(crate) async fn confirm_saved_volumes(
     backups: &BackupService,
     published: &PublishedReceiver,
@@ -152,11 +159,13 @@ pub(crate) async fn confirm_saved_volumes(
     if saved.is_empty() {
         return true;
     }
-    // If the store is slow, the answer is from the last listing. A deletion needs a proof regardless.
+    // If the store is slow, the previous listing is used. That is safe, because a deletion needs a
+    // fresh proof in any case.
     let _ = timeout(CONFIRMED_WITHIN, backups.refresh()).await;
     let mut defects = backups.statuses(saved.iter());
     defects.retain(|_, status| !matches!(status, BackupStatus::Restorable(_)));
-    // The reporter tells the planner.
+    // Wait until `ProofReporter` has reported the defects to the planner, and the published state
+    // reflects them.
     let is_known = |published: &Arc<Published>| {
         saved_backups(published)
             .iter()
@@ -166,7 +175,7 @@ pub(crate) async fn confirm_saved_volumes(
     defects.is_empty()
 }
 
-/// The backups of the retained volumes that count as saved.
+/// Returns the IDs of the backups of all retained volumes that count as saved.
 fn saved_backups(published: &Published) -> BTreeSet<String> {
     let backups = published.volumes.iter().flat_map(|row| match &row.state {
         VolumeState::Saved(backups) => backups.as_slice(),

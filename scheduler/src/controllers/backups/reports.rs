@@ -15,10 +15,12 @@ use crate::state::clock;
 use crate::told::events::{EventLog, NewEvent};
 use crate::told::metrics::Metrics;
 
-/// Warnings also begin with the passing of time.
+/// How often the warnings are recomputed even if nothing has changed, since some arise from the
+/// passing of time alone.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The service's warnings, and those about the requests that the scheduler refuses to send for it.
+/// Returns the backup service's warnings, plus a warning for each kind of request to etcd that the
+/// circuit breaker has suspended.
 pub(crate) fn warnings(facts: &BackupFacts, breaker: &Breaker) -> Vec<Warning> {
     let mut warnings = facts.warnings();
     for suspension in breaker.suspensions() {
@@ -32,7 +34,7 @@ pub(crate) struct BackupReporter {
     pub(crate) breaker: Breaker,
     pub(crate) events: Arc<EventLog>,
     pub(crate) metrics: Arc<Metrics>,
-    /// The codes of the warnings that have had their event.
+    /// The codes of the current warnings, for which no further event is added.
     pub(crate) announced: Mutex<BTreeSet<&'static str>>,
 }
 

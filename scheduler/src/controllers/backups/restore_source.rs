@@ -1,4 +1,5 @@
-//! Has the source of a restore checked, and gives it the secret path at which the executors download it.
+//! Has the backup service check the backup that is to be restored, and assigns the secret URL path
+//! from which the executors download it.
 
 use std::sync::Arc;
 
@@ -17,9 +18,10 @@ pub(crate) struct RestoreSources {
     backups: Arc<BackupService>,
     published: PublishedReceiver,
     facts: FactSender,
-    /// The backup whose check began last.
+    /// The backup whose check has started most recently.
     candidate: Mutex<Option<RestoreSource>>,
-    /// The number of the last restore that was refused for released keys, and the refusal with their names.
+    /// The number of the last restore that was refused because of leased keys that clients have
+    /// released since the backup, and the error message that names those keys.
     refusal_with_keys: Mutex<Option<(u32, String)>>,
 }
 
@@ -38,7 +40,8 @@ impl RestoreSources {
         }
     }
 
-    /// Checks a backup before it is restored. The executors stage each candidate meanwhile.
+    /// Checks a backup before it is restored. Meanwhile, the executors already download and stage
+    /// each candidate.
     pub(crate) async fn prepare(
         &self,
         request: &str,
@@ -52,7 +55,8 @@ impl RestoreSources {
             .await
         {
             Ok(checked) => {
-                // What the executors have staged counts only under the path at which they got it.
+                // Keep the candidate's path, because the data that the executors have staged is
+                // valid only for the path that they downloaded it from.
                 let is_same = |source: &RestoreSource| matches!(source, RestoreSource::Backup { id, .. } if *id == checked.id);
                 Ok(self
                     .candidate()
@@ -60,7 +64,8 @@ impl RestoreSources {
                     .unwrap_or_else(|| with_new_path(checked)))
             }
             Err(refusal @ BackupError::ReleasedKeys(_)) => {
-                // The result goes into the state, the log and the events, which `read:` tokens can see.
+                // Remove the key names from the error. It goes into the state, the log and the
+                // events, which `read:` tokens can see.
                 let number = self
                     .published
                     .borrow()
@@ -78,7 +83,7 @@ impl RestoreSources {
     fn announce(&self, candidate: RestoreCandidate) {
         let source = with_new_path(candidate);
         *self.candidate.lock() = Some(source.clone());
-        // If the event is lost, staging begins after the check.
+        // If the queue is full and the event is dropped, staging merely begins after the check.
         self.facts
             .try_send(Fact::Event(Event::RestoreCheckBegan(source)));
     }
@@ -87,7 +92,8 @@ impl RestoreSources {
         self.candidate.lock().clone()
     }
 
-    /// Why the restore with this number was refused, if that names keys. Only `write:` tokens may see it.
+    /// Returns the reason why the restore with this number was refused, if that reason names etcd
+    /// keys. Only `write:` tokens may see it.
     pub(crate) fn refusal_with_keys(&self, number: u32) -> Option<String> {
         match &*self.refusal_with_keys.lock() {
             Some((refused, why)) if *refused == number => Some(why.clone()),
@@ -97,7 +103,8 @@ impl RestoreSources {
 }
 
 fn with_new_path(candidate: RestoreCandidate) -> RestoreSource {
-    // Whoever knows the path can read all data. It is valid only until all members are there.
+    // Anyone who knows the path can read all data, so it is random. It is valid only until all
+    // members have been restored.
     let secret = Uuid::new_v4().simple();
     RestoreSource::Backup {
         id: candidate.id,

@@ -1,5 +1,5 @@
-//! Tells the planner which revisions etcd has, and which of them the backup service still needs. The planner decides whether
-//! to compact.
+//! Reports to the planner which revisions etcd has, and which of them the backup service still
+//! needs. The planner decides whether to compact.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +17,15 @@ use crate::adapters::members::revisions::{RevisionReader, Revisions};
 use crate::state::clock;
 use crate::state::published::PublishedReceiver;
 
-/// Between readings while a database uses half of its quota or more.
+/// The poll interval while a database uses at least half of its quota.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Between readings below that, where they only date the revisions.
+/// The poll interval while all databases use less than half of their quota. The readings then serve
+/// only to tell the age of revisions.
 const INTERVAL_AT_REST: Duration = Duration::from_secs(10);
 
-/// Runs as long as the scheduler.
+/// Polls etcd's oldest and newest revision, and reports them to the planner. Runs for as long as
+/// the scheduler does.
 pub(crate) async fn watch_revisions(
     backups: Arc<BackupService>,
     client: Client,
@@ -47,7 +49,8 @@ pub(crate) async fn watch_revisions(
                 let reading = history_reading(&backups.facts(), revisions);
                 client.report(at, Observation::History(reading)).await;
             }
-            // The probes report a member that does not answer.
+            // A debug message is enough, since the probes already report a member that does not
+            // respond.
             Err(error) => debug!(%error, "cannot read etcd's revisions"),
         }
         read_at = Some(Instant::now());

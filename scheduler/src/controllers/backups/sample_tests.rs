@@ -1,4 +1,5 @@
-//! The backup service's entry in the state store, as earlier releases have written it.
+//! Tests that the backup service can read its entry in the state store as earlier releases wrote
+//! it.
 
 use std::sync::Arc;
 
@@ -16,7 +17,8 @@ use crate::release_1_7_0::{
 };
 use crate::samples;
 
-/// What the service has understood of the entry. Its fields are private, so it is written again as JSON.
+/// Parses the backup service's entry, and serializes it to JSON again, since the fields of the
+/// parsed value are private.
 fn read(store: &Store) -> Value {
     serde_json::to_value(Entry::<PersistedState>::read(store, STATE_KEY).unwrap())
         .unwrap()

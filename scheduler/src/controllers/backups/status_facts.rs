@@ -1,4 +1,5 @@
-//! Turns the facts of the backup service into those that `status` reads.
+//! Converts the facts of the backup service into the form that the planner's `status` function
+//! reads.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use etcd_planner::status::facts::{
 
 use crate::state::published::Published;
 
-/// `warnings` are those of the catalog, and of the breaker for requests to members.
+/// Builds the facts about backups for `status`. `warnings` has the backup service's warnings, and
+/// those of the circuit breaker for requests to members.
 pub(crate) fn of(
     backups: &BackupFacts,
     warnings: &[Warning],
@@ -53,7 +55,8 @@ pub(crate) fn classify(warning: &Warning) -> BackupWarning {
     }
 }
 
-/// Names the safety backup that has newer data than a recovery began with, until its keys have been restored.
+/// Returns the ID of a safety backup that has newer writes than the data from which the cluster was
+/// recovered. Returns `None` if there is no such backup, or once its keys have been restored.
 fn newer_safety_backup(backups: &BackupFacts, published: &Published) -> Option<String> {
     let restore = published
         .state

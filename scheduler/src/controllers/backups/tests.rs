@@ -1,4 +1,5 @@
-//! The backup service with the scheduler's own client, state store and reports, on a real etcd.
+//! Tests the backup service against a real etcd, together with the scheduler's etcd client, state
+//! store and reporters.
 
 mod breaker;
 mod full_database;
@@ -27,7 +28,8 @@ use crate::state::clock::{self, Clock};
 use crate::state::facts::{self, Fact, FactSender};
 use crate::state::published::Published;
 
-/// A healthy cluster whose three pods are one etcd, and a backup service that keeps two backups.
+/// The test fixture: a healthy cluster whose three pods all point to the same etcd process, and a
+/// backup service that retains two backups.
 struct Site {
     etcd: Etcd,
     published: watch::Sender<Arc<Published>>,

@@ -1,4 +1,5 @@
-//! An earlier service runs, and the master may hide it. The master is a stand-in.
+//! Tests that a scheduler without state does not overlook a running service that the Mesos master
+//! hides from it. The master is a mock.
 
 use std::sync::Arc;
 
@@ -22,10 +23,12 @@ use super::*;
 use crate::samples;
 use crate::state::facts::{self, Fact};
 
-/// What the scheduler is registered as while it looks around.
+/// The ID of the temporary framework that the scheduler registers while it searches for an earlier
+/// service.
 const WITNESS: &str = "witness";
 
-/// A master with an earlier service, or without one.
+/// A mock Mesos master. `hides` names the kind of object that it omits from its responses, such as
+/// "tasks".
 #[derive(Clone, Copy)]
 struct StandIn {
     has_service: bool,
@@ -126,7 +129,8 @@ async fn answer(State(master): State<StandIn>, body: Bytes) -> Vec<u8> {
     answer.encode_to_vec()
 }
 
-/// What a scheduler without a state does at such a master.
+/// Starts a scheduler without state against a mock master. Returns "subscribes", or the scheduler's
+/// reason for not adopting the service.
 async fn begin(has_service: bool, hides: &'static str) -> String {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,5 @@
-//! A service whose record is lost, as the master tells of it.
+//! Reconstructs a running service from what the Mesos master reports, for the adoption of a service
+//! whose persisted state is lost.
 
 use std::collections::BTreeMap;
 
@@ -19,22 +20,19 @@ use mesos_v1::v1;
 
 use super::{agents, bases, disks, offers, statuses, tasks};
 
-/// The variable of executors that says where their etcd serves clients.
+/// The environment variable of an executor that holds the client URL of its etcd.
 const CLIENT_URL: &str = "ETCDCTL_ENDPOINTS";
 
-/// What the master knows of a framework.
+/// What the Mesos master reports about one framework.
 pub(crate) struct Known<'m> {
-    /// The framework.
     pub(crate) framework: &'m v1::FrameworkInfo,
-    /// All agents.
+    /// All agents of the Mesos cluster, including those that the framework does not use.
     pub(crate) agents: &'m [Agent],
-    /// The framework's tasks.
     pub(crate) tasks: &'m [v1::Task],
-    /// The framework's executors.
     pub(crate) executors: &'m [v1::ExecutorInfo],
 }
 
-/// Whether a task is a member that has not ended.
+/// Whether `task` is the task of an etcd member and has not terminated.
 pub(crate) fn is_member(task: &v1::Task) -> bool {
     let state = v1::TaskState::try_from(task.state);
     let is_alive =
@@ -42,7 +40,7 @@ pub(crate) fn is_member(task: &v1::Task) -> bool {
     is_alive && SlotName::of_task_name(&task.name).is_some()
 }
 
-/// Where the etcd of an executor serves clients.
+/// Returns the client URL of the executor's etcd, from the executor's environment.
 pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
     let variables = &executor.command.as_ref()?.environment.as_ref()?.variables;
     let variable = variables
@@ -52,13 +50,14 @@ pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
 }
 
 impl Known<'_> {
-    /// Where the members serve clients.
+    /// Returns the client URLs of all members.
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls = self.executors.iter().filter_map(client_url);
         urls.map(str::to_owned).collect()
     }
 
-    /// The service, without its members' answers.
+    /// Builds the description of the service for its adoption. `answers` is left empty, since the
+    /// members have not been probed yet.
     pub(crate) fn service(&self, target: &Target) -> Found {
         let framework_id = self.framework.id.clone();
         let framework_id =
@@ -66,13 +65,15 @@ impl Known<'_> {
         let tasks: Vec<TaskFound> = self.tasks.iter().filter_map(task).collect();
         let (reserved_as, mut places) = self.places_of_agents(&tasks, target);
         for task in self.tasks {
-            // The master does not know the reservations of an agent that it does not reach.
+            // The master does not report the reservations of an unreachable agent, so they are
+            // taken from the task's resources.
             let is_known =
                 |place: &PlaceFound| place.placement.agent_id.0 == task.agent_id.value;
             if !places.iter().any(is_known) {
                 let site = Site {
                     agent_id: task.agent_id.value.clone(),
-                    // Nor its hostname, and `agent gone` needs a name.
+                    // The hostname of an unreachable agent is unknown too. The agent ID stands in,
+                    // since `agent gone` needs a name.
                     hostname: task.agent_id.value.clone(),
                     ..Site::default()
                 };
@@ -106,8 +107,9 @@ impl Known<'_> {
         }
     }
 
-    /// The places that name the same framework as those that are in use, or as most. Others are of
-    /// an earlier service of this name.
+    /// Groups the service's reservations by the framework ID in their labels, and returns the group
+    /// with the most reservations in use (in a tie, the largest group). The other groups belong to
+    /// an earlier service of the same name.
     fn places_of_agents(
         &self,
         tasks: &[TaskFound],
@@ -137,7 +139,7 @@ impl Known<'_> {
     }
 }
 
-/// The reservations on these agents that the service's own framework has made.
+/// Returns the reservations on `agents` that the service's own framework has made.
 pub(crate) fn own_places(
     agents: &[Agent],
     state: &PersistedState,
@@ -158,7 +160,8 @@ pub(crate) fn own_places(
     places
 }
 
-/// The members of a framework that have not ended, and that name their cluster.
+/// Returns the framework's member tasks that have not terminated and have a label with their etcd
+/// cluster ID.
 pub(crate) fn labelled_tasks(
     all: &GetTasks,
     framework: Option<&FrameworkId>,
@@ -172,7 +175,7 @@ pub(crate) fn labelled_tasks(
         let mut labelled =
             LabelledTask::new(&task(listed)?, pod, labelled_cluster(listed)?.cluster_id);
         labelled.is_reachable = listed.state() != v1::TaskState::TaskUnreachable;
-        // A task that has had no status yet has only just been launched.
+        // A task without any status update has only just been launched.
         if listed.statuses.is_empty() {
             labelled.started_ms = u64::MAX;
         }
@@ -182,7 +185,7 @@ pub(crate) fn labelled_tasks(
     tasks.filter(is_own).filter_map(describe).collect()
 }
 
-/// What a task's label says of the data on its volume.
+/// Reads from a task's label which etcd cluster the data on its volume belongs to.
 fn labelled_cluster(task: &v1::Task) -> Option<Holds> {
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
     let label = labels.find(|label| label.key == tasks::CLUSTER_LABEL)?;
@@ -224,7 +227,7 @@ fn task(task: &v1::Task) -> Option<TaskFound> {
     })
 }
 
-/// The ports for clients and for peers.
+/// Returns the task's client, peer and metrics ports, in this order.
 fn ports(task: &v1::Task) -> Option<[Option<u16>; 3]> {
     let ports = &task.discovery.as_ref()?.ports.as_ref()?.ports;
     let named = |name: &str| {
@@ -234,7 +237,7 @@ fn ports(task: &v1::Task) -> Option<[Option<u16>; 3]> {
     Some(["api", "peer", "metrics"].map(named))
 }
 
-/// An agent, as far as the master knows it.
+/// The details of an agent, as far as the master knows them.
 #[derive(Default)]
 struct Site {
     agent_id: String,
@@ -261,7 +264,8 @@ impl Site {
         }
     }
 
-    /// The places of the service among these resources, and for which framework they were made.
+    /// Returns the service's reservations among `resources`, each with the ID of the framework that
+    /// it was made for.
     fn places(
         &self,
         resources: &[v1::Resource],

@@ -1,4 +1,5 @@
-//! What a master does not show, though it must be there.
+//! Detects that the Mesos master omits roles, tasks or executors that must exist, as it does if the
+//! scheduler is not authorized to view them.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +18,9 @@ struct Role {
     name: String,
 }
 
-/// Whether the master's page `/roles` lacks one of these, with which a framework is registered.
-/// Reservations for such a role are left out in answers, too.
+/// Whether the response of the master's `/roles` endpoint lacks one of the roles with which a
+/// framework is `registered`. The master also omits the reservations of a hidden role from its
+/// responses.
 pub(crate) fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
     let Ok(page) = serde_json::from_slice::<Page>(page) else {
         return true;
@@ -27,7 +29,7 @@ pub(crate) fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
     registered.iter().any(|role| !shown.contains(role))
 }
 
-/// Whether one of these frameworks uses resources, and the master shows no task of it.
+/// Whether one of `frameworks` has allocated resources although the master lists none of its tasks.
 pub(crate) fn are_tasks_hidden(frameworks: &[Framework], shown: &GetTasks) -> bool {
     let GetTasks {
         tasks,
@@ -44,8 +46,7 @@ pub(crate) fn are_tasks_hidden(frameworks: &[Framework], shown: &GetTasks) -> bo
     })
 }
 
-/// Whether one of these tasks runs on an agent that the master reaches, and the master does not show its
-/// executor.
+/// Whether one of `tasks` runs on a reachable agent although the master does not list its executor.
 pub(crate) fn are_executors_hidden(tasks: &[v1::Task], shown: &GetExecutors) -> bool {
     let is_reached = |task: &&v1::Task| task.state() != v1::TaskState::TaskUnreachable;
     tasks.iter().filter(is_reached).any(|task| {

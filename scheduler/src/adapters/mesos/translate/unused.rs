@@ -1,11 +1,14 @@
-//! Reservations that services like this one have left on agents.
+//! Finds the reservations that this or other etcd services have left behind on agents.
 //!
-//! Nobody says that a service needs a reservation: its members may have stopped, and its scheduler may
-//! be away. After a change of the leading master, Mesos does not even know its framework until that
-//! scheduler subscribes again. So only what Mesos says of the framework can prove that it is gone.
+//! A reservation without a task may still be needed: the service's members may have stopped, and
+//! its scheduler may be down. After a master failover, Mesos does not even know a framework until
+//! its scheduler subscribes again. So a reservation counts as unused only if Mesos lists its
+//! framework as removed.
 //!
-//! A removed framework is no proof for another service: an operator may have torn it down to shut that service down,
-//! and then its volumes have its only data. Such a reservation is in doubt until an operator names it.
+//! For a service with another name, even a removed framework is not enough. An operator may have
+//! torn the framework down to shut that service down, and its volumes then hold the only copy of
+//! its data. Such a reservation stays "in doubt", and is freed only if an operator names it
+//! explicitly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,37 +23,34 @@ use mesos_v1::v1;
 use super::offers;
 use super::reservations::{FRAMEWORK_ID, POD, SERVICE};
 
-/// A reservation on one agent, with its volume, that no task uses.
+/// A reservation on one agent, with its volume, that no task uses. A service may still need it.
 #[derive(Clone, Debug)]
 pub(crate) struct Idle {
-    /// Its id.
     pub(crate) id: ReservationId,
-    /// The agent.
     pub(crate) agent_id: v1::AgentId,
-    /// The agent's host.
     pub(crate) host: Hostname,
-    /// The role that it is for.
     pub(crate) role: String,
-    /// The service that made it.
+    /// The name of the service that made the reservation.
     pub(crate) service: String,
-    /// The pod that it was made for.
+    /// The pod that the reservation was made for.
     pub(crate) pod: SlotName,
-    /// The size of its volume.
+    /// The size of the reservation's persistent volume, or 0 if it has none.
     pub(crate) volume: Megabytes,
-    /// The framework that it was made for.
+    /// The ID of the framework that made the reservation, from its labels.
     pub(crate) framework_id: Option<String>,
-    /// Whether it has this service's name, and Mesos lists its framework among those that it has removed.
+    /// Whether the reservation is labelled with this service's name, and Mesos lists its framework
+    /// as removed.
     is_removed: bool,
     resources: Vec<v1::Resource>,
 }
 
-/// A reservation that may be freed, volume included. It can only be made from what Mesos has said, or
-/// from what an operator has named.
+/// A reservation that may be freed, together with its volume. A value can only be constructed if
+/// Mesos lists the reservation's framework as removed, or if an operator has named the reservation.
 #[derive(Clone, Debug)]
 pub(crate) struct Unused(Idle);
 
-/// The reservations that neither a task nor this state nor a service that Mesos knows needs. `service`
-/// is the name of this one.
+/// Returns the reservations that no task uses, that are not in `state`, and that belong to no other
+/// service known to Mesos. `service` is the name of this service.
 pub(crate) fn find(
     agents: &[Agent],
     known: &GetFrameworks,
@@ -62,13 +62,15 @@ pub(crate) fn find(
         let info = &it.framework_info;
         info.name == found.service || id(info) == found.framework_id.as_deref()
     };
-    // Of this service, an earlier framework may still be registered, and its scheduler is gone.
+    // A disconnected framework with this service's name is an earlier framework of this service
+    // whose scheduler is gone, so it does not count as another service.
     let is_another = |it: &Framework| {
         let info = &it.framework_info;
         id(info) != own && (info.name != service || it.connected)
     };
-    // A master may hide frameworks from this scheduler. Then it hides this scheduler's own one, too.
-    // Without a state, the scheduler has found that out already.
+    // A master that hides frameworks from this scheduler also hides the scheduler's own framework.
+    // A scheduler without state has no framework yet, but it has already checked that none are
+    // hidden.
     let shows_us = |it: &Framework| id(&it.framework_info) == own;
     let shows_all = !state.has_begun() || known.frameworks.iter().any(shows_us);
     let is_removed = |found: &Idle| {
@@ -100,7 +102,7 @@ fn id(info: &v1::FrameworkInfo) -> Option<&str> {
     info.id.as_ref().map(|id| id.value.as_str())
 }
 
-/// The reservations of an agent that no task uses.
+/// Returns the reservations on `agent` that no task uses.
 fn without_tasks(agent: &Agent) -> Vec<Idle> {
     let used = agent.allocated_resources.iter();
     let used: BTreeSet<ReservationId> = used.filter_map(offers::reservation_of).collect();
@@ -121,7 +123,8 @@ fn without_tasks(agent: &Agent) -> Vec<Idle> {
     found.into_values().collect()
 }
 
-/// What the labels of a resource say, if a service like this one has reserved it.
+/// Builds a reservation from the labels of `resource`, with an empty list of resources. Returns
+/// `None` unless an etcd service has reserved the resource.
 fn without_resources(resource: &v1::Resource, agent: &v1::AgentInfo) -> Option<Idle> {
     let reservation = resource.reservations.last()?;
     let label = |key| offers::label(reservation, key);
@@ -139,8 +142,9 @@ fn without_resources(resource: &v1::Resource, agent: &v1::AgentInfo) -> Option<I
     })
 }
 
-/// A resource as masters take it. They answer with an older form beside the newer one, and refuse
-/// both together.
+/// Converts a resource from a master's response into the form that the master accepts in calls.
+/// Responses have both the older and the newer reservation fields, and the master refuses a
+/// resource with both.
 fn as_taken(resource: &v1::Resource) -> v1::Resource {
     v1::Resource {
         name: resource.name.clone(),
@@ -155,36 +159,38 @@ fn as_taken(resource: &v1::Resource) -> v1::Resource {
 }
 
 impl Idle {
-    /// Returns it if it is of an earlier service of this name, whose framework Mesos has removed.
+    /// Marks the reservation as safe to free if it belongs to an earlier service of this name whose
+    /// framework Mesos has removed. Returns `None` otherwise.
     pub(crate) fn if_removed(self) -> Option<Unused> {
         self.is_removed.then_some(Unused(self))
     }
 
-    /// An operator has looked at this one, and says that no service needs it.
+    /// Marks the reservation as safe to free, because an operator has confirmed that no service
+    /// needs it.
     pub(crate) fn into_named_by_operator(self) -> Unused {
         Unused(self)
     }
 
-    /// Whether a service may need it, for all that Mesos says.
+    /// Whether a service may still need the reservation, as far as Mesos can tell.
     pub(crate) fn is_in_doubt(&self) -> bool {
         !self.is_removed
     }
 }
 
 impl Unused {
-    /// What it is.
     pub(crate) fn reservation(&self) -> &Idle {
         &self.0
     }
 
-    /// Its persistent volumes.
+    /// Returns the resources of the reservation that are persistent volumes.
     pub(crate) fn volumes(&self) -> Vec<v1::Resource> {
         let volumes = self.0.resources.iter();
         let volumes = volumes.filter(|it| offers::persistent_volume(it).is_some());
         volumes.cloned().collect()
     }
 
-    /// All that is reserved once the volumes are destroyed.
+    /// Returns the reserved resources as they will be once the volumes are destroyed, which is the
+    /// form needed to unreserve them.
     pub(crate) fn without_volumes(&self) -> Vec<v1::Resource> {
         let resources = self.0.resources.iter().cloned().map(|mut resource| {
             let source = resource.disk.take().and_then(|disk| disk.source);
@@ -209,7 +215,7 @@ mod tests {
     const ROLE: &str = "etcd-role";
 
     fn reserved(id: &str, service: &str, framework: &str) -> [v1::Resource; 2] {
-        // A service has reservations with either key.
+        // The reservation ID may be under either of two label keys.
         let key = if id == "earlier" {
             "resource_id"
         } else {
@@ -251,7 +257,8 @@ mod tests {
         }
     }
 
-    /// Those that are unused, and those that are in doubt.
+    /// Returns the IDs of the unused reservations, and the IDs of the reservations that are in
+    /// doubt.
     fn sorted(found: Vec<Idle>) -> [Vec<String>; 2] {
         let (doubted, unused): (Vec<Idle>, _) =
             found.into_iter().partition(Idle::is_in_doubt);
@@ -292,7 +299,8 @@ mod tests {
         let in_doubt = ["came-back", "earlier", "left", "not-on-record"];
         assert_eq!(sorted(found), [&[][..], &in_doubt]);
 
-        // A scheduler of the removed service's name may release its reservation.
+        // A scheduler that has the name of the removed service may release that service's
+        // reservation.
         let own = ("etcd-gone", &state);
         let found = find(&agents, &known, own);
         let left = found.iter().find(|it| it.id.0 == "left").unwrap().clone();
@@ -311,7 +319,7 @@ mod tests {
         let [unused, _] = sorted(find(&agents, &shown, own));
         assert_eq!(unused, [""; 0], "this scheduler's own framework is hidden");
 
-        // Another master leads, and only this scheduler has subscribed again.
+        // After a master failover, only this scheduler has subscribed again.
         known.frameworks.truncate(1);
         known.completed_frameworks.clear();
         let [unused, in_doubt] = sorted(find(&agents, &known, own));

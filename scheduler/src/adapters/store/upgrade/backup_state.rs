@@ -1,5 +1,6 @@
-//! Converts the entry `backup-state` of releases before 2.0.0, which kept their pins in the entry `backup-pins`, and
-//! named each archive that they had left in a sandbox.
+//! Converts the entry `backup-state` of releases before 2.0.0. Those releases kept backup pins in
+//! the separate entry `backup-pins`, and listed every single archive that they had left in a
+//! sandbox.
 
 use std::path::Path;
 
@@ -12,11 +13,13 @@ use crate::adapters::store::{Entry, Store, StoreError};
 const KEY: &str = "backup-state";
 const PINS_KEY: &str = "backup-pins";
 
-/// How long the pin of a key loss lasted after the end of its warning.
+/// How long earlier releases kept the backup from before a key loss pinned after the warning about
+/// the loss had ended.
 const AFTER_KEY_LOSS_MS: u64 = 24 * 3600 * 1000;
 
 impl Store {
-    /// Adds the fields that have replaced the earlier forms. Those stay, since 1.7.0 may start again.
+    /// Adds the fields `pins` and `sandboxes` to the entry `backup-state`. The old data is kept,
+    /// since release 1.7.0 may be started again before the upgrade is committed.
     pub(crate) fn upgrade_backup_state(&self, now_ms: u64) -> Result<(), StoreError> {
         let mut state = Entry::<Map<String, Value>>::read_or_default(self, KEY)?;
         let pins = Entry::<Vec<BackupPin>>::read_or_default(self, PINS_KEY)?;
@@ -35,7 +38,8 @@ impl Store {
     }
 }
 
-/// The scheduler holds these until it has written their files.
+/// Converts the stored pins into the field `pins`. They count as unwritten, so the scheduler keeps
+/// them in its state until it has written a file for each.
 fn held_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
     let mut volume_backups = Vec::new();
     for pin in &mut pins {
@@ -55,12 +59,12 @@ fn held_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
 struct SandboxArchive {
     id: String,
     host: String,
-    /// `STORE/SERVICE/CLUSTER/ID/FILE`.
+    /// The path of the archive: `STORE/SERVICE/CLUSTER/ID/FILE`.
     archive: String,
     left_at_ms: Option<u64>,
 }
 
-/// `archives` has the oldest first, and the result the newest.
+/// Groups the archives by sandbox. `archives` is ordered oldest first, and the result newest first.
 fn sandboxes(archives: Vec<SandboxArchive>) -> Value {
     let store_of = |archive: &SandboxArchive| {
         let directory = Path::new(&archive.archive).ancestors().nth(4);

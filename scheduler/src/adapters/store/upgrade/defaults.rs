@@ -7,7 +7,8 @@ use etcd_config::{
 use crate::adapters::store::StoredTarget;
 
 impl StoredTarget {
-    /// Whether Cosmos may have filled this option in: packages before 2.0.0 had defaults for `backup.keep_*`.
+    /// Whether the option's value may come from the DC/OS package rather than from an operator.
+    /// Packages before 2.0.0 had defaults for `backup.keep_*`, which Cosmos filled in.
     pub(crate) fn may_have_package_default(&self, row: &OptionRow) -> bool {
         let (section, key) = row.name.split_once('.').unwrap_or_default();
         self.defaults_revision == 0
@@ -15,7 +16,8 @@ impl StoredTarget {
             && self.options[section][key] == (row.value)(&Options::default()).to_json()
     }
 
-    /// The new defaults that this target predates, unless it has another value than the earlier default.
+    /// Returns the defaults that have changed since this target was stored, for the options that
+    /// the target leaves unset or at their earlier default.
     fn pending_defaults(&self) -> impl Iterator<Item = &'static NewDefault> {
         NEW_DEFAULTS.iter().filter(|new| {
             let (section, key) = new.option.split_once('.').unwrap_or_default();
@@ -25,12 +27,14 @@ impl StoredTarget {
         })
     }
 
-    /// Whether the option has the default of the release that stored this target, and this release has another one.
+    /// Whether `option` still has the default of the release that stored this target, while this
+    /// release has a different default.
     pub(crate) fn has_earlier_default(&self, option: &str) -> bool {
         self.pending_defaults().any(|new| new.option == option)
     }
 
-    /// The new defaults that take effect if `next` follows this target.
+    /// Returns the changes that result only from new defaults if the options `next` replace this
+    /// target.
     pub(crate) fn new_defaults_in(&self, next: &Options) -> Vec<Change> {
         let defaults = Options::default();
         let changes = self.pending_defaults().filter_map(|new| {

@@ -1,8 +1,10 @@
-//! Finds the members whose executor is from before 1.7.0. This release cannot work with them.
+//! Finds the members whose executor is older than release 1.7.0, which this release cannot work
+//! with.
 //!
-//! The state has only an executor's checksum. If the state directory has a copy of the binary, that tells its version.
-//! On DC/OS and on a host that was never active it has none. An executor then counts as outdated if the last scheduler
-//! was, or if that scheduler had yet to replace it with its own.
+//! The state records only the checksum of an executor. If the state directory has a copy of that
+//! binary, the copy is run to get its version. There is no copy on DC/OS, or on a host whose
+//! scheduler was never active. In that case an executor counts as outdated if the previous
+//! scheduler was older than 1.7.0, or had not yet replaced the executor with its own.
 
 use std::collections::BTreeSet;
 use std::io::{BufReader, ErrorKind, Read};
@@ -20,11 +22,12 @@ type Release = (u64, u64);
 
 const OLDEST_SUPPORTED: Release = (1, 7);
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// No release has stored more events and samples than this, without compression.
+/// The limit for decompressing the stored events and samples. No release has stored more than this.
 const PAST_BYTES: u64 = 16 * 1024 * 1024;
 
 impl Store {
-    /// Why the members' executors prevent the upgrade, and what to do. `None` if they do not, or if it is done.
+    /// Returns a message for the operator if outdated executors prevent the upgrade. Returns `None`
+    /// if no executor is outdated, or if the state has already been upgraded.
     pub(crate) async fn executors_prevent_upgrade(
         &self,
         state_dir: &Path,
@@ -58,7 +61,8 @@ impl Store {
             .release_of_last_scheduler()
             .is_some_and(|release| release < OLDEST_SUPPORTED);
         for slot in stored.state.slots().values() {
-            // A member that fails during an update returns to its previous launch configuration.
+            // The previous launch configuration counts too, since a member that fails during an
+            // update returns to it.
             let previous = slot
                 .updating()
                 .into_iter()
@@ -84,7 +88,8 @@ impl Store {
         Ok(pods)
     }
 
-    /// `None` if the stored events are lost, or no longer have a start.
+    /// Returns the release of the previous scheduler, from the last `scheduler_started` event.
+    /// Returns `None` if the stored events are lost or contain no such event.
     pub(super) fn release_of_last_scheduler(&self) -> Option<Release> {
         let packed = self.past().ok()??;
         let json = zstd::Decoder::new(&packed[..]).ok()?.take(PAST_BYTES);
@@ -95,7 +100,8 @@ impl Store {
     }
 }
 
-/// `None` without an intact copy, or if this host cannot run it.
+/// Runs the stored copy of an executor binary with `--version`, and returns its release. Returns
+/// `None` if there is no intact copy, or if this host cannot run it.
 async fn release_of_copy(state_dir: &Path, sha256: &Sha256) -> Option<Release> {
     let copies = KeptPrograms::in_state(state_dir).ok()?;
     copies.open(sha256).ok()?;
@@ -104,7 +110,8 @@ async fn release_of_copy(state_dir: &Path, sha256: &Sha256) -> Option<Release> {
     let output = async {
         loop {
             match command.output().await {
-                // A child process that began while the copy was written holds it open for a moment.
+                // A child process that was forked while the copy was being written briefly keeps
+                // the file open for writing.
                 Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }

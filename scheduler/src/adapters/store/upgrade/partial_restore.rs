@@ -1,4 +1,5 @@
-//! Before 2.0.0, a prefix restore wrote leased keys unless it was told to skip them. It resumes as it began.
+//! Converts a partial restore that a release before 2.0.0 has stored. Those releases restored
+//! leased keys unless `skip_leased` was set, and a resumed restore has to keep that behaviour.
 
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
-//! Converts the entries `rollback-point` and `last-change`.
+//! Converts the entries `rollback-point` and `last-change` of earlier releases.
 //!
-//! They were written after the state, so a crash could leave them behind. Each counts only if it is about the current
-//! target.
+//! These entries were written after the state, so a crash could leave them outdated. Each is used
+//! only if it refers to the current target.
 
 use etcd_config::merged;
 use etcd_planner::model::state::{PreviousTargets, TargetId};
@@ -18,12 +18,13 @@ struct RollbackPoint {
     valid_for: TargetId,
 }
 
-/// The options as an options file has them.
+/// The entry `last-change`: the options before and after the last change, in the format of an
+/// options file.
 #[derive(Deserialize)]
 struct LastChange {
     before: Value,
     after: Value,
-    /// The earlier values of those changed options that only a start of the scheduler sets.
+    /// The earlier values of the changed options that can only be set at scheduler startup.
     before_start: Option<Value>,
 }
 
@@ -42,7 +43,9 @@ impl Store {
         })
     }
 
-    /// The entry has options instead of an ID. Targets are never deleted, so one of them has those options.
+    /// Finds the target from before the last change. The entry `last-change` has its options but
+    /// not its ID. Targets are never deleted, so the stored targets are searched for one with those
+    /// options.
     fn find_target_before(
         &self,
         current: &TargetId,

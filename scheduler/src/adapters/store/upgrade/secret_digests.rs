@@ -1,4 +1,6 @@
-//! Release 1.4.0 stored quick digests of passwords, which invite guessing. Stretching them needs no secret.
+//! Applies key stretching to the password digests of release 1.4.0, which were fast to compute and
+//! so allowed brute-force guessing. The stored digest itself is stretched, so the passwords are not
+//! needed.
 
 use serde_json::{Value, json};
 
@@ -7,14 +9,14 @@ use crate::adapters::store::{Entry, Store, StoreError};
 
 const KEY: &str = "secret-digests";
 
-/// The options whose files had passwords in that release.
+/// The options whose files contained passwords in release 1.4.0.
 const WITH_PASSWORDS: [&str; 3] = [
     "backup.credentials",
     "scheduler.mesos_credential",
     "scheduler.zookeeper_credentials",
 ];
 
-/// Begins a digest that was stretched.
+/// The prefix of a digest that has been stretched.
 const STRETCHED: char = 's';
 
 impl Store {

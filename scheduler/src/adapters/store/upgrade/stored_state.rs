@@ -69,7 +69,8 @@ impl Store {
     }
 }
 
-/// The operations of release 2.0.0 did not all name their subjects. Those keep the meaning that they had there.
+/// Converts the goal of an operation of release 2.0.0, which did not always record the operation's
+/// subject. The new goal has the meaning that the old one had in that release.
 fn convert_goal(goal: &mut Value) {
     let converted = if goal.get("ReplaceHost").is_some() {
         Goal::Plan(PlanName::Recovery)

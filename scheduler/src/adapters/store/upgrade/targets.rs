@@ -8,7 +8,7 @@ use crate::adapters::store::{StoredTarget, option_keys};
 /// The options that have moved from the section `scheduler` to `etcd`, with their old and new keys.
 const RENAMED: [(&str, &str); 2] = [("etcd_uri", "uri"), ("etcd_sha256", "sha256")];
 
-/// Returns a target of this release as it is.
+/// Converts a target that a release before 2.0.0 has stored. A newer target is returned unchanged.
 pub(in crate::adapters::store) fn convert_target(
     mut stored: StoredTarget,
 ) -> StoredTarget {
@@ -38,7 +38,9 @@ fn rename_options(options: &mut Value) {
     }
 }
 
-/// The options that release 1.0.0 took only at a start, and so did not store as given.
+/// Returns the etcd source and backup options that differ from their defaults but are missing from
+/// `given`. Release 1.0.0 accepted them only at startup, and so did not record them as explicitly
+/// set.
 fn set_at_start(stored: &StoredTarget, given: &Value) -> Value {
     let (mut missing, defaults) = (json!({}), Options::default());
     for row in option_table().filter(|it| it.is_etcd_source() || it.configures_backups())
@@ -55,7 +57,8 @@ fn set_at_start(stored: &StoredTarget, given: &Value) -> Value {
     missing
 }
 
-/// The first targets did not say which options were given. `None` if the options cannot be read.
+/// Infers the explicitly set options for the earliest targets, which did not record them, from the
+/// values that differ from the defaults. Returns `None` if the options cannot be read.
 fn beside_defaults(stored: &StoredTarget) -> Option<Value> {
     let options = option_keys::read(&stored.options).ok()?;
     let given = GivenOptions::beside_defaults(&options)
@@ -63,7 +66,8 @@ fn beside_defaults(stored: &StoredTarget) -> Option<Value> {
     Some(given.to_json())
 }
 
-/// `service.allow_scale_in` counts only for the change that it comes with, but was once stored.
+/// Clears `service.allow_scale_in`. It applies only to the change that sets it, but earlier
+/// releases stored it.
 fn remove_permission(stored: &mut StoredTarget) {
     if let Some(value) = stored.options.pointer_mut("/service/allow_scale_in") {
         *value = json!(false);

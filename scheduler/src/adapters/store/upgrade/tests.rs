@@ -1,4 +1,4 @@
-//! The upgrade of the frozen state of release 1.7.0.
+//! Tests the upgrade with a frozen sample of the state store of release 1.7.0.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -19,7 +19,8 @@ use crate::options_gate::{Binaries, Findings};
 use crate::release_1_7_0::{self as release, State};
 
 thread_local! {
-    /// How many more writes this thread makes before it acts as if it was killed.
+    /// How many more writes to the store succeed on this thread. All later writes fail, which
+    /// simulates a kill.
     static WRITES_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
@@ -44,7 +45,8 @@ fn entries(store: &Store) -> BTreeMap<String, Value> {
     entries
 }
 
-/// Starts this release with the options of t***he last start, these changes, and its own executor.
+/// Runs the scheduler's startup with the options of the sample's last start, merged with `changes`,
+/// and with a new executor binary.
 fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
     let last = serde_json::from_slice(&release::read("entries/start-options.json"));
     let file = etcd_config::merged(last.unwrap(), changes).to_string();
@@ -98,7 +100,8 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
         let store = state.open();
         if store.needs_upgrade().unwrap() {
             kills_before_commit += 1;
-            // Release 1.7.0 finds its state and targets, and formats that it reads.
+            // Release 1.7.0 could still start: its state and targets are unchanged, and no entry
+            // has a new format.
             for (key, entry) in entries(&store) {
                 assert_eq!(entry["format"], before[&key]["format"], "{key}");
                 let is_core = key == "current" || entry.get("target").is_some();
@@ -106,7 +109,7 @@ fn the_next_start_finishes_after_a_kill_before_any_write() {
             }
         }
         let model = start(&store, &json!({})).unwrap().model;
-        // The update's operation has the time of its start.
+        // The update's operation records its start time, which differs between runs.
         let without_times = |state: &etcd_planner::PersistedState| {
             let mut stored = json!(state);
             stored["operations"] = state
@@ -142,7 +145,8 @@ fn a_start_with_refused_options_changes_nothing() {
     assert!(error.to_string().contains("service.name"), "{error}");
     assert_eq!(entries(&store), before);
 
-    // Once the state is converted, the scheduler runs with its stored options instead.
+    // Once the state is converted, refused options do not prevent a start: the scheduler runs with
+    // its stored options.
     start(&store, &json!({})).unwrap();
     let refused = start(&store, &json!({"service": {"name": "other"}})).unwrap();
     assert!(!refused.model.observed.target_errors.is_empty());
@@ -219,7 +223,8 @@ fn options_are_read_under_their_new_names() {
     assert_eq!(read.given.unwrap()["etcd"]["uri"], uri);
 }
 
-/// Gives the member of the sample another executor than its target has.
+/// Overwrites the executor in the launch configuration of the sample's member, so that it differs
+/// from the target's executor.
 fn set_executor(store: &Store, executor: Value) {
     let mut entry = entries(store)["current"].clone();
     entry["record"]["pods"]["0"]["recipe"]["program"]["executor"] = executor;
@@ -263,7 +268,7 @@ async fn executors_from_before_1_7_0_prevent_the_upgrade() {
         assert!(obstacle().await.is_some());
     }
 
-    // A copy of the binary decides.
+    // If there is a copy of the executor binary, the version that it prints decides.
     let copies = KeptPrograms::in_state(state.directory()).unwrap();
     let source = state.directory().join("executor");
     for (version, is_outdated) in [("1.6.0", true), ("1.7.0", false), ("1.10.0", false)] {

@@ -1,4 +1,5 @@
-//! What 1.7.0 has kept of a volume stays after the conversion.
+//! Tests that volume data which release 1.7.0 protected from deletion is still protected after the
+//! state is converted.
 
 use etcd_planner::changes::volumes::save::VolumeState;
 use etcd_planner::model::state::Custody;
@@ -22,7 +23,9 @@ fn converted(record: &Value, saves: Value) -> PersistedState {
     convert(record, entries, &Default::default(), None).unwrap()
 }
 
-/// The row of a volume whose release 1.7.0 had made due, beside these voters. `change` gets its reservation.
+/// Converts a state of 1.7.0 in which a volume was due for release, adds that volume to `model`,
+/// and returns its row in the table of volumes. `change` edits the old state first, and gets the
+/// volume's reservation ID.
 fn due_volume(
     mut model: Model,
     change: impl FnOnce(&mut Value, &Value),
@@ -45,7 +48,8 @@ fn due_volume(
     volumes::rows(&model).pop().unwrap()
 }
 
-/// A replaced cluster with one copy, whose last entry has the index 40.
+/// Returns the old field `replaced` for one replaced cluster with one data copy, whose last Raft
+/// entry has the index 40.
 fn replaced(id: &Value, is_reported: bool, releases: Value) -> Value {
     let found = is_reported.then(|| json!(["a", {"term": 2, "index": 40}]));
     json!([{
@@ -124,7 +128,7 @@ fn a_save_of_release_1_6_0_names_no_backup_and_counts_as_none() {
 fn a_save_that_1_7_0_has_not_finished_has_failed() {
     let outcome =
         sample("entries/retained-volumes.saving.json")["value"][0]["outcome"].clone();
-    // The record marks the volume during the save.
+    // During a save, release 1.7.0 lists the volume in `unread_volumes`.
     let change = |record: &mut Value, id: &Value| record["unread_volumes"] = json!([id]);
     let row = due_volume(samples::healthy_model(), change, Some(outcome));
     assert!(matches!(row.state, VolumeState::Failed(_)), "{row:?}");

@@ -1,15 +1,18 @@
-//! Who else can write the state. A node does not inherit the ACL of its parent.
+//! Checks and restricts who can write the state in ZooKeeper. Each node has to be handled
+//! separately, since ZooKeeper ACLs are not inherited.
 
 use zookeeper_client::{Acl, Acls, Client, Error, Permission};
 
 use super::{ZooKeeperPlace, own_nodes, within};
 
-/// New nodes get the ACL of their parent. That of the session may still have a retired password.
+/// Returns the ACL of the node at `path`. Callers give a new node the ACL of its parent, because an
+/// ACL derived from the session could include a retired password.
 pub(super) async fn of(client: &Client, path: &str) -> Result<Vec<Acl>, Error> {
     Ok(client.get_acl(path).await?.0)
 }
 
-/// The nodes that belong to the store alone.
+/// Returns the paths of all nodes that belong to the state store. The root is included only if it
+/// has no foreign children.
 pub(super) async fn own_paths(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -32,7 +35,8 @@ pub(super) async fn own_paths(
     Ok(paths)
 }
 
-/// With credentials, restricts the nodes that were created without. Returns whether anyone can write the state.
+/// If credentials are configured, restricts the store's world-writable nodes to them. Returns
+/// whether any node remains world-writable.
 pub(super) async fn restrict(
     client: &Client,
     place: &ZooKeeperPlace,

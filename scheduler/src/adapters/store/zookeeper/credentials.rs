@@ -1,7 +1,9 @@
-//! The file of `scheduler.zookeeper_credentials`, and the ACLs that follow it.
+//! Reads the file of `scheduler.zookeeper_credentials`, and keeps the ACLs in ZooKeeper in sync
+//! with it.
 //!
-//! The holder of the lock admits each line of its file. It retires the other passwords of its present and former
-//! users once every standby has one of those lines.
+//! The active scheduler grants access to each `user:password` line in its file. It removes the
+//! other passwords of its current and former users from the ACLs only once every standby has one of
+//! those lines.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,13 +28,15 @@ use crate::adapters::credential_file::{self, CredentialFile, Fingerprint};
 
 const OPTION: &str = "scheduler.zookeeper_credentials";
 
-/// `user:password`
+/// One line of the credentials file: `user:password`.
 pub(super) type Line = String;
 
 pub(super) struct Credentials {
     file: Arc<CredentialFile<Vec<Line>>>,
     seen: Mutex<BTreeSet<Line>>,
-    /// By session. The client keeps each login, and repeats all of them at a reconnect.
+    /// The lines with which each session (by ID) has already authenticated. No line is sent twice,
+    /// because the ZooKeeper client remembers every login and repeats all of them when it
+    /// reconnects.
     logins: tokio::sync::Mutex<BTreeSet<(i64, Line)>>,
 }
 
@@ -84,7 +88,8 @@ fn parse(text: &str) -> Result<Vec<Line>, &'static str> {
 }
 
 impl ZooKeeperPlace {
-    /// Takes the credentials from the content of a URL or a secret. They stay for the life of the process.
+    /// Sets the credentials from `text`, the content of a URL or a secret. Unlike credentials from
+    /// a file, they are never reloaded.
     pub(crate) fn with_fetched_credentials(
         mut self,
         text: &str,
@@ -124,7 +129,7 @@ impl ZooKeeperPlace {
     }
 }
 
-/// What a scheduler finds that starts with the file as it is now.
+/// Whether a scheduler that starts with the current credentials file could read the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StateAccess {
     NoState,
@@ -132,7 +137,8 @@ pub(crate) enum StateAccess {
     Refused,
 }
 
-/// Adds the file's lines to a session, unless it has had them. A session cannot drop any.
+/// Authenticates a session with each line of the credentials file that it has not used yet.
+/// ZooKeeper cannot remove a login from a session.
 pub(super) async fn authenticate(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -151,7 +157,8 @@ pub(super) async fn authenticate(
 }
 
 impl ZooKeeper {
-    /// Also brings this session up to date with the file.
+    /// Tests in a new session whether the current credentials file gives access to the state. Also
+    /// authenticates the existing session with any new lines of the file.
     pub(crate) fn state_access(&self) -> Result<StateAccess, StoreError> {
         let (client, place, records) = (
             self.client(),
@@ -174,7 +181,8 @@ impl ZooKeeper {
         access.map_err(|error| Trouble::from(error).at(&self.place))
     }
 
-    /// The other ACL entries that open the state, as `scheme:name`.
+    /// Returns the ACL entries, as `scheme:name`, that give users other than the scheduler's own
+    /// access to the state.
     pub(crate) fn other_users(&self) -> BTreeSet<String> {
         self.lock()
             .map(|lock| lock_of(&lock.0).other_users.clone())
@@ -191,7 +199,8 @@ impl ZooKeeper {
             .or_else(|| {
                 let fingerprints = self.place.fingerprints();
                 let mut standbys = self.standby_reports()?;
-                // One that is starting, or older than 1.3.0, names no secrets.
+                // A standby that is still starting, or is older than 1.3.0, reports no secrets.
+                // Ignore it unless the file has several lines.
                 standbys.retain(|standby| {
                     fingerprints.len() > 1 || !standby.secrets.is_empty()
                 });
@@ -200,7 +209,8 @@ impl ZooKeeper {
     }
 }
 
-/// Runs while the store is open.
+/// Updates the ACLs in ZooKeeper whenever the credentials file changes, and records which other
+/// users have access. Runs while the store is open.
 pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
     let mut settled = Arc::<Vec<Line>>::default();
     let mut changes = credential_file::Changes::subscribe();
@@ -225,13 +235,13 @@ pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
     }
 }
 
-/// Of a line of the file, or of an ACL entry's ID.
+/// Returns the user name in a `user:password` line, or in the `user:hash` ID of an ACL entry.
 fn user_of(line: &str) -> &str {
     line.split_once(':').map_or(line, |(user, _)| user)
 }
 
-/// Every user name that the credentials have or had. They are kept as the data of the lock's parent node, since
-/// another scheduler may have to finish a rotation.
+/// Returns every user name that the credentials file has or has had. The names are stored as the
+/// data of the lock's parent node, since another scheduler may have to finish a password rotation.
 async fn own_users(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -274,7 +284,9 @@ async fn other_users(
     Ok(others)
 }
 
-/// Returns whether there was nothing to do. A node that is created during one pass is seen by the next.
+/// Makes one pass over the store's nodes to bring their ACLs in line with the credentials `lines`.
+/// Returns whether no further pass is needed. A node that is created during a pass is handled by
+/// the next pass.
 async fn update_acls(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -294,7 +306,8 @@ async fn update_acls(
             Err(Error::NoNode) => continue,
             entries => entries?,
         };
-        // `acl::restrict` could not close it, and `doctor` says so.
+        // Skip a node that `acl::restrict` could not restrict to the scheduler's users. `doctor`
+        // reports it.
         if !entries.iter().any(is_password) {
             continue;
         }
@@ -332,7 +345,8 @@ async fn update_acls(
     {
         return Ok(false);
     }
-    // The server derives the entries from this session. So a server with another digest algorithm locks nobody out.
+    // Use a new session that has only the current lines, and let the server derive the ACL entries
+    // from it. This locks nobody out even if the server uses another digest algorithm.
     let session = connect_as(place, lines).await?;
     let mut is_other_digest = false;
     for (path, mut entries) in outdated {
@@ -354,7 +368,8 @@ async fn set_acl(client: &Client, path: &str, entries: &[Acl]) -> Result<(), Err
     }
 }
 
-/// As `DigestAuthenticationProvider` of ZooKeeper derives it by default.
+/// Returns the ACL entry that gives all permissions to a `user:password` line. The hash is computed
+/// as ZooKeeper's `DigestAuthenticationProvider` does by default.
 fn full_access(line: &str) -> Acl {
     let user = user_of(line);
     let hash = BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, line.as_bytes()));

@@ -1,4 +1,4 @@
-//! Takes the lock, and confirms it for as long as the store is open.
+//! Acquires the leader lock in ZooKeeper, and keeps confirming it for as long as the store is open.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,40 +17,43 @@ use super::{
 };
 use crate::adapters::credential_file;
 
-/// So often in the time of a session the lock is confirmed.
+/// How many times the lock is confirmed within one session timeout.
 const CONFIRMATIONS: u32 = 20;
 
-/// So long a new scheduler waits for the lock of one that may have ended.
+/// How long a starting scheduler waits for the lock. The previous holder may have exited, and its
+/// session has to expire first.
 const WAIT_FOR_LOCK: Duration = Duration::from_secs(35);
 
-/// So long a standby that is not ready waits for one that is. systemd restarts a scheduler after 5 s.
+/// How long a standby that is not ready waits for a ready standby to appear before it takes over
+/// itself. systemd restarts a scheduler after 5 s.
 const WAIT_FOR_READY_STANDBY: Duration = Duration::from_secs(10);
 
-/// What a standby has found out about itself.
+/// Whether a standby could take over, according to its own checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Unknown,
     Ready,
     NotReady,
-    /// Mesos rejects its credential, so it could do nothing with the lock.
+    /// Mesos rejects the standby's credential, so taking the lock would be useless.
     Rejected,
     Stopping,
 }
 
-/// In a check, any version will do.
+/// The version argument that makes a ZooKeeper version check succeed for any existing node.
 const ANY_VERSION: i32 = -1;
 
-/// What is known of the lock.
+/// The leader lock that this scheduler has acquired, and what is known about its validity.
 pub(super) struct Held {
     pub(super) lock: Arc<OwnedLockClient>,
-    /// When the last write was begun that ZooKeeper has confirmed. From then on nobody else
-    /// can have the lock for as long as a session lasts.
+    /// The start time of the last write that ZooKeeper has confirmed. No other scheduler can get
+    /// the lock within one session timeout of this time.
     pub(super) sure_since: Uptime,
-    /// It was lost, and perhaps taken again: somebody else may have written meanwhile.
+    /// Whether the lock was lost at some point. Even if it has been acquired again, another
+    /// scheduler may have written to the store in between.
     pub(super) was_lost: bool,
-    /// What went wrong since.
+    /// The last error in confirming or reacquiring the lock.
     pub(super) trouble: Option<Trouble>,
-    /// `None` until they have been listed.
+    /// The reports of the standbys, or `None` until they have been listed for the first time.
     pub(super) standbys: Option<Vec<StandbyReport>>,
     pub(super) is_world_writable: bool,
     pub(super) other_users: BTreeSet<String>,
@@ -79,11 +82,13 @@ impl Election for Lock {
 
 impl Held {
     pub(super) fn is_confirmed(&self) -> bool {
-        // Half of it, so that what is started now ends in time.
+        // Rely on only half of the session timeout, so that an action that starts now ends before
+        // the lock can expire.
         self.sure_since.elapsed() < self.lock.client().session_timeout() / 2
     }
 
-    /// Notes a write that was begun at this moment. The lock may be another one since.
+    /// Records that ZooKeeper has confirmed a write under `lock` that started at `asked`. Does
+    /// nothing if the lock has been reacquired since.
     pub(super) fn confirm(&mut self, lock: &Arc<OwnedLockClient>, asked: Uptime) {
         if Arc::ptr_eq(&self.lock, lock) {
             self.sure_since = self.sure_since.max(asked);
@@ -95,8 +100,8 @@ pub(super) fn lock_of(held: &Mutex<Held>) -> MutexGuard<'_, Held> {
     held.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Confirms the lock for as long as the store is open, and takes it again when the
-/// session has expired. Other writes confirm it, too.
+/// Confirms the lock periodically for as long as the store is open, and reacquires it if the
+/// session has expired. Ordinary writes to the store count as confirmations too.
 pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
     let held = &shared.0;
     loop {
@@ -118,7 +123,8 @@ pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
                 if place.is_standby {
-                    // It queues again as a standby, with nothing left of this term.
+                    // A scheduler that was started as a standby does not reacquire the lock here.
+                    // It rejoins the queue later, with no state left from its time as leader.
                     lock_of(held).was_lost = true;
                     return;
                 }
@@ -140,7 +146,8 @@ pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
     }
 }
 
-/// A write that changes nothing, and fails if the lock is gone.
+/// Confirms the lock with a write transaction that changes nothing, and fails if the lock's node is
+/// gone.
 async fn check(lock: &OwnedLockClient) -> Result<(), Error> {
     let mut writer = lock.client().new_multi_writer();
     writer.add_check_version(lock.lock_path(), ANY_VERSION)?;
@@ -148,7 +155,7 @@ async fn check(lock: &OwnedLockClient) -> Result<(), Error> {
     Ok(())
 }
 
-/// Connects, makes what is missing, and waits for the lock.
+/// Connects to ZooKeeper, creates any missing nodes of the store, and waits for the leader lock.
 pub(super) async fn take(
     place: &ZooKeeperPlace,
     standby: Option<watch::Receiver<Readiness>>,
@@ -163,7 +170,8 @@ pub(super) async fn take(
     let lock = match standby {
         None => queue(&client, place, &locks, Some(WAIT_FOR_LOCK)).await?,
         Some(mut readiness) => {
-            // It outlives `leave_queue`: version 3.4 breaks the connection when a wait is given up.
+            // This future must outlive `leave_queue`, because cancelling a wait for the lock breaks
+            // the connection to ZooKeeper 3.4.
             let mut contending =
                 std::pin::pin!(contend(&client, place, &locks, readiness.clone()));
             let stopping = async {
@@ -182,7 +190,8 @@ pub(super) async fn take(
         }
     };
     let is_world_writable = acl::restrict(&client, place).await?;
-    // What this server has may be older than what the last holder wrote. After a write it is not.
+    // The connected server may lag behind the writes of the previous lock holder. A write makes it
+    // catch up.
     let asked = Uptime::now();
     within(check(&lock)).await?;
     Ok(Held {
@@ -196,7 +205,8 @@ pub(super) async fn take(
     })
 }
 
-/// Waits for the lock, with or without a time limit.
+/// Joins the queue for the lock and waits. With a `limit`, fails after that time with the name of
+/// the lock's holder.
 async fn queue(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -214,9 +224,11 @@ async fn queue(
             lock = &mut lock => return Ok(lock?.into_owned()),
             () = changes.next_or_retry() => {}
         }
-        // The next check tries again, and the wait itself reports a lost session.
+        // An error can be ignored: the next iteration retries, and the wait for the lock itself
+        // reports a lost session.
         let _ = credentials::authenticate(client, place).await;
-        // Asked before the wait is given up: version 3.4 breaks the connection then.
+        // Get the holder's name while still waiting, because cancelling the wait breaks the
+        // connection to ZooKeeper 3.4.
         let active = within(first_holder(client, locks)).await;
         let active = active.unwrap_or_else(|_| "another scheduler".to_owned());
         if limit.is_some_and(|limit| started.elapsed() >= limit) {
@@ -231,7 +243,8 @@ async fn queue(
     }
 }
 
-/// Waits for the lock as a standby, which goes to the end of the queue if another one is readier.
+/// Waits for the lock as a standby. A standby that gets the lock but is not ready may release it to
+/// a standby that is ready, and rejoin the end of the queue.
 async fn contend(
     client: &Client,
     place: &ZooKeeperPlace,
@@ -262,7 +275,9 @@ async fn contend(
     }
 }
 
-/// For a standby that is not known to be ready. `None` to wait. One that is not ready is better than none.
+/// Decides whether a standby that has got the lock, but is not known to be ready, keeps it. Returns
+/// `None` if it should wait longer before deciding. An unready scheduler is better than none, so it
+/// keeps the lock in the end if no other standby is ready.
 fn takes_over(
     own: Readiness,
     others: &[StandbyReport],
@@ -277,7 +292,8 @@ fn takes_over(
     }
 }
 
-/// A node that waited for its session to expire would delay a takeover.
+/// Deletes this session's nodes from the lock's queue. If they stayed until the session expires,
+/// they would delay a takeover.
 async fn leave_queue(client: &Client, locks: &str) -> Result<(), Error> {
     for name in client.list_children(locks).await? {
         let path = format!("{locks}/{name}");
@@ -292,7 +308,8 @@ async fn leave_queue(client: &Client, locks: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Who this scheduler is, for the one that finds the lock taken.
+/// Returns a description of this scheduler (host and process ID), which other schedulers show when
+/// they find the lock taken.
 pub(crate) fn holder() -> String {
     let host = rustix::system::uname()
         .nodename()
@@ -301,7 +318,8 @@ pub(crate) fn holder() -> String {
     format!("the scheduler on {host} (process {})", std::process::id())
 }
 
-/// Who has waited for longest.
+/// Returns the description of the scheduler that is first in the lock's queue, and therefore holds
+/// the lock.
 pub(super) async fn first_holder(client: &Client, locks: &str) -> Result<String, Error> {
     let names = client.list_children(locks).await?;
     let number = |name: &String| name.rsplit('-').next().map(str::to_owned);

@@ -1,4 +1,5 @@
-//! Resolves ZooKeeper's servers, since its client would use the resolver of libc.
+//! Resolves the hostnames of the ZooKeeper servers with the project's own resolver, since the
+//! ZooKeeper client would use libc's.
 
 use std::net::SocketAddr;
 
@@ -8,8 +9,8 @@ use zookeeper_client::Error;
 
 const DEFAULT_PORT: u16 = 2181;
 
-/// Replaces the names in `HOST[:PORT],...` by their addresses, which then hold for one
-/// session. A name without an address is left out, as long as another has one.
+/// Replaces the hostnames in `HOST[:PORT],...` with their addresses, which are then used for one
+/// session. A name that does not resolve is skipped, as long as another one does.
 pub(crate) async fn resolve(servers: &str) -> Result<String, Error> {
     let lookups = servers.split(',').map(|server| async move {
         let server = server.trim_start_matches("tcp://").trim_end_matches(':');

@@ -1,4 +1,5 @@
-//! Standbys wait in the queue of the lock, and describe themselves in ephemeral nodes beside it.
+//! Tracks the standby schedulers. Each waits in the queue of the leader lock, and publishes a
+//! report about itself in an ephemeral ZooKeeper node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,27 +17,31 @@ use crate::adapters::credential_file::Fingerprint;
 pub(super) const NODE: &str = "standbys";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The content of a standby's node. Standbys are upgraded first, so the previous release has to read it.
+/// The report that a standby publishes in its ZooKeeper node. Standbys are upgraded first, so the
+/// previous release must be able to read it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StandbyReport {
     #[serde(flatten)]
     pub(crate) status: StandbyStatus,
-    /// Its ZooKeeper passwords and CA encryption keys.
+    /// The fingerprints of the standby's ZooKeeper passwords and CA encryption keys.
     #[serde(default)]
     pub(crate) secrets: Vec<Fingerprint>,
-    /// Its options file and its binary, if they have changed since its start.
+    /// The paths of the standby's options file and binary, if they have changed since it started.
     #[serde(default)]
     pub(crate) changed_files: Vec<String>,
-    /// The options whose files differ from the active scheduler's, although it could take over.
+    /// The options whose secret files differ from those of the active scheduler, in a way that does
+    /// not prevent a takeover.
     #[serde(default)]
     pub(crate) other_secrets: Vec<String>,
-    /// Whether one of its problems is a backup store that fails, perhaps for everyone.
+    /// Whether one of the standby's problems is a failing backup store, which may affect all
+    /// schedulers.
     #[serde(default)]
     pub(crate) is_store_failing: bool,
 }
 
 impl StandbyReport {
-    /// Holds while one of these standbys lacks the new secret in the file of `option`.
+    /// Returns a problem if one of `standbys` does not have `secret`, the new secret in the file of
+    /// `option`.
     pub(crate) fn lacking(
         standbys: &[Self],
         secret: &Fingerprint,
@@ -53,12 +58,14 @@ impl StandbyReport {
 }
 
 impl ZooKeeper {
-    /// `None` until they have been listed.
+    /// Returns the reports of the standbys, or `None` until they have been listed for the first
+    /// time.
     pub(crate) fn standby_reports(&self) -> Option<Vec<StandbyReport>> {
         lock_of(&self.lock().ok()?.0).standbys.clone()
     }
 
-    /// Publishes the report of this process for as long as the session lasts.
+    /// Publishes this scheduler's report in an ephemeral node, which lasts as long as the ZooKeeper
+    /// session.
     pub(crate) fn report_standby(
         &self,
         mut report: StandbyReport,
@@ -116,7 +123,8 @@ pub(super) async fn list(
     client: &Client,
     root: &str,
 ) -> Result<Vec<StandbyReport>, Error> {
-    // An earlier session of the same process may still have its nodes.
+    // The queue may still have nodes from an earlier session of the same process, so duplicates and
+    // this process itself are removed.
     let mut waiting =
         BTreeSet::from_iter(children(client, &format!("{root}/lock")).await?);
     waiting.remove(&holder());
@@ -139,7 +147,7 @@ pub(super) async fn list(
     Ok(standbys.collect())
 }
 
-/// The data of a node's children, the oldest first.
+/// Returns the data of each child of the node `parent`, oldest child first.
 async fn children(client: &Client, parent: &str) -> Result<Vec<String>, Error> {
     let names = match client.list_children(parent).await {
         Err(Error::NoNode | Error::NoAuth) => Vec::new(),
@@ -148,7 +156,8 @@ async fn children(client: &Client, parent: &str) -> Result<Vec<String>, Error> {
     let mut by_age = BTreeMap::new();
     for name in names {
         let (data, stat) = match client.get_data(&format!("{parent}/{name}")).await {
-            // A standby may have got credentials before this scheduler.
+            // The node may be unreadable if its standby was given credentials before this
+            // scheduler.
             Err(Error::NoNode | Error::NoAuth) => continue,
             child => child?,
         };

@@ -1,4 +1,6 @@
-//! The clock of the lock. `Instant` stands still while a Linux host is suspended, and ZooKeeper's does not.
+//! The clock that measures the validity of the leader lock. It uses `CLOCK_BOOTTIME`, because
+//! `Instant` stands still while a Linux host is suspended, whereas the ZooKeeper session keeps
+//! expiring.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Converts the cluster and its restore, which were two fields, into one state.
+//! Converts the fields `cluster` and `restore` of the old state formats into the single cluster
+//! state of the current format.
 
 use etcd_launch::ClusterId;
 use serde_json::{Value, json};
@@ -43,7 +44,8 @@ pub(super) fn convert(cluster: &Cluster, stored: Option<&Restore>) -> Value {
     json!({"Switching": {"restore": restore, "step": step}})
 }
 
-/// Whether this cluster has begun with the restore's data, since the restore replaces another one.
+/// Whether `cluster` was started from the restore's data. That is the case if the restore is
+/// running and the cluster that it replaces is a different one.
 fn has_started(restore: &Restore, cluster: Option<ClusterId>) -> bool {
     matches!(restore.stage, RestoreStage::Restoring { replaces, .. } if replaces != cluster)
 }
@@ -98,7 +100,9 @@ fn restore(stored: &Restore, cluster: Option<ClusterId>) -> Value {
     })
 }
 
-/// `refused` is also set on a reseed after a later restore has failed its check. Only a rollback has this description.
+/// Whether the stored restore is a rollback. `refused` alone does not show that, since it is also
+/// set on a reseed after a later restore has failed its check. Only a rollback has this text in
+/// `what`.
 fn is_rollback(restore: &Restore) -> bool {
     restore.refused.is_some() && restore.what == "the data from before"
 }

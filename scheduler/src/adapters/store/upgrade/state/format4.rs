@@ -1,6 +1,7 @@
-//! Frozen copies of the types of formats 1 to 4, as far as format 5 differs from them. Never change what they read.
+//! Frozen copies of the state types of formats 1 to 4, limited to the fields that format 5 stores
+//! differently. Never change how they deserialize.
 //!
-//! Each field `unchanged` has the rest, which format 5 stores in the same way.
+//! A field named `unchanged` collects all remaining fields, which format 5 stores in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use serde_json::{Map, Value};
 
 pub(super) type Fields = Map<String, Value>;
 
-/// A pod's old member was stored under the pod's number plus this.
+/// The offset for the key of a member that is being replaced: it was stored under its pod's number
+/// plus this value.
 pub(super) const LEAVING: u16 = 10_000;
 
 #[derive(Deserialize)]
@@ -53,7 +55,8 @@ pub(super) struct Incarnation {
     pub(super) first_raft_index: Option<u64>,
 }
 
-/// A cluster that was being adopted had the ID 0, and its token was this and the ID of the selected cluster.
+/// During an adoption, the stored cluster had the ID 0, and its token was this prefix followed by
+/// the ID of the selected cluster.
 pub(super) const ADOPTED_TOKEN_PREFIX: &str = "adopted-";
 
 #[derive(Deserialize)]
@@ -121,7 +124,7 @@ pub(super) struct Seat {
     pub(super) superseded: BTreeSet<SupersededIdentity>,
     pub(super) reached: Option<Reached>,
 
-    // These were about the reservation.
+    // The next four fields describe the reservation rather than the member.
     #[serde(default)]
     pub(super) place_was_used: bool,
     #[serde(default)]
@@ -129,7 +132,8 @@ pub(super) struct Seat {
     pub(super) left_for: Option<u64>,
     pub(super) holds: Option<Fields>,
 
-    // Format 2 has replaced these by `duty`, and by a field of the membership.
+    // The following fields exist only in format 1. Format 2 replaced them with `duty` and with a
+    // field of `Membership::Lost`.
     pub(super) replace: Option<Fields>,
     pub(super) not_replaced: Option<String>,
     pub(super) exchange_asked: Option<String>,
@@ -170,7 +174,8 @@ pub(super) struct KeptBack {
     pub(super) went_back: bool,
 }
 
-/// How the text of an update's failure began if the new member had found no agent.
+/// The beginning of the stored error message of an update that failed because no agent was found
+/// for the new member.
 pub(super) const NO_AGENT: &str = "no agent can hold the new member";
 
 #[derive(Deserialize)]
@@ -240,7 +245,7 @@ pub(super) struct Replaced {
 
 #[derive(Deserialize)]
 pub(super) enum Release {
-    /// A backup, or the cluster of a reseed, has this cluster's log up to this entry.
+    /// A backup, or a reseeded cluster, contains the Raft log of this cluster up to this position.
     Through(ClusterId, LogPosition),
     Copy(KeptData),
 }
@@ -265,7 +270,8 @@ pub(super) struct Staging {
     pub(super) unchanged: Fields,
 }
 
-/// The texts that stood for an initiator other than an operator, with their variants in format 5.
+/// The strings that formats 1 to 4 stored for an initiator other than an operator, each with the
+/// name of its enum variant in format 5.
 pub(super) const INITIATORS: [(&str, &str); 5] = [
     ("the search for the newest data", "VolumeComparison"),
     ("the maintenance schedule of Mesos", "MaintenanceWindow"),
@@ -274,7 +280,8 @@ pub(super) const INITIATORS: [(&str, &str); 5] = [
     ("backup.restore_from", "RestoreFrom"),
 ];
 
-/// The texts that stood for the cause of a replacement, with their variants in format 5.
+/// The strings that formats 1 to 4 stored as the cause of a member's replacement, each with the
+/// name of its enum variant in format 5.
 pub(super) const REPLACE_CAUSES: [(&str, &str); 5] = [
     ("an operator asked for another member", "Operator"),
     (

@@ -1,5 +1,5 @@
-//! Converts the planner's state from formats 1 to 4. The planner's simulation includes this module, so it uses nothing
-//! else of the scheduler.
+//! Converts the planner's persisted state from formats 1 to 4. The planner's simulation also
+//! compiles this module, so it must not depend on any other part of the scheduler.
 
 mod cluster;
 mod format4;
@@ -20,14 +20,15 @@ pub(crate) use self::volumes::SaveResult;
 /// The stored targets, by their IDs.
 pub(crate) type Targets = BTreeMap<String, Target>;
 
-/// What 1.7.0 has stored in entries of their own.
+/// The parts of the current state that release 1.7.0 kept in separate entries of the state store.
 #[derive(Default)]
 pub(crate) struct Entries {
     pub(crate) previous_targets: PreviousTargets,
     pub(crate) retained_volumes: Vec<SaveResult>,
 }
 
-/// The state in the current format. `role` is the Mesos role of the service.
+/// Converts a state of format 1 to 4 to the current format. `role` is the Mesos role of the
+/// service.
 pub(crate) fn convert(
     stored: &Value,
     entries: Entries,

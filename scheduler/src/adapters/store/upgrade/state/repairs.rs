@@ -1,4 +1,5 @@
-//! Adds what the first releases did not store, and corrects what they could store wrongly.
+//! Repairs an old state before its conversion: adds the fields that the first releases did not
+//! store, and corrects values that they could store wrongly.
 
 use etcd_launch::{MemberId, SupersededIdentity, TlsStage};
 use serde::Deserialize;
@@ -20,7 +21,8 @@ pub(super) fn apply(
     reinstate_members(record, targets)
 }
 
-/// The first states named neither, since they could not be changed. So they are those of the current target.
+/// Fills in the role and the network of each reservation that lacks them. The first releases stored
+/// neither, since neither could be changed, so the values of the current target apply.
 fn add_roles_and_networks(record: &mut Record, targets: &Targets, role: Option<&str>) {
     let Some(target) = targets.get(&record.target) else {
         return;
@@ -70,7 +72,8 @@ fn convert_format_1(seat: &mut Seat, is_leaving: bool) -> serde_json::Result<()>
     Ok(())
 }
 
-/// Without a launch configuration, a member would be restarted although nothing has changed.
+/// Derives a missing launch configuration from the target that the member was launched with.
+/// Without one, the member would be restarted although nothing has changed.
 fn add_launch_config(seat: &mut Seat, targets: &Targets) -> serde_json::Result<()> {
     let launched_with = seat
         .launch
@@ -84,10 +87,12 @@ fn add_launch_config(seat: &mut Seat, targets: &Targets) -> serde_json::Result<(
     Ok(())
 }
 
-/// Releases before 1.5.0 could give up all members of a formed cluster, after a member list from another etcd.
+/// Restores the membership of all members if the state of a formed cluster has no voter. Releases
+/// before 1.5.0 could drop all members after receiving the member list of a different etcd.
 ///
-/// etcd never removes its last voter, so that state is wrong. The members start again on their own data, as after
-/// a power cut. One that really was removed can neither vote nor lead, and their list then shows that.
+/// etcd never removes its last voter, so such a state must be wrong. The members start again with
+/// their own data, as after a power failure. A member that really was removed can neither vote nor
+/// become leader, and the cluster's member list then shows its removal.
 fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Result<()> {
     let has_voter = record.pods.values().any(|seat| {
         matches!(
@@ -103,7 +108,7 @@ fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Resu
     }
     let tls_of_target = targets.get(&record.target).map(|target| target.tls);
     for seat in record.pods.values_mut() {
-        // Only a voter confirms its position.
+        // `reached` is recorded only for voters, so it identifies a former voter.
         let voter_id = seat.reached.as_ref().map(|reached| reached.member_id);
         let launched_id = match seat
             .launch

@@ -12,10 +12,11 @@ use super::merge;
 use super::volumes::Sources;
 
 pub(super) fn convert(seats: BTreeMap<u16, Seat>, volumes: &Sources<'_>) -> Value {
-    // A restore may name a slot that is gone, so no later slot gets an ID that a number stands for.
+    // Converted slots use their old `u16` key as their serial number, and a restore may still refer
+    // to a slot that is gone. New serials therefore start above every possible key.
     let last_serial = u16::MAX;
     let mut pods = Map::new();
-    // The keys are sorted, so a pod's current slot comes before its leaving one.
+    // The keys are sorted, so a pod's current slot comes before the slot of its leaving member.
     for (number, seat) in seats {
         let (key, slot) = ((number % LEAVING).to_string(), slot(number, seat, volumes));
         let pod = match pods.remove(&key) {
@@ -30,7 +31,7 @@ pub(super) fn convert(seats: BTreeMap<u16, Seat>, volumes: &Sources<'_>) -> Valu
     json!({"pods": pods, "last_serial": last_serial})
 }
 
-/// The ID of the slot that was stored under this number.
+/// Returns the `SlotId`, as JSON, of the slot that was stored under the key `number`.
 pub(super) fn slot_id(number: u16) -> Value {
     json!({"pod": number % LEAVING, "serial": number})
 }

@@ -1,7 +1,9 @@
-//! Fills the table of volumes from the six places in which 1.7.0 kept what it knew of them.
+//! Builds the table of volumes from the six separate fields and entries in which release 1.7.0
+//! tracked volumes.
 //!
-//! No data becomes deletable: whatever was unread or unsaved stays so, and a volume whose release was due without a stored
-//! reason goes only while the voters have a quorum.
+//! The conversion never makes data deletable. Data that was unread or unsaved stays so, and a
+//! volume that was due for release without a stored reason is released only while the voters have a
+//! quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +15,12 @@ use serde_json::{Value, json};
 use super::format4::{Abandoned, Fields, Release, Replaced, ReplacedCopy};
 use super::merge;
 
-/// How the save of a retained volume has ended.
+/// The result of saving a retained volume as a backup, as release 1.7.0 stored it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SaveResult {
     reservation_id: String,
-    /// If the volume has other former members now, one of them has used it since the save.
+    /// The former members of the volume at the time of the save. If the volume's list differs from
+    /// this, another member has used the volume since, and the result is outdated.
     former_members: BTreeSet<SupersededIdentity>,
     outcome: Outcome,
 }
@@ -36,7 +39,7 @@ struct Backup {
     is_database_only: bool,
 }
 
-/// What was stored about volumes, apart from their reservations.
+/// The information about volumes that the old formats stored outside their reservations.
 pub(super) struct Sources<'a> {
     pub(super) replaced: &'a [Replaced],
     pub(super) unread: BTreeSet<String>,
@@ -52,7 +55,8 @@ impl Sources<'_> {
         } else {
             "Known"
         };
-        // The backup that has released a copy was not stored, so the release stays unconditional.
+        // The old formats did not record which backup allowed a copy's release, so a released copy
+        // becomes `Discarded`, which depends on no backup.
         let copy = |(cluster, copy): (&Replaced, &ReplacedCopy)| {
             convert_copy(
                 cluster,
@@ -102,7 +106,8 @@ impl Sources<'_> {
         let (released, unsaved): (Vec<_>, Vec<_>) = self
             .copies(id)
             .partition(|(cluster, copy)| is_released(cluster, copy));
-        // Release 1.6.0 noted the save of a retained volume like this, and pinned no backup.
+        // Release 1.6.0 recorded the save of a retained volume by releasing its copy, but pinned no
+        // backup. Such a volume therefore counts as unread.
         let is_unread =
             self.unread.contains(id) || former.awaits_approval && !released.is_empty();
         let is_current = |save: &&SaveResult| {
@@ -180,7 +185,8 @@ fn convert_copy(cluster: &Replaced, copy: &ReplacedCopy, custody: &str) -> Value
     })
 }
 
-/// Which copy a backup was made from was not stored.
+/// Builds a placeholder copy for a backup of a retained volume. The old formats did not record
+/// which copy the backup was made from.
 fn saved_copy(backup: &Backup) -> Value {
     json!({
         "cluster_id": ClusterId::UNKNOWN,
@@ -190,7 +196,8 @@ fn saved_copy(backup: &Backup) -> Value {
     })
 }
 
-/// An upload in progress is left out, since its URL was for the earlier scheduler.
+/// Converts a cluster that a restore has replaced. An upload in progress is dropped, since its URL
+/// pointed to the previous scheduler.
 pub(super) fn replaced_cluster(cluster: &Replaced) -> Value {
     let (mut ends, mut complete_logs) = (Vec::new(), Vec::new());
     for release in &cluster.releases {

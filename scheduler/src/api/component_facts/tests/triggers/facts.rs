@@ -1,4 +1,5 @@
-//! Triggers that set the input of the checks, because its source needs a server or is global to the process.
+//! Triggers that provoke a condition by setting `ComponentFacts` directly, because the real source
+//! of the fact needs a server or is global to the process.
 
 use std::time::Duration;
 
@@ -105,7 +106,8 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
     conditions_of(&model_with_sdk_label(), trigger)
 }
 
-/// A healthy service whose `etcd-1` has a reservation of release 2.0.0.
+/// Returns a healthy model in which the reservation of `etcd-1` has the SDK's label `resource_id`,
+/// as release 2.0.0 wrote it.
 fn model_with_sdk_label() -> Model {
     let mut model = samples::healthy_model();
     let slot = model.state.edit_slots().get_mut(SlotName::of(1)).unwrap();

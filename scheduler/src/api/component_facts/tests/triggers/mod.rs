@@ -1,11 +1,11 @@
-//! Each code appears in a list that the product computes: in the simulation, or after a trigger in one of
-//! these tables.
+//! Tests that every condition code can really occur: either in the planner's simulation, or after a
+//! trigger (a function that provokes it) from one of these files.
 //!
-//! | file | a trigger changes |
+//! | file | what its triggers change |
 //! |---|---|
-//! | `model.rs` | the planner's model, by events and time |
+//! | `model.rs` | the planner's model, through events and time |
 //! | `scheduler.rs` | the options, files and controllers of a scheduler |
-//! | `facts.rs` | what the checks read of ZooKeeper, the backup store and other parts that are not started here |
+//! | `facts.rs` | the facts about ZooKeeper, the backup store and other parts that these tests do not start |
 
 mod facts;
 mod model;
@@ -18,14 +18,16 @@ use etcd_conditions::{Code, Condition};
 use etcd_planner::Event;
 use etcd_planner::model::observation::Observation;
 
-/// A test of the simulation keeps this list current.
+/// The condition codes that occur in the planner's simulation, one per line. A simulation test
+/// keeps the file up to date.
 const SIMULATED: &str =
     include_str!("../../../../../../crates/planner/tests/simulation/codes.txt");
 
 #[test]
 fn every_code_has_a_trigger() {
     let mut seen = BTreeSet::from_iter(SIMULATED.lines().map(Code::named));
-    // The default options fail parts of the production check.
+    // Some codes need no trigger, since the default options already fail some of the `doctor`
+    // checks.
     seen.extend(codes(&scheduler::conditions_after(|_| {})));
 
     let failures = [
@@ -45,7 +47,8 @@ fn every_code_has_a_trigger() {
     assert!(missing.is_empty(), "no trigger for {missing:?}");
 }
 
-/// Returns a message for each row whose trigger does not add its code to the list.
+/// Runs each trigger, and adds its code to `seen` if the code appears. Returns an error message for
+/// each trigger that does not cause its code.
 fn check<Trigger: Copy>(
     rows: &[(Code, Trigger)],
     no_change: Trigger,
@@ -69,7 +72,8 @@ fn codes(conditions: &[Condition]) -> BTreeSet<Code> {
     conditions.iter().map(|condition| condition.code).collect()
 }
 
-/// A service whose members have not answered the scheduler for a minute, although their tasks run.
+/// Returns a model whose members have not answered the scheduler's probes for a minute, although
+/// their tasks are running.
 pub(super) fn silent_members() -> etcd_planner::Model {
     let mut scenario = scenario::Scenario::healthy();
     for _ in 0..60 {

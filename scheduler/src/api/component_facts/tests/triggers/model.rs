@@ -1,4 +1,5 @@
-//! Triggers that change a healthy model. The planner runs once more after each.
+//! Triggers that provoke a condition by changing a healthy model. After each trigger, the planner
+//! runs one more pass.
 
 use std::time::Duration;
 
@@ -33,11 +34,11 @@ use crate::samples;
 
 type Trigger = fn(&mut Scenario);
 
-/// A follower.
+/// The pod that most triggers affect. Its member is a follower.
 const POD: SlotName = SlotName::of(1);
 
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
-    // Evidence that is missing, or speaks against a member.
+    // Conditions about observations that are missing, or that indicate a faulty member.
     (Code::MasterSilent, |scenario| scenario.advance(21)),
     (Code::ExecutorSilent, |scenario| {
         scenario.advance(31);
@@ -83,7 +84,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         let state = AuthState::Enabled;
         scenario.observe(Observation::Authentication(state));
     }),
-    // What members and executors report.
+    // Conditions that result from the reports of members and executors.
     (Code::RepeatedCrashes, |scenario| {
         (1..=3).for_each(|crashes| scenario.crash(POD, crashes));
     }),
@@ -141,11 +142,11 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             }),
         });
     }),
-    // Agents and offers.
+    // Conditions about agents and offers.
     (Code::AgentDrained, |scenario| {
         scenario.list_agents(|agents| agents[1].is_drained = true);
         scenario.end_task(POD, TaskEnd::Killed, None);
-        // Until the backoff has ended.
+        // Wait until the relaunch backoff has ended.
         scenario.wait(60);
     }),
     (Code::AgentDeactivated, |scenario| {
@@ -267,7 +268,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .edit_fault()
             .replace(VolumeFault::Unwritable);
     }),
-    // A scheduler without persisted state.
+    // Conditions of a scheduler without persisted state.
     (Code::NotAdopted, |scenario| {
         scenario.clear_state();
         scenario.apply(Event::NotAdopted(NotAdopted::SeveralClusters));
@@ -297,7 +298,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.change_target(|target| target.offer_collection_ms = 300);
         scenario.offer(POD, Bundle::default());
     }),
-    // Options, binaries and restores.
+    // Conditions about options, binaries and restores.
     (Code::OptionsRefused, |scenario| {
         scenario.model.observed.target_errors.push("wrong".into())
     }),
@@ -319,14 +320,14 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scenario.offer(POD, Bundle::default());
     }),
     (Code::EtcdRefused, |scenario| {
-        // The members run 3.4, so this skips a minor version.
+        // The members run etcd 3.4, so an update to 3.6 skips a minor version.
         scenario.change_target(|target| {
             let checksum = "0".repeat(64).parse().unwrap();
             target.program.checksums.insert("etcd".into(), checksum);
             target.program.version = EtcdVersion::parse("3.6.14");
         });
         scenario.plan();
-        // Until the update continues without the executor's check of the new binary.
+        // Wait until the update stops waiting for the executor's check of the new binary.
         scenario.wait(180);
     }),
     (Code::RestoreIsStaging, |scenario| {
@@ -357,7 +358,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::OtherCluster, list_task_of_later_cluster),
     (Code::NoBackupToRestore, |scenario| {
-        // After a minute without offers, pods without a member would leave their agents.
+        // Subscribe again, because after a minute without offers, pods without a member would give
+        // up their agents.
         scenario.subscribe();
         scenario.model.target.restore_from = Some("latest".into());
         *scenario.model.state.edit_cluster() = Cluster::default();
@@ -376,7 +378,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
         }
     }),
-    // Certificates.
+    // Conditions about certificates.
     (Code::CertificateExpires, |scenario| {
         present_certificates(scenario, 0, 2)
     }),
@@ -406,7 +408,8 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
         .conditions
 }
 
-/// No recorded member serves, and a task that was launched since names another cluster.
+/// Makes all known members fail linearizable reads, and lists a newer task that is labelled with a
+/// different cluster ID.
 fn list_task_of_later_cluster(scenario: &mut Scenario) {
     scenario.answer(&PODS, |answer| answer.linearizable = false);
     let task = TaskFound {
@@ -422,7 +425,8 @@ fn list_task_of_later_cluster(scenario: &mut Scenario) {
     scenario.model.observe(Observation::Tasks(list), now, now);
 }
 
-/// Every member lists the alarms of all members.
+/// Raises an alarm of this kind for `POD`. As in etcd, every member reports the alarms of all
+/// members.
 fn raise_alarm(scenario: &mut Scenario, kind: &str) {
     let alarm = format!(
         "memberID:{} alarm:{kind} ",
@@ -442,7 +446,7 @@ fn keep_former_volume(scenario: &mut Scenario) -> ReservationId {
     id
 }
 
-/// As if the members had been deployed with TLS.
+/// Changes the model as if the members had been deployed with TLS.
 fn enable_tls(scenario: &mut Scenario) {
     let model = &mut scenario.model;
     model.target.tls = TlsStage::On;
@@ -451,7 +455,8 @@ fn enable_tls(scenario: &mut Scenario) {
     }
 }
 
-/// Each peer port presents a certificate of the CA with this number.
+/// Makes each member's peer port present a certificate that the CA number `authority` has issued,
+/// and that expires in `days_left` days.
 fn present_certificates(scenario: &mut Scenario, authority: u32, days_left: u64) {
     let valid_for = Duration::from_secs(days_left * 86_400);
     for pod in PODS {
@@ -468,7 +473,8 @@ fn present_certificates(scenario: &mut Scenario, authority: u32, days_left: u64)
     }
 }
 
-/// Mesos gets so many ACCEPTs for a new pod, and carries out none.
+/// Sends Mesos `attempts` ACCEPT calls that reserve resources for a new pod, none of which takes
+/// effect.
 fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
     scenario.change_target(|target| target.members = 5);
     let placement = super::scenario::placement(POD);

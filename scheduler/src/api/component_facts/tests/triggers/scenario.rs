@@ -1,4 +1,5 @@
-//! A model that changes as in the event loop: by events, time and the planner's decisions.
+//! A test harness that drives a `Model` as the event loop does: with events, the passing of time
+//! and the planner's decisions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(super) struct Scenario {
 }
 
 impl Scenario {
-    /// Three voters that have been healthy for a minute. etcd-0 leads.
+    /// Creates a cluster of three voters that have been healthy for a minute. etcd-0 is the leader.
     pub(super) fn healthy() -> Self {
         let mut scenario = Scenario {
             model: samples::healthy_model(),
@@ -67,13 +68,14 @@ impl Scenario {
         self.model.observe(observation, now, now);
     }
 
-    /// Time passes without any observation.
+    /// Advances the clock without any new observation.
     pub(super) fn advance(&mut self, seconds: u64) {
         let now = self.model.clock.plus(Duration::from_secs(seconds));
         self.model.apply(Event::Tick, now);
     }
 
-    /// Time passes, and then each member repeats its last answer, and the other sources report that all is well.
+    /// Advances the clock. Each member then repeats its last probe response, and the master, the
+    /// client checks and the executors report no problems.
     pub(super) fn wait(&mut self, seconds: u64) {
         self.advance(seconds);
         self.answer(&PODS, |_| {});
@@ -95,12 +97,13 @@ impl Scenario {
         }));
     }
 
-    /// One pass of the planner. Its calls succeed, but no task, offer or member changes because of them.
+    /// Runs one pass of the planner. Its effects are reported as successful, but they change no
+    /// task, offer or member.
     pub(super) fn plan(&mut self) -> Published {
         self.plan_with(Vec::new())
     }
 
-    /// The same with further calls.
+    /// Like [`Scenario::plan`], but adds `effects` to the planner's decision.
     pub(super) fn plan_with(&mut self, effects: Vec<etcd_planner::Effect>) -> Published {
         let now = self.model.clock;
         let turn = Turn {
@@ -132,7 +135,8 @@ impl Scenario {
         });
     }
 
-    /// Those of these members that answered the last probe answer again, with this change.
+    /// Repeats the last probe response of each of `pods`, modified by `change`. Members whose last
+    /// probe failed are skipped.
     pub(super) fn answer(
         &mut self,
         pods: &[SlotName],
@@ -163,7 +167,7 @@ impl Scenario {
         );
     }
 
-    /// The pod's task ends, with the executor's reason if it has refused to start etcd.
+    /// Ends the pod's task. `refusal` is the executor's reason, if it has refused to start etcd.
     pub(super) fn end_task(
         &mut self,
         pod: SlotName,
@@ -182,7 +186,7 @@ impl Scenario {
         }));
     }
 
-    /// The executor reports that etcd has exited once more.
+    /// Makes the pod's executor report that etcd has crashed, `crashes` times in total.
     pub(super) fn crash(&mut self, pod: SlotName, crashes: u32) {
         let launch = self.model.state.slots()[pod].launch().cloned().unwrap();
         self.apply(Event::TaskStatus(TaskStatus {
@@ -203,14 +207,16 @@ impl Scenario {
         }));
     }
 
-    /// The master lists the three agents, each with its pod's reservation, after this change.
+    /// Makes the master list the three agents, each with its pod's reservation. `change` edits the
+    /// list first.
     pub(super) fn list_agents(&mut self, change: impl FnOnce(&mut Vec<AgentFacts>)) {
         let mut agents = PODS.map(agent).to_vec();
         change(&mut agents);
         self.apply(Event::Agents(agents));
     }
 
-    /// The pod's agent offers these unreserved resources, and the pod's reservation if its task has ended.
+    /// Makes the pod's agent offer the unreserved resources `free`, plus the pod's reservation if
+    /// its task has ended.
     pub(super) fn offer(&mut self, pod: SlotName, free: Bundle) {
         let place = placement(pod);
         let mut reserved = BTreeMap::new();
@@ -247,7 +253,7 @@ impl Scenario {
     }
 }
 
-/// Where the pod is in the healthy model.
+/// Returns the agent and reservation that the pod has in the healthy model.
 pub(super) fn placement(pod: SlotName) -> Placement {
     samples::formed_state().slots()[pod]
         .placement()

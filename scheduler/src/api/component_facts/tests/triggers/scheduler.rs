@@ -1,4 +1,5 @@
-//! Triggers that change the options, files and controllers of a scheduler with a healthy cluster.
+//! Triggers that provoke a condition by changing the options, files or controllers of a scheduler
+//! whose cluster is healthy.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -44,7 +45,7 @@ use crate::told::events::Journal;
 type Trigger = fn(&mut Scheduler);
 
 pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
-    // Options.
+    // Conditions about options.
     (Code::OneMember, |scheduler| {
         scheduler.configure(r#"{"node": {"count": 1}}"#)
     }),
@@ -94,23 +95,25 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         )
         .check();
     }),
-    // The event loop's own reasons.
+    // Conditions about the event loop itself.
     (Code::SchedulerStalled, |scheduler| {
         let mut published = Scenario::healthy().plan();
         published.taken -= Duration::from_secs(31);
         scheduler.publish(published);
     }),
     (Code::AgentsNotListed, |scheduler| {
-        // On a slow disk, the loop first reports the commit.
+        // On a slow disk, the event loop first reports the pending write of the state, so wait
+        // until that report is gone.
         scheduler.run_event_loop(|published| published.store_failure().is_none());
     }),
     (Code::NoStore, |scheduler| {
-        // The commit waits for the only blocking thread, as it would for a slow disk.
+        // Occupy the only blocking thread, so that the write of the state hangs as it would on a
+        // slow disk.
         let (_release, released) = std::sync::mpsc::channel::<()>();
         scheduler.runtime.spawn_blocking(move || released.recv());
         scheduler.run_event_loop(|_| true);
     }),
-    // Access to the API.
+    // Conditions about access to the API.
     (Code::OpenApi, |scheduler| {
         scheduler.state.access = Arc::new(Access::Open)
     }),
@@ -127,7 +130,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             Arc::new(Access::from_file(&file, RevokedSecrets::default()).unwrap());
         scheduler.write("tokens", "write:short");
     }),
-    // Certificates.
+    // Conditions about certificates.
     (Code::ApiCertificateExpires, |scheduler| {
         scheduler.enable_api_tls(2, None)
     }),
@@ -159,7 +162,8 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .follow_key(&[StandbyReport::default()]);
     }),
     (Code::MemberNamesUser, |scheduler| {
-        // A gRPC message with only an empty header: etcd has no user but root.
+        // The mock etcd answers with a gRPC message that has only an empty header, which means that
+        // it has no user but root.
         let headers = [("content-type", "application/grpc"), ("grpc-status", "0")];
         let port = scheduler.serve(
             Router::new().fallback(async move || (headers, [0_u8, 0, 0, 0, 2, 0x0a, 0])),
@@ -180,7 +184,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .runtime
             .block_on(certificates.check_server_names(&Default::default(), &published));
     }),
-    // The workers for backups and keys.
+    // Conditions about backups and keys.
     (Code::MigrationIncomplete, |scheduler| {
         let backups = &scheduler.state.backups;
         scheduler
@@ -198,7 +202,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
     }),
     (Code::ComparisonFailed, |scheduler| {
         let mut published = Scenario::healthy().plan();
-        // No member can be the source of a snapshot.
+        // Without probe results, no member can be the source of a snapshot.
         published.probes.clear();
         scheduler.publish(published);
         let round = scheduler
@@ -220,7 +224,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
 
 pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    // It owns the directory of the state store.
+    // `service` has to stay alive, since it owns the directory of the state store.
     let service = Service::showing(Scenario::healthy().plan());
     let mut scheduler = Scheduler {
         state: service.state.clone(),
@@ -245,7 +249,8 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Shows this state to the API and to new workers.
+    /// Makes `published` the cluster state that the API sees, and starts a new backup service with
+    /// it.
     fn publish(&mut self, published: Published) {
         self.state.backups =
             samples::backups(self.directory.path(), &self.state.store, published.clone());
@@ -266,7 +271,7 @@ impl Scheduler {
         path
     }
 
-    /// Returns the files of a self-signed certificate and of its key.
+    /// Writes a self-signed certificate and its key, and returns the paths of both files.
     fn write_certificate(&self, days_left: i64, is_ca: IsCa) -> [PathBuf; 2] {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
@@ -309,7 +314,8 @@ impl Scheduler {
         port
     }
 
-    /// Runs the event loop for a new service whose master has been silent for a minute, until it publishes such a state.
+    /// Runs the event loop for a new service whose Mesos master has been silent for a minute, until
+    /// the loop publishes a state for which `is_done` is true.
     fn run_event_loop(&mut self, is_done: fn(&Published) -> bool) {
         let mut scenario = Scenario::healthy();
         scenario.clear_state();
