@@ -1,19 +1,23 @@
 //! The options gate: the one function that decides whether a service's options may change.
 //!
-//! Options reach a service in several [ways](Way), which differ only in how they combine the options into a
-//! [`Proposal`]. [`validate`] applies each rule to it, and returns all refusals or a [`Permit`]. The state store takes a
-//! target only from a permit, so no way can pass a rule by. The gate does no I/O: files, binaries and stores are tried
-//! beforehand, and the results are among its [`Facts`].
+//! New options reach a service through a scheduler start or an API request. The
+//! [kinds of proposal](Way) differ only in how they combine the options into a [`Proposal`].
+//! [`validate`] applies each rule to the proposal, and returns all refusals or a [`Permit`]. The
+//! state store accepts a target only with a permit, so no code path can bypass a rule. The gate does
+//! no I/O: files, binaries and stores are tested beforehand, and the results are among its [`Facts`].
 //!
-//! | Rule | Refuses | First start | Start with other options | Start that continues | Merge, replace, undo | Rollback | Restored state |
+//! In the table, "yes" means that the rule refuses that kind of proposal, and an empty cell means
+//! that the rule is skipped.
+//!
+//! | Rule | Refuses | First start | Start with other options | Restart | Merge, replace, undo | Rollback | Restored state |
 //! |---|---|---|---|---|---|---|---|
-//! | `Protection` | a protection that is switched off without being named | | yes | | yes | unless that update has switched it on | yes |
+//! | `Protection` | a protection that is switched off without its option being set explicitly | | yes | | yes | unless that update has switched it on | yes |
 //! | `Transition` | a change that a running service cannot make, such as another name or an unapproved scale-in | | yes | | yes | yes | |
 //! | `Combination` | options that contradict each other | yes | yes | | yes | yes | warns |
 //! | `Signer` | another issuer while members have certificates | | yes | yes | yes | yes | |
 //! | `Etcd` | an etcd that loses data, cannot follow the current one, or lacks a feature that the options need | yes | yes | yes | yes | yes | yes |
 //! | `Hazard` | flags or authentication with which this etcd fails, unless the service has them already | yes | yes | yes | yes | yes | warns |
-//! | `Bypass` | on DC/OS, client certificates beside an open state or unencrypted backups in the sandbox, unless the service has that already | warns | yes | | yes | warns | warns |
+//! | `Bypass` | on DC/OS, client certificates together with unprotected state in ZooKeeper or unencrypted backups in the sandbox, unless the service has that already | warns | yes | | yes | warns | warns |
 //! | `Quota` | a quota that a database has outgrown | | | | yes | yes | |
 //! | `StateLocation` | on DC/OS, options with which the next scheduler would not find the state | | | | yes | yes | |
 //! | `Certificates` | certificates, keys and passwords that the members could not use | yes | yes | | yes | yes | yes |
@@ -21,14 +25,17 @@
 //! | `BackupKey` | new credentials that omit the encryption key of the current ones | | yes | | yes | | |
 //! | `BackupStore` | a changed store or credentials with which backups would fail | | | | yes | | |
 //!
-//! A start that continues has the options of the last start, and perhaps other binaries. It is spared the rules that
-//! would stop what already runs. A first start may be an adoption, and a restored state has no members yet, so neither
-//! is a transition. No start has seen the databases yet, and neither a start nor a rollback depends on the backup store. The first start of a
-//! service that DC/OS is removing is spared every rule, since it launches no member. `Bypass` only warns under `make up`,
-//! and until the service has members: see `exposure`.
+//! A restart has the options of the previous start, and perhaps other binaries. It is exempt from the
+//! rules that would stop a service that is already running. A first start may be an adoption, and a
+//! restored state has no members yet, so neither is a transition. A starting scheduler has not seen
+//! the size of the databases yet, and neither a start nor a rollback depends on the backup store.
+//! The first start of a service that DC/OS is removing is exempt from every rule, because it
+//! launches no member. `Bypass` only warns under `make up`, and until the service has members: see
+//! `exposure`.
 //!
-//! On DC/OS, a rollback arrives as a merge, and then as a start. So `Bypass`, `BackupKey` and `BackupStore` take any change
-//! for a rollback that returns their options to the values from before the running or failed update.
+//! On DC/OS, a rollback arrives as a merge, and then as a start. So `Bypass`, `BackupKey` and
+//! `BackupStore` treat a change as a rollback if it returns the options that they depend on to the
+//! values from before the running or failed update.
 
 mod configuration;
 pub(crate) mod etcd;
@@ -48,7 +55,7 @@ pub(crate) use configuration::{
 };
 pub(crate) use etcd::Binaries;
 
-/// The options on which `Bypass`, `BackupKey` and `BackupStore` depend.
+/// The options that the rules `Bypass`, `BackupKey` and `BackupStore` depend on.
 const ACCESS_OPTIONS: [&str; 5] = [
     "etcd.client_cert_auth",
     "etcd.auth_enabled",
@@ -57,16 +64,18 @@ const ACCESS_OPTIONS: [&str; 5] = [
     "scheduler.zookeeper_credentials",
 ];
 
-/// How options reach a service. The web form is a merge.
+/// The kind of a proposal: the path by which new options reach a service. The options form of the
+/// web UI uses `Merge`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// A start without stored options: an installation, or an adoption.
+    /// A scheduler start without stored options: a new installation, or an adoption of existing
+    /// members.
     FirstStart,
-    /// The first start of a service that DC/OS is removing.
+    /// A scheduler start without stored options, for a service that DC/OS is uninstalling.
     Removal,
-    /// A start whose service options differ from those of the last start.
+    /// A scheduler start whose service options differ from those of the previous start.
     Start,
-    /// A start with the service options of the last start.
+    /// A scheduler start with the same service options as the previous start.
     Restart,
     Merge,
     Replace,
@@ -78,7 +87,8 @@ pub(crate) enum Way {
     RestoredState,
 }
 
-/// A row of the table in this module's documentation.
+/// A validation rule of the options gate. The table in this module's documentation describes each
+/// rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     Protection,
@@ -96,7 +106,7 @@ pub(crate) enum Rule {
     BackupStore,
 }
 
-/// What a violation of a rule means for one way.
+/// How the gate treats a violation of a rule in one kind of proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Enforcement {
     Refuse,
@@ -122,7 +132,8 @@ impl Rule {
         Rule::BackupStore,
     ];
 
-    /// The cell of the table. A rule refuses in every way that is not named here, so a new way is spared nothing.
+    /// Returns how this rule is enforced for a kind of proposal, as in the table in this module's
+    /// documentation. The default is to refuse, so a new kind of proposal is exempt from no rule.
     pub(crate) fn enforcement(self, way: Way) -> Enforcement {
         use Enforcement::{Refuse, Spare, Warn};
         use Way::{FirstStart, Removal, Restart, RestoredState, Rollback, Start};
@@ -175,7 +186,8 @@ impl Rule {
             (Rule::Secrets, _) => findings.unreadable_secrets.clone(),
             (Rule::BackupKey, _) => Vec::from_iter(findings.lost_backup_key.clone()),
             (Rule::BackupStore, _) => Vec::from_iter(findings.unusable_store.clone()),
-            // The remaining rules compare with the current options.
+            // The remaining rules compare with the current options, so they do not apply if there
+            // are none.
             (_, None) => Vec::new(),
             (Rule::Protection, Some(current)) => {
                 transitions::validate_protections(current, proposal)
@@ -200,26 +212,31 @@ impl Rule {
     }
 }
 
-/// The options that one way has combined.
+/// A proposed set of options, built from a scheduler start or an API request, that the gate has to
+/// validate.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
     pub(crate) way: Way,
-    /// The options to store.
+    /// The options to store if the proposal is accepted.
     pub(crate) options: Options,
-    /// The options that an operator has set, now or earlier.
+    /// The options that an operator has set explicitly, in this change or in an earlier one.
     pub(crate) given: GivenOptions,
-    /// The options to validate. For a request, they also have those that it names and that only a start can apply.
+    /// The options to validate. Unlike `options`, they include the options that an API request
+    /// names but that only a scheduler start can apply.
     pub(crate) requested: Options,
-    /// The options that the operator has named for this change.
+    /// The options that the operator has set explicitly in this change.
     pub(crate) named: GivenOptions,
-    /// The last options that all members ran, if this may be the rollback of a running or failed update.
+    /// The last options that all members ran. Set only if this proposal may be the rollback of a
+    /// running or failed update.
     pub(crate) before_update: Option<Options>,
-    /// A request's `etcd.version` or `etcd.sha256` that chooses no etcd.
+    /// The refusal of an `etcd.version` or `etcd.sha256` in the request that would not select any
+    /// other etcd.
     pub(crate) ineffective_etcd_option: Option<Refusal>,
 }
 
 impl Proposal {
-    /// A proposal that stores all that it asks for, and in which every given option counts as named.
+    /// Creates a proposal that validates and stores the same `options`, and in which every given
+    /// option counts as set in this change.
     pub(crate) fn new(way: Way, options: Options, given: GivenOptions) -> Self {
         Proposal {
             way,
@@ -232,7 +249,11 @@ impl Proposal {
         }
     }
 
-    /// The column of the table that counts for this rule.
+    /// Returns the kind of proposal that decides how `rule` is enforced.
+    ///
+    /// On DC/OS, a rollback arrives as a merge and then as a start. So for the rules about access
+    /// options, a merge or start counts as a rollback if it returns those options to their values
+    /// from before the update.
     fn way_for(&self, rule: Rule) -> Way {
         let restores_access = self.before_update.as_ref().is_some_and(|before| {
             etcd_config::changes(before, &self.requested)
@@ -248,7 +269,8 @@ impl Proposal {
         }
     }
 
-    /// What the proposal changes. Without current options, that is nothing.
+    /// Returns the options that the proposal changes, or an empty list if there are no current
+    /// options.
     pub(crate) fn changes(&self, current: Option<&Configuration>) -> Vec<Change> {
         current.map_or_else(Vec::new, |current| {
             etcd_config::changes(&current.options, &self.requested)
@@ -256,13 +278,13 @@ impl Proposal {
     }
 }
 
-/// What runs the scheduler.
+/// The environment in which the scheduler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Platform {
     Mesos,
-    /// Marathon, which gives each scheduler a new sandbox.
+    /// DC/OS, where Marathon gives each scheduler process a new sandbox.
     Dcos,
-    /// The gateway of `make up`, which keeps the scheduler's sandbox.
+    /// The local DC/OS emulation of `make up`, which keeps the scheduler's sandbox across restarts.
     LocalDcos,
 }
 
@@ -276,7 +298,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) findings: &'a Findings,
 }
 
-/// The results of trying the binaries, files and store that a proposal names.
+/// The results of testing the binaries, files and backup store that a proposal names.
 #[derive(Clone, Debug)]
 pub(crate) struct Findings {
     pub(crate) binaries: Binaries,
@@ -291,7 +313,7 @@ pub(crate) struct Findings {
 }
 
 impl From<Binaries> for Findings {
-    /// The findings if nothing but the binaries was tried.
+    /// Returns the findings for the case that only the binaries were tested.
     fn from(binaries: Binaries) -> Self {
         Findings {
             binaries,
@@ -305,12 +327,12 @@ impl From<Binaries> for Findings {
     }
 }
 
-/// Every reason against a proposal, each with its rule.
+/// All reasons for which a proposal was refused, each with the rule that it violates.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Refusals(pub(crate) Vec<(Rule, Refusal)>);
 
 impl Refusals {
-    /// One line for each reason, in the form of the DC/OS SDK.
+    /// Returns one line for each reason, in the format of the DC/OS SDK's validation errors.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.0
             .iter()
@@ -327,7 +349,8 @@ impl fmt::Display for Refusals {
 
 impl std::error::Error for Refusals {}
 
-/// The permission to store a target. Only this module can create or change one.
+/// Proof that the options gate has accepted a target, which the state store requires before it
+/// stores the target. Only this module can create or change a permit.
 #[derive(Clone, Debug)]
 pub(crate) struct Permit {
     configuration: Configuration,
@@ -350,18 +373,20 @@ impl Permit {
         &self.changes
     }
 
-    /// The violations of rules that only warn in the proposal's way.
+    /// Returns the violations of the rules that only warn for this kind of proposal.
     pub(crate) fn tolerated(&self) -> &[Warning] {
         &self.tolerated
     }
 
-    /// All that the operator should know about the new options.
+    /// Returns all warnings for the operator: the tolerated rule violations, and advice about the
+    /// new options.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &Warning> {
         self.tolerated.iter().chain(&self.advice)
     }
 }
 
-/// Decides whether `proposal` may follow the `current` options. A first start has none.
+/// Decides whether `proposal` may replace the `current` options, which are `None` at the first
+/// start.
 pub(crate) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
@@ -375,7 +400,9 @@ pub(crate) fn validate(
             continue;
         }
         let mut violations = rule.violations(current, proposal, facts);
-        // A later rule's objection to a refused option mostly follows from the first. A hazard is a reason of its own.
+        // Reports only the first rule that refuses an option, because later objections to that
+        // option are mostly consequences of the first. A hazard is an independent reason, so it is
+        // always reported.
         if rule != Rule::Hazard {
             violations.retain(|violation| {
                 refusals
@@ -420,8 +447,9 @@ pub(crate) fn validate(
     })
 }
 
-/// The permit of a start that was refused. It keeps the service's options and binaries, and takes only the options of
-/// the scheduler's own process from `start`.
+/// Returns the permit with which the scheduler runs when the options of its start were refused. It
+/// keeps the service's current options and binaries, and takes only the options of the scheduler
+/// process from `start`.
 pub(crate) fn keep_current(
     current: &Configuration,
     stored: &Target,
@@ -470,7 +498,9 @@ fn advice(
     warnings
 }
 
-/// The options `backup.keep_*` add up, and an operator who sets one of them may expect just that number of backups.
+/// Returns a warning that describes the resulting backup retention, if the proposal changes it. The
+/// options `backup.keep_*` add up, but an operator who sets one of them may expect exactly that
+/// number of backups.
 fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Warning> {
     let (old, new) = (&current.options.backup, &proposal.options.backup);
     let kept = new.keep_counts(|name| proposal.given.contains(name));
@@ -478,7 +508,8 @@ fn describe_retention(current: &Configuration, proposal: &Proposal) -> Option<Wa
     let changed = changes
         .iter()
         .find(|change| KEEP_OPTIONS.contains(&change.option));
-    // In the default store, it also matters whether a default value is given.
+    // In the default backup store, setting an option explicitly to its default value also changes
+    // the retention.
     let has_other_effect = new.store == old.store
         && kept != old.keep_counts(|name| current.given.contains(name));
     let option = match changed {

@@ -1,4 +1,5 @@
-//! Work that runs beside the event loop and is decided outside the planner.
+//! The controllers: components that run alongside the event loop and make their decisions outside
+//! the planner.
 
 pub(crate) mod backups;
 pub(crate) mod certificates;

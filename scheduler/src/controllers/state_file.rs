@@ -1,7 +1,7 @@
-//! Notices a state file that was deleted under the scheduler.
+//! Detects that the local state file was deleted while the scheduler is running.
 //!
-//! The scheduler does not write it again by itself. The directory may be a disk that was unmounted, or a second scheduler
-//! may have started there, since the lock file is gone too.
+//! The scheduler does not recreate the file by itself. The directory may be on a disk that was
+//! unmounted, or a second scheduler may have started there, because the lock file is gone too.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
@@ -27,7 +27,9 @@ pub(crate) struct StateFileWatcher {
     findings: watch::Sender<Findings>,
     store: Arc<Store>,
     key_path: PathBuf,
-    /// By default the CA encryption key is deleted with the state, whose CAs are then of no use. An open file keeps it.
+    /// An open handle of the file with the CA encryption key, from which the key can be rescued. By
+    /// default that file is deleted together with the state, and the stored CAs are useless without
+    /// the key.
     key: Mutex<Option<File>>,
 }
 
@@ -52,7 +54,7 @@ impl StateFileWatcher {
         }
     }
 
-    /// Runs for as long as the scheduler does.
+    /// Checks the state file periodically for as long as the scheduler runs.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let watcher = Arc::clone(&self);
@@ -63,9 +65,10 @@ impl StateFileWatcher {
         }
     }
 
-    /// Updates the fault that `status` shows. It blocks.
+    /// Checks whether the state file was deleted, and updates the fault that `status` shows. This
+    /// function blocks.
     pub(crate) fn check(&self) {
-        // An uninstall on DC/OS deletes the file.
+        // An uninstall on DC/OS deletes the state file on purpose, which is not a fault.
         let is_uninstalling = self.published.borrow().state.uninstall().is_some();
         let fault = self.fault().filter(|_| !is_uninstalling);
         self.findings.send_modify(|findings| {
@@ -86,7 +89,8 @@ impl StateFileWatcher {
         let mut command = lost_key
             .map(|key| copy_command(key, &self.key_path) + " && ")
             .unwrap_or_default();
-        // A stopped process leaves the file as a crash would, which the store is made for.
+        // The process is stopped during the copy. That leaves the file as a crash would, and the
+        // store is designed to recover from a crash.
         command += &format!(
             "kill -STOP {pid} && {} && kill -KILL {pid} || kill -CONT {pid}",
             copy_command(descriptor, path)
@@ -97,7 +101,8 @@ impl StateFileWatcher {
         })
     }
 
-    /// Keeps the newest key file open. Returns its descriptor if it has been deleted.
+    /// Keeps the current file of the CA encryption key open. Returns the descriptor of the open
+    /// file if the file has been deleted.
     fn follow_key(&self) -> Option<RawFd> {
         let mut key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
         match File::open(&self.key_path) {
@@ -110,7 +115,8 @@ impl StateFileWatcher {
     }
 }
 
-/// A shell command that copies an open file of this process to a path.
+/// Returns a shell command that copies the file that this process has open as `descriptor` to
+/// `path`.
 fn copy_command(descriptor: RawFd, path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let quote = |path: &Path| {
@@ -153,7 +159,8 @@ mod tests {
         fs::remove_dir_all(&directory).unwrap();
         store.save(&samples::healthy_model().state, 0).unwrap();
         let command = watcher.fault().unwrap().rescue_command;
-        // The signals would hit this test.
+        // Replaces `kill` with a no-op, because the command would otherwise stop and kill the test
+        // process.
         let copied = Command::new("sh")
             .args(["-c", &format!("kill() {{ :; }}; {command}")])
             .status();

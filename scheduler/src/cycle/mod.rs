@@ -1,5 +1,5 @@
-//! One turn after the other: events come in, the planner decides, the state is stored,
-//! effects go out.
+//! The scheduler's main cycle: events update the model, the planner decides, the state is
+//! persisted, and then the effects are issued.
 
 pub(crate) mod effects;
 pub(crate) mod event_loop;

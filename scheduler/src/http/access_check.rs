@@ -20,8 +20,8 @@ use crate::api::answer;
 use crate::api::refusal::Refusal;
 use crate::web_ui;
 
-/// The middleware that stands before every route, unknown ones included. It
-/// tells those behind it who asks, and what they may.
+/// Authenticates and authorizes a request. This middleware runs before every route, including
+/// unknown ones, and passes the caller's identity and scope to the handlers as request extensions.
 pub(crate) async fn check(
     State(access): State<Arc<Access>>,
     mut request: Request,
@@ -32,12 +32,13 @@ pub(crate) async fn check(
     let needed = needed_scope(request.method(), route);
     let is_page = route.is_some_and(web_ui::has);
     let is_change = !matches!(*request.method(), Method::GET | Method::HEAD);
-    // A request cannot be shared between threads while Admin Router is asked.
+    // The path and headers are cloned, because a `Request` is not `Sync` and so cannot be borrowed
+    // while Admin Router is queried.
     let (path, headers) = (request.uri().path().to_owned(), request.headers().clone());
     let token = given_token(&headers).map(str::to_owned);
     let token = token.or_else(|| web_ui::token(&headers).filter(|_| is_page));
     let shown = request.extensions().get::<Shown>().cloned();
-    // Where everyone may do everything, a token says nothing.
+    // If the API requires no authentication, a token does not identify the caller.
     let is_known =
         !matches!(*access, Access::Open) && (shown.is_some() || token.is_some());
     let revocable = token
@@ -47,7 +48,8 @@ pub(crate) async fn check(
         _ if needed != Scope::Public && headers.contains_key(PROBE_HEADER) => {
             Err(Refusal::NoSuchPath(path.clone()))
         }
-        // Admin Router adds the token of whoever has logged in, also for other sites.
+        // Rejects cross-site request forgery: Admin Router adds the logged-in user's token even to
+        // requests that other sites trigger.
         _ if is_change && is_of_other_site(&headers) => Err(Refusal::OtherSite),
         _ if !is_page && is_of_web_page(needed, &headers) => Err(Refusal::WebPage),
         Some(Shown(actor)) => {
@@ -118,8 +120,8 @@ fn refuse(refusal: Refusal, path: &str) -> Response {
     }
 }
 
-/// The page takes commands only from itself, and only from those who have shown who they are. Else a
-/// page of another site could send them.
+/// Authorizes a request to the web UI. The UI accepts commands only from authenticated users and
+/// only from its own pages, because otherwise a page of another site could send them.
 fn judge_page(
     scope: Scope,
     needed: Scope,
@@ -135,15 +137,17 @@ fn judge_page(
     }
 }
 
-/// Whether a page of another site or of a neighbour sends the request. Browsers name the origin of all that
-/// changes something. Over HTTP they say nothing else. Programs name none.
+/// Whether a web page of another origin, including another subdomain or port of the same site, has
+/// sent the request. Browsers send `Origin` with every request that changes something, and over
+/// plain HTTP they send no `Sec-Fetch-Site`. Other clients send neither header.
 fn is_of_other_site(headers: &HeaderMap) -> bool {
     web_ui::is_foreign(headers)
         || (headers.contains_key(header::ORIGIN) && !is_own(headers))
 }
 
-/// Whether a document at the address of the scheduler sends the request. Admin Router passes on `Host`.
-/// Proxies that change it keep it in another header, which no page can set.
+/// Whether the request comes from a web page with the scheduler's own origin. Admin Router passes
+/// `Host` on unchanged. Proxies that rewrite it keep the original in `X-Forwarded-Host`, which a
+/// web page cannot set.
 fn is_own(headers: &HeaderMap) -> bool {
     let asked = headers.get("x-forwarded-host").and_then(|hosts| {
         let first = hosts.to_str().ok()?.split(',').next()?;
@@ -157,16 +161,17 @@ fn is_own(headers: &HeaderMap) -> bool {
     web_ui::is_own(&headers)
 }
 
-/// Whether a web page in an operator's browser sends a command. The browser may add the
-/// operator's certificate by itself, but no token. It names the page in such requests; the CLI
-/// and curl name none.
+/// Whether a web page in an operator's browser has sent a command without a token. The browser may
+/// add the operator's client certificate automatically, but never a token. Browsers send `Origin`
+/// with such requests, whereas the CLI and curl do not.
 fn is_of_web_page(needed: Scope, headers: &HeaderMap) -> bool {
     headers.contains_key(header::ORIGIN)
         && !headers.contains_key(header::AUTHORIZATION)
         && needed > Scope::Read
 }
 
-/// RFC 9110: 401 says which kind of token is needed.
+/// Adds the `WWW-Authenticate` header to a refusal. RFC 9110 requires a 401 response to state which
+/// kind of credentials is needed.
 fn challenge(refusal: Refusal, challenge: &'static str) -> Response {
     let challenge = HeaderValue::from_static(challenge);
     let header = (header::WWW_AUTHENTICATE, challenge);
@@ -216,7 +221,9 @@ mod tests {
         );
     }
 
-    /// The server stands in for an Admin Router that strips too little, and is also the scheduler behind it.
+    /// A token check must not trigger another token check in a loop. The test server acts both as a
+    /// misconfigured Admin Router, which strips too little of the path, and as the scheduler behind
+    /// it.
     #[tokio::test]
     async fn a_token_check_causes_no_other() {
         use std::sync::atomic::{AtomicUsize, Ordering};
@@ -260,7 +267,8 @@ mod tests {
         headers.insert(header::ORIGIN, HeaderValue::from_static("http://x.example"));
         assert!(is_of_web_page(Scope::Operate, &headers));
         assert!(!is_of_web_page(Scope::Read, &headers));
-        // Only a page that knows the token can send it.
+        // A request with a token is allowed, because only a web page that knows the token can send
+        // it.
         headers.insert(header::AUTHORIZATION, HeaderValue::from_static("token=x"));
         assert!(!is_of_web_page(Scope::Operate, &headers));
     }

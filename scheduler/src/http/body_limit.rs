@@ -1,4 +1,5 @@
-//! Bounds the size and the time of request bodies that are read as a whole.
+//! Limits the size of request bodies that are read into memory, and the time that reading them may
+//! take.
 
 use std::time::Duration;
 
@@ -17,10 +18,12 @@ use super::{ANSWER_WITHIN, BODY_LIMIT_BYTES};
 use crate::adapters::artifacts::ARTIFACT_PATH;
 use crate::api::refusal::Refusal;
 
-/// Shorter than the time for the answer, so that a slow client is not reported as a slow scheduler.
+/// The timeout for reading a request body. It is shorter than the timeout for the response, so that
+/// a slow client is not reported as a slow scheduler.
 const TIMEOUT: Duration = ANSWER_WITHIN.saturating_sub(Duration::from_secs(2));
 
-/// Whether the body is a database, which is streamed.
+/// Whether the request uploads a database. Such a body is streamed, so the limits do not apply to
+/// it.
 pub(super) fn is_upload(request: &Request) -> bool {
     let path = request.uri().path();
     [ImportBackup::ROUTE.path, CheckRestore::ROUTE.path].contains(&path)

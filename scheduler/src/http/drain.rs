@@ -1,6 +1,8 @@
-//! Lets a client read the refusal of an upload that it is still sending.
+//! Drains unread request bodies, so that a client can receive the error response to an upload that
+//! it is still sending.
 //!
-//! A connection that is closed with unread data is reset, and the client then loses the response (RFC 9112, 9.6).
+//! A connection that is closed with unread data is reset, and the client then loses the response
+//! (RFC 9112, 9.6).
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,7 +14,8 @@ use hyper::body::{Frame, SizeHint};
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request body whose rest is read and discarded for [`DRAIN_TIMEOUT`] once it is dropped.
+/// Wraps a request body. When it is dropped, the rest of the body is read and discarded for up to
+/// [`DRAIN_TIMEOUT`].
 pub(super) struct DrainOnDrop(pub(super) Body);
 
 impl Drop for DrainOnDrop {

@@ -1,4 +1,4 @@
-//! Makes requests and errors uniform before and after the routes see them.
+//! Normalizes request paths before routing, and the format of error responses after it.
 
 use axum::Router;
 use axum::extract::{MatchedPath, Request};
@@ -12,9 +12,11 @@ use etcd_api::requests::{Method, catalog};
 use crate::api::refusal::{Refusal, Refused};
 use crate::web_ui;
 
-/// The SDK's server ignores a slash at the end of a path, and `dcos-deploy` relies on that.
+/// Makes `router` ignore a trailing slash in API paths. The DC/OS SDK's server does the same, and
+/// `dcos-deploy` relies on that.
 pub(super) fn ignoring_trailing_slash(router: Router) -> Router {
-    // A layer of the router itself would run after routing.
+    // The router is wrapped in another one, because a layer on the router itself would run after
+    // routing.
     Router::new()
         .fallback_service(router)
         .layer(middleware::map_request(async |mut request: Request| {
@@ -37,8 +39,8 @@ fn without_trailing_slash(uri: &Uri) -> Option<Uri> {
     target.parse::<PathAndQuery>().ok().map(Uri::from)
 }
 
-/// Extractors reject a request in plain text. That becomes our JSON error, except on the
-/// routes that document the SDK's plain text.
+/// Converts the plain-text 400 responses of axum's extractors into the API's JSON error. The web UI
+/// and the routes that document a plain-text error, as in the DC/OS SDK, are left alone.
 pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Response {
     let method = Method::of_request(request.method().as_str());
     let route = request.extensions().get::<MatchedPath>().cloned();

@@ -1,4 +1,5 @@
-//! The API of a scheduler without the lock: liveness, one metric, and where to go instead.
+//! The HTTP API of a standby scheduler, which does not hold the ZooKeeper lock. It serves liveness
+//! and one metric, and answers other requests with an error that names the active scheduler.
 
 use std::sync::Arc;
 
@@ -19,21 +20,22 @@ use crate::api::dcos_status::DcosStatus;
 use crate::api::metrics::OPENMETRICS;
 use crate::told::metrics::standby_page;
 
-/// What a standby knows about the lock.
+/// What a standby knows about the ZooKeeper lock that the active scheduler holds.
 #[derive(Clone, Debug)]
 pub(crate) enum LockState {
     HeldBy(String),
     Pending,
-    /// ZooKeeper answers, and refuses the credentials.
+    /// ZooKeeper is reachable, but rejects the standby's credentials.
     Refused,
-    /// No scheduler is active, and this is why this one is not.
+    /// No scheduler is active, and this standby does not take over for the given reason.
     Declined(&'static str),
-    /// With ZooKeeper's error.
+    /// The state of the lock is unknown because of the given ZooKeeper error.
     Unknown(String),
 }
 
 impl IntoResponse for LockState {
-    /// Without an error code, so that every release of the CLI knows that it may send a command again.
+    /// Responds with 503 and no API error code, so that every release of the CLI knows that it may
+    /// send the command again.
     fn into_response(self) -> Response {
         let detail = match self {
             LockState::HeldBy(active) => format!("The active one is {active}"),
@@ -63,7 +65,8 @@ pub(crate) fn router(access: Arc<Access>, lock: watch::Receiver<LockState>) -> R
         .route("/v1/metrics/targets", get(targets))
         .fallback(async |lock: Lock| lock.borrow().clone())
         .layer(middleware::from_fn_with_state(access, access_check::check))
-        // A browser has no token to send here.
+        // This route is added after the access check, because a browser has no token to send for
+        // it.
         .route("/", get(async || LockState::Pending))
         .with_state(lock)
 }
@@ -74,12 +77,15 @@ struct LivenessQuery {
     standby: bool,
 }
 
-/// The CLI and load balancers find the active scheduler by the plain liveness check, so a standby fails it.
+/// Fails the liveness check unless the query has `standby=true`, because the CLI and load balancers
+/// use the plain check to find the active scheduler.
 async fn livez(Query(query): Query<LivenessQuery>) -> Result<&'static str, LockState> {
     query.standby.then_some("ok").ok_or(LockState::Pending)
 }
 
-/// After an error Prometheus keeps its targets, which is right unless another scheduler lists them.
+/// Serves an empty list of Prometheus scrape targets if another scheduler is active, because that
+/// scheduler lists them. Otherwise responds with an error, so that Prometheus keeps its current
+/// targets.
 async fn targets(lock: Lock) -> Result<Json<[ScrapeTarget; 0]>, LockState> {
     match lock.borrow().clone() {
         LockState::HeldBy(_) => Ok(Json([])),
@@ -87,7 +93,9 @@ async fn targets(lock: Lock) -> Result<Json<[ScrapeTarget; 0]>, LockState> {
     }
 }
 
-/// Requests that have queued up during a pause must not get the state from before it.
+/// Middleware that answers as a standby once another scheduler may have taken over the lock.
+/// Without it, requests that queued up while the process was paused would get the outdated state
+/// from before the pause.
 pub(super) async fn check_term(
     State(store): State<Arc<Store>>,
     request: Request,

@@ -1,4 +1,4 @@
-//! A service's options with the binaries that go with them.
+//! A service's options together with the binaries that they select.
 
 use etcd_config::{ChangeClass, GivenOptions, OptionRow, Options};
 use etcd_planner::Target;
@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::target;
 
-/// Lets a change reduce the number of members. It counts for the change that it comes with, and is not stored.
+/// The option that allows a change to reduce the number of members. It applies only to the change
+/// that sets it, and is not stored.
 pub(crate) const SCALE_IN_PERMISSION: &str = "service.allow_scale_in";
 
 /// The options that decide who signs certificates.
@@ -17,39 +18,44 @@ pub(super) const SIGNER_OPTIONS: [&str; 3] = [
     "service.service_account_secret",
 ];
 
-/// Whether a request can change the option. The others describe the scheduler's process, and come from its start.
+/// Whether an API request can change the option. All other options configure the scheduler process,
+/// and are read only when it starts.
 pub(crate) fn is_service_option(row: &OptionRow) -> bool {
     !row.change.only_at_start
 }
 
-/// All that a target is made from.
+/// The options and binaries from which a target is built.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Configuration {
     pub(crate) options: Options,
     /// The options that an operator has set. The next change is merged into them.
     pub(crate) given: GivenOptions,
-    /// The binaries that the members have in the end.
+    /// The binaries that the members run once all upgrade steps are complete.
     pub(crate) programs: Programs,
-    /// The etcds that the members get before that.
+    /// The intermediate etcd releases that the members are upgraded to before they get `programs`.
     pub(crate) etcd_steps: Vec<Programs>,
-    /// `None` if a release before 2.1.0 has stored the options.
+    /// How the etcd release was selected. `None` if a release before 2.1.0 stored the options.
     pub(crate) etcd_choice: Option<EtcdChoice>,
 }
 
-/// What decides a service's etcd, beside its options.
+/// How a service's etcd release was selected: by its options alone, or under a special case that
+/// has to be remembered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EtcdChoice {
     #[default]
     ByOptions,
-    /// `etcd.enable_v2` has given the new service etcd 3.5. It keeps that until an operator names another etcd.
+    /// The service got etcd 3.5 because it was installed with `etcd.enable_v2`. It stays on 3.5
+    /// until an operator selects another etcd.
     V2Release,
-    /// The package of an earlier release has ignored this value of `etcd.version`, so it chooses nothing.
+    /// An earlier DC/OS package ignored this value of `etcd.version`, so the value is still
+    /// ignored.
     IgnoredVersion(String),
 }
 
 impl Configuration {
-    /// The configuration to store for these options.
+    /// Creates the configuration to store for these options. `service.allow_scale_in` is cleared,
+    /// because it applies to only one change.
     pub(crate) fn new(
         options: &Options,
         given: &GivenOptions,
@@ -66,13 +72,17 @@ impl Configuration {
         }
     }
 
-    /// The target, without the protections that the gate finds missing.
+    /// Builds the target for this configuration. The gate fills in the target's
+    /// `missing_protections` afterwards.
     pub(super) fn target(&self) -> Target {
         target::target(&self.options, self.programs.clone()).through(&self.etcd_steps)
     }
 
-    /// This configuration in a scheduler that was started with the options `start`. The binaries and the signer stay,
-    /// since the members depend on them. The login to Mesos does not use the signer's options from here.
+    /// Returns this configuration with the options of the scheduler process taken from `start`.
+    ///
+    /// The options that select the binaries and the certificate signer are kept, because the
+    /// members depend on them. The service account is among the signer's options, but the login to
+    /// Mesos does not read it from this configuration.
     pub(crate) fn in_process_of(&self, start: &Options) -> Self {
         let is_of_process = |row: &OptionRow| {
             row.change.only_at_start

@@ -1,4 +1,4 @@
-//! Whether members may run the etcd that a proposal names.
+//! The gate's rule that decides whether members may run the etcd release that a proposal selects.
 
 use etcd_admin::not_to_be_chosen;
 use etcd_config::{Options, Refusal, Value};
@@ -11,20 +11,23 @@ use super::{Configuration, EtcdChoice, Facts, Platform, Proposal};
 /// The binary that restores backups.
 const RESTORE_TOOL: &str = "etcdutl";
 
-/// The advice for an etcd with which no backup could be restored.
+/// The message for an etcd release that lacks `etcdutl`, and so could not restore any backup.
 pub(crate) const NO_RESTORE_TOOL: &str = "from etcd 3.6 on, only the etcdutl binary restores backups. \
                                           Add it to scheduler.etcd_dir, and restart the scheduler";
 
-/// The executor and etcd that a proposal names.
+/// The executor and etcd binaries that a proposal selects.
 #[derive(Clone, Debug)]
 pub(crate) struct Binaries {
     pub(crate) programs: Programs,
-    /// The etcds that the members need before that of `programs`.
+    /// The intermediate etcd releases that the members have to be upgraded to before the one in
+    /// `programs`.
     pub(crate) etcd_steps: Vec<Programs>,
     pub(crate) etcd_choice: EtcdChoice,
-    /// Why the etcd in `scheduler.etcd_dir` is not the one that `etcd.version` names.
+    /// An error message if the etcd in `scheduler.etcd_dir` has a different version than
+    /// `etcd.version` names.
     pub(crate) version_mismatch: Option<String>,
-    /// Why the proposed etcd is not carried, or cannot be read. `programs` then has another one.
+    /// The refusal if the proposed etcd is not available or cannot be read. In that case,
+    /// `programs` describes another etcd.
     pub(crate) unreadable: Option<Refusal>,
 }
 
@@ -41,7 +44,8 @@ impl From<Programs> for Binaries {
 }
 
 impl Binaries {
-    /// The binaries of a proposal that keeps those of the `current` configuration.
+    /// Returns the binaries of the `current` configuration, for a proposal that does not change
+    /// them.
     pub(crate) fn unchanged(current: &Configuration) -> Self {
         Binaries {
             etcd_steps: current.etcd_steps.clone(),
@@ -50,7 +54,7 @@ impl Binaries {
         }
     }
 
-    /// The programs of each step, in their order.
+    /// Returns the binaries of each upgrade step in order, ending with the final release.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Programs> {
         self.etcd_steps.iter().chain([&self.programs])
     }
@@ -78,7 +82,8 @@ pub(super) fn validate(
             "all members must restore their data with the same executor. Restart the scheduler after the restore".to_owned(),
         );
     }
-    // An etcd that the service has already may run on, whatever is known about it by now.
+    // Only a new etcd is checked. The etcd that the service already runs may keep running, even if
+    // it is known to have a dangerous bug.
     let has_other_etcd = stored.is_none_or(|stored| !wanted.has_same_etcd(stored));
     if has_other_etcd {
         for programs in binaries.all() {
@@ -97,14 +102,17 @@ pub(super) fn validate(
     let refuse_version = |reason| version_refusal(stored, wanted, options, reason);
     let mut refusals: Vec<Refusal> = reasons.into_iter().map(refuse_version).collect();
     refusals.extend(validate_v2_api(wanted, options));
-    // Releases before 1.4.0 accepted the continuous backup on any etcd, and their services must still upgrade.
+    // Checked only when the continuous backup is switched on. Releases before 1.4.0 accepted it
+    // with any etcd, and their services must still be able to upgrade.
     if current.is_none_or(|current| !current.options.backup.continuous) {
         refusals.extend(validate_continuous_backup(wanted, options));
     }
     refusals
 }
 
-/// Whether a member has started with restored data whose raft index its executor has advanced.
+/// Whether a restored cluster is still forming, and a member has already started with data whose
+/// Raft index its executor has advanced. The other members must restore their data with the same
+/// executor.
 fn is_restoring_with_executor(state: &PersistedState) -> bool {
     let mut members = state
         .slots()
@@ -175,7 +183,8 @@ fn validate_continuous_backup(programs: &Programs, options: &Options) -> Option<
     })
 }
 
-/// Whether agents get an etcd without the binary that restores backups. The content of an archive is not known.
+/// Whether `programs` is etcd 3.6 or later without `etcdutl`, the binary that restores backups.
+/// Returns false for an archive, whose content is not known.
 pub(crate) fn lacks_restore_tool(programs: &Programs) -> bool {
     let is_needed = programs
         .version
@@ -184,7 +193,8 @@ pub(crate) fn lacks_restore_tool(programs: &Programs) -> bool {
     is_needed && !files.is_empty() && !files.contains_key(RESTORE_TOOL)
 }
 
-/// A data bug of this etcd version that is too dangerous to run it.
+/// Returns a message if this etcd version has a data loss or corruption bug that makes it too
+/// dangerous to run.
 fn dangerous_bug(programs: &Programs, options: &Options) -> Option<String> {
     let version = programs.version?;
     let (bug, fixed_in) = not_to_be_chosen(version, options.node.count.get())?;
@@ -230,7 +240,8 @@ mod tests {
     use crate::options_gate::{Platform, Way};
     use crate::samples;
 
-    /// Which etcd is meant is told apart by its checksum.
+    /// Returns binaries of this etcd version. Each version gets its own checksum, because etcd
+    /// binaries are compared by checksum.
     fn programs(version: Option<&str>) -> Programs {
         let sum = version.unwrap_or("unknown").bytes();
         let sum: String = sum.map(|byte| format!("{byte:02x}")).collect();
@@ -248,7 +259,8 @@ mod tests {
         Binaries::from(programs(version))
     }
 
-    /// The refusals of a start with these binaries and options. `current` has the stored binaries, and the state.
+    /// Returns the refusals of a scheduler start with these binaries and options. `current` has the
+    /// stored binaries and the persisted state, or is `None` for a first start.
     fn validate_start(
         binaries: &Binaries,
         current: Option<(Programs, &PersistedState)>,
@@ -293,7 +305,7 @@ mod tests {
         check(Some("3.5.30"), 3, true, "taken");
         check(Some("3.4.23"), 1, false, "taken");
         check(None, 3, true, "taken");
-        // The one that Python's package index has.
+        // etcd 3.5.1 is the version that is available on PyPI.
         check(
             Some("3.5.1"),
             3,
@@ -314,7 +326,7 @@ mod tests {
         check(Some("3.6.14"), 3, false, "taken");
     }
 
-    /// Without it a restore would stop all members, and none could begin again.
+    /// Without `etcdutl`, a restore would stop all members, and none of them could start again.
     #[test]
     fn the_program_that_restores_backups_is_demanded() {
         #[track_caller]
@@ -327,7 +339,8 @@ mod tests {
         check("3.4.23", "taken");
         check("3.5.30", "taken");
         check("3.6.14", "Add it to scheduler.etcd_dir");
-        // An archive has all programs of a release.
+        // An archive has no per-file checksums, and is assumed to contain all binaries of a
+        // release.
         let mut archive = served(Some("3.6.14"));
         archive.programs.checksums.clear();
         assert_eq!(
@@ -381,7 +394,7 @@ mod tests {
             Some("3.6.14"),
             "one minor version at a time",
         );
-        // What runs already goes on to run.
+        // A dangerous version that the members already run is still accepted.
         check(&["3.5.1"; 3], "3.5.1", Some("3.5.1"), "taken");
     }
 }

@@ -1,16 +1,18 @@
-//! Options under which others than the operator's clients could get at the keys.
+//! Detects options that would let others than the operator's clients access the data in etcd.
 //!
-//! Client certificates protect nothing on DC/OS while every task can rewrite the options in ZooKeeper, or read a backup
-//! from the scheduler's sandbox. So the gate refuses that combination when a service takes it on. A scheduler without
-//! state may be about to adopt a service that has it already, so there the gate only warns, and tells the planner what
-//! a new cluster would lack.
+//! On DC/OS, client certificates protect nothing while every task can rewrite the options in
+//! ZooKeeper, or can read a backup from the scheduler's sandbox. So the gate refuses a change that
+//! introduces such a combination. A scheduler without state may be about to adopt a service that
+//! already has the combination. In that case the gate only warns, and reports to the planner which
+//! protections a new cluster would lack.
 
 use etcd_config::{Change, ChangeClass, Options, Refusal, Value};
 use etcd_planner::model::target::MissingProtection;
 
 use super::{Configuration, Facts, Platform, Proposal};
 
-/// Refuses each way around client certificates that the `wanted` options open.
+/// Returns a refusal for each bypass of client certificates that the `wanted` options introduce on
+/// DC/OS.
 pub(super) fn validate(
     current: Option<&Configuration>,
     wanted: &Options,
@@ -51,7 +53,8 @@ pub(super) fn validate(
     open.into_iter().map(refuse).collect()
 }
 
-/// The ways around client certificates that these options leave open on DC/OS.
+/// Returns the missing protections through which client certificates could be bypassed on DC/OS
+/// with these options.
 fn bypasses(options: &Options, lacks_backup_key: bool) -> Vec<MissingProtection> {
     let mut bypasses = Vec::new();
     if !options.etcd.client_cert_auth {
@@ -70,7 +73,8 @@ fn bypasses(options: &Options, lacks_backup_key: bool) -> Vec<MissingProtection>
     bypasses
 }
 
-/// The protections without which the planner bootstraps no first cluster under this proposal.
+/// Returns the protections that the proposed options lack. The planner does not bootstrap the first
+/// cluster while any protection is missing.
 pub(super) fn missing_protections(
     proposal: &Proposal,
     facts: &Facts<'_>,
@@ -80,7 +84,8 @@ pub(super) fn missing_protections(
         Platform::Mesos => Vec::from_iter(omitted_protection(options, |option| {
             proposal.given.contains(option)
         })),
-        // A rebuild brings back a service that has run with these options.
+        // A rebuild from `backup.restore_from` is exempt, because it brings back a service that has
+        // already run with these options.
         Platform::Dcos if options.backup.restore_from.is_none() => {
             bypasses(options, facts.findings.lacks_backup_key)
         }
@@ -88,7 +93,9 @@ pub(super) fn missing_protections(
     }
 }
 
-/// On plain Mesos, a cluster is open only if an operator has named the option that leaves it so.
+/// Returns the protection (TLS or client certificates) that is off although the operator has not
+/// switched it off explicitly. On plain Mesos, a new cluster may be unprotected only by the
+/// operator's explicit choice.
 fn omitted_protection(
     options: &Options,
     is_given: impl Fn(&str) -> bool,
@@ -103,7 +110,9 @@ fn omitted_protection(
     None
 }
 
-/// Naming `false` changes no value, but it lets a cluster begin that has waited for it. So it counts as a change.
+/// Returns a change if the proposal explicitly sets TLS or client certificates to `false`, and the
+/// first cluster has been waiting for that consent. The option's value stays the same, but the
+/// consent lets the cluster bootstrap, so it counts as a change.
 pub(super) fn consent(
     current: &Configuration,
     proposal: &Proposal,

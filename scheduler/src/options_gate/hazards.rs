@@ -1,6 +1,7 @@
-//! Combinations of options and an etcd version that stop etcd, lock clients out or lose data.
+//! Detects hazards: combinations of options and an etcd version that keep etcd from starting, lock
+//! clients out or lose data.
 //!
-//! Earlier releases accepted them, so only a change that introduces one is refused.
+//! Earlier releases accepted these combinations, so only a change that introduces one is refused.
 
 use etcd_admin::known_bugs::triggered_by_auth_changes;
 use etcd_config::{Options, Refusal, Value, extra_flags};
@@ -27,7 +28,8 @@ pub(super) fn validate(
         }
         return refusals;
     }
-    // For a running service, the rule for transitions refuses a harmful flag when it is added.
+    // Harmful flags are checked here only at the first start. For a running service, the
+    // `Transition` rule refuses such a flag when it is added.
     let harmful_flags = extra_flags::hazards(&wanted.etcd.extra_flags, &[]);
     let mut refusals = introduced(&[], wanted_setup);
     refusals.extend(
@@ -38,7 +40,7 @@ pub(super) fn validate(
     refusals
 }
 
-/// What members run with.
+/// The options, extra flags and etcd version with which a member runs.
 #[derive(Clone, Copy)]
 struct Setup<'a> {
     options: &'a Options,
@@ -55,7 +57,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// This setup, and those of members that it has not reached yet. A failed update must be able to return to them.
+    /// Returns this setup together with the setups that the members are launched with, which may be
+    /// older. A failed update must be able to roll back to those.
     fn with_members(self, state: &'a PersistedState) -> Vec<Self> {
         let of_members = state.launch_configs_in_use().map(|launch_config| Setup {
             flags: &launch_config.tuning.extra_flags,
@@ -66,7 +69,8 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// Refuses each hazard that `wanted` has and `current` has not. An installation has no current setup.
+/// Refuses each hazard that `wanted` has and that none of the `current` setups has. `current` is
+/// empty for a new installation.
 fn introduced(current: &[Setup<'_>], wanted: Setup<'_>) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     for check in [
@@ -91,7 +95,9 @@ fn refuse_flags(options: &Options, reason: String) -> Refusal {
     }
 }
 
-/// etcd 3.6 refuses such a flag beside its feature gate, and 3.7 does not know it. Before 3.6, it is only redundant.
+/// Refuses an extra flag for a safety feature that the executor already enables. etcd 3.6 rejects
+/// such a flag together with its feature gate, and 3.7 does not know the flag. Before 3.6, the flag
+/// is only redundant.
 fn conflicting_flag(setup: Setup<'_>) -> Option<Refusal> {
     let version = setup
         .version
@@ -104,7 +110,9 @@ fn conflicting_flag(setup: Setup<'_>) -> Option<Refusal> {
     Some(refuse_flags(setup.options, reason))
 }
 
-/// TLS 1.3 ignores the list, so neither the trial nor the probes would notice.
+/// Refuses a `--cipher-suites` list that has no suite for the members' generated ECDSA keys,
+/// because all TLS 1.2 clients would fail. TLS 1.3 ignores the list, so neither the trial start of
+/// etcd nor the probes would notice.
 fn unusable_cipher_suites(setup: Setup<'_>) -> Option<Refusal> {
     let etcd = &setup.options.etcd;
     let has_generated_key = etcd.tls_enabled && etcd.tls_certificate.is_none();
@@ -117,8 +125,10 @@ fn unusable_cipher_suites(setup: Setup<'_>) -> Option<Refusal> {
     Some(refuse_flags(setup.options, reason.to_owned()))
 }
 
-/// From 3.4.20 and 3.5.5 on, etcd sets up HTTP/2 on its TLS listener, and exits without the suite that it requires
-/// (RFC 7540, 9.2.2). The trial has no TLS with generated keys.
+/// Refuses a `--cipher-suites` list that lacks the suite that HTTP/2 requires (RFC 7540, 9.2.2).
+/// From 3.4.20 and 3.5.5 on, etcd sets up HTTP/2 on its TLS listener, and exits without that suite.
+/// The trial start of etcd would not notice, because it runs without TLS if the members' keys are
+/// generated.
 fn cipher_suites_without_http2(setup: Setup<'_>) -> Option<Refusal> {
     let is_older = setup.version.is_some_and(|version| {
         version < EtcdVersion::new(3, 4, 20)

@@ -1,8 +1,8 @@
-//! Whether the scheduler that DC/OS starts after an update will find the service's state.
+//! Checks that the scheduler that DC/OS starts after an update will still find the service's state.
 //!
-//! On plain Mesos, an operator edits `scheduler.zookeeper` on the host that has the state. On DC/OS it
-//! is an option like any other, but nothing moves the state: the next scheduler would begin without
-//! one, and with TLS without the CAs.
+//! On plain Mesos, an operator edits `scheduler.zookeeper` on the host that has the state. On DC/OS
+//! it is an option like any other, but nothing moves the state. The next scheduler would start
+//! without state, and so also without the CAs that TLS needs.
 
 use etcd_config::{Options, Refusal, Value, Warning, changes, split_zookeeper_url};
 
@@ -11,7 +11,8 @@ use super::{Facts, Platform};
 const OPTION: &str = "scheduler.zookeeper";
 const CREDENTIALS: &str = "scheduler.zookeeper_credentials";
 
-/// Refuses a change that is certain to abandon the state, and warns of one that may.
+/// Refuses a change after which the next scheduler would certainly not find the state, and returns
+/// a warning if it might not.
 pub(super) fn validate(
     current: &Options,
     wanted: &Options,
@@ -24,7 +25,8 @@ pub(super) fn validate(
             message: message.to_owned(),
         }))
     };
-    // While a scheduler waits for an adoption, setting a changed path back is the repair.
+    // A scheduler without state may change the location: while it waits for an adoption, reverting
+    // a wrongly changed path is the fix.
     if facts.platform == Platform::Mesos || !facts.state.has_begun() {
         return Ok(None);
     }

@@ -7,10 +7,12 @@ use etcd_planner::health::alarms::megabytes;
 use super::configuration::SIGNER_OPTIONS;
 use super::{Configuration, Facts, Platform, Proposal, Way};
 
-/// Refuses each protection that the proposal switches off without naming it.
+/// Refuses each protection, such as TLS, that the proposal switches off without the operator having
+/// set the option explicitly.
 ///
-/// A rollback may switch off what its update has switched on, since no client can have relied on that for long. It must
-/// not reach past that update: the operator may mean another change than the one that is undone.
+/// A rollback may switch off a protection that the rolled-back update switched on, because no
+/// client can have relied on it for long. It must not switch off an older protection, because the
+/// operator may have meant to undo a different change.
 pub(super) fn validate_protections(
     current: &Configuration,
     proposal: &Proposal,
@@ -50,33 +52,37 @@ fn command_to_switch_off(refusal: &Refusal) -> String {
     format!("update start --set {}={value}", refusal.option)
 }
 
-/// Refuses the changes that the option table rules out for a running service.
+/// Refuses the changes that the option table forbids for a running service.
 pub(super) fn validate(
     current: &Configuration,
     proposal: &Proposal,
     facts: &Facts<'_>,
 ) -> Vec<Refusal> {
-    // DC/OS restarts the scheduler for every request.
+    // On DC/OS, every change counts as made at a start, because DC/OS restarts the scheduler for
+    // every update.
     let asked = if proposal.way == Way::Start || facts.platform != Platform::Mesos {
         Asked::AtStart
     } else {
         Asked::WhileRunning
     };
     let mut wanted = proposal.requested.clone();
-    // The permission protects voters and their data. A growth that has added none is taken back without it.
+    // `service.allow_scale_in` protects voters and their data. A scale-out that has not added a
+    // voter yet can be reverted without it.
     if removes_no_voter(facts.state, wanted.node.count.get()) {
         wanted.service.allow_scale_in = true;
     }
     let mut refusals = judge_change(&current.options, &wanted, asked)
         .err()
         .unwrap_or_default();
-    // A refusal without a previous value is about the combination of options, which has its own rule.
+    // A refusal without a previous value is about the combination of options, which the
+    // `Combination` rule reports.
     refusals.retain(|refusal| refusal.from.is_some());
     refusals
 }
 
-/// Whether a cluster of `count` members keeps every voter. Until the cluster has formed, or while its volumes are
-/// compared, the state does not say who votes.
+/// Whether scaling to `count` members keeps every voter. Returns false until the cluster has
+/// formed, and while an adoption is still comparing the volumes, because the state does not show
+/// who the voters are then.
 pub(crate) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
     let mut surplus = state
         .slots()
@@ -87,7 +93,8 @@ pub(crate) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
         && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
 }
 
-/// Refuses another signer while members have certificates, since they would not trust those of another CA.
+/// Refuses a change of the certificate signer while members have certificates, because they would
+/// not trust certificates from another CA.
 pub(super) fn validate_signer(
     current: &Options,
     wanted: &Options,
@@ -112,8 +119,8 @@ pub(super) fn validate_signer(
     })
 }
 
-/// Refuses a new quota that is not above the `largest_database`, in bytes. After its restart, that member would take no
-/// writes.
+/// Refuses a new quota that is not larger than `largest_database`, which is in bytes. The member
+/// with that database would reject writes after its restart.
 pub(super) fn validate_quota(
     current: &Options,
     wanted: &Options,

@@ -1,4 +1,5 @@
-//! The backup store, and what the state directory remembers of it.
+//! Reads the sample backup store of release 1.7.0, and the cache of its manifests in the state
+//! directory.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ async fn each_file_is_listed() {
     let segments: usize = store.segments().await.unwrap().values().map(Vec::len).sum();
     let copies = store.state_copies().await.unwrap().len();
     assert_eq!((backups, segments, copies), (3, 1, 1));
-    // A backup has two files, and one more is the note of the next store.
+    // Each backup has two files. The one extra file is the forwarding note that names the next
+    // backup store.
     let files = files_below(&release::path("backups"));
     assert_eq!(files.len(), 2 * backups + segments + copies + 1);
 }
@@ -88,7 +90,8 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
         };
         database.keys(0, &mut collect).unwrap();
         assert_eq!(keys, expected, "{id}");
-        // The lease was granted before the source of the restore was taken.
+        // Every backup has the lease, because it was granted before the backup that was later
+        // restored was taken.
         assert_eq!(database.leases.len(), 1, "{id}");
         assert!(database.has_auth());
         assert_eq!(database.users[0].name, "root");
@@ -143,7 +146,8 @@ async fn the_note_leads_to_the_next_store() {
 #[tokio::test]
 async fn the_cache_has_the_manifests_of_the_store() {
     let known = Arc::new(Known::read(&release::read("state/backup-manifests.json")));
-    // The cache shows its content only once it has changed, and this listing is of another URL.
+    // The cache returns its content only after a change. Listing the sample store causes a change,
+    // because its URL is not the cached one.
     release::backup_store()
         .knowing(&known)
         .list()

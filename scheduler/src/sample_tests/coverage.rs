@@ -1,4 +1,4 @@
-//! No sample lies unread.
+//! Checks that every sample file of release 1.7.0 is read by a test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::release_1_7_0::{self as release, RECORDS, State};
 
-/// The checksum line before each value in the state file.
+/// The length of the checksum line that precedes each value in the state file.
 const CHECKSUM_BYTES: usize = 65;
 
 pub(super) fn files_below(directory: &Path) -> Vec<PathBuf> {

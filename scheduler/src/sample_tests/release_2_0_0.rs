@@ -1,4 +1,5 @@
-//! What release 2.0.0 has stored opens whole. The controllers' entries are read in their modules' `sample_tests.rs`.
+//! Tests that the data that release 2.0.0 has stored is read without loss. The controllers' entries
+//! are tested in the `sample_tests.rs` of their modules.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The persisted state, the targets, and the entries that the state store reads itself.
+//! Reads the samples of release 1.7.0's state store: the persisted state, the targets, and the
+//! other entries that the store parses itself.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ use crate::release_1_7_0::{
 
 const FRAMEWORK: &str = "2c073a5e-be5e-4df1-b9bd-2d8ac3143e8a";
 
-/// The first target, and those after each of the three updates.
+/// Returns the IDs of the sample's first target and of the targets after each of its three updates.
 fn targets() -> [TargetId; 4] {
     [
         "49eca3f7-19ee-8256-9ce0-e15752549af9",
@@ -92,7 +93,8 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
     };
     assert_eq!(replaced.placement().hostname.0, "127.0.0.4");
     assert_eq!(replaced.former_members().count(), 2);
-    // 1.7.0 had approved its release, and waited for the host to return.
+    // In the sample, 1.7.0 had approved releasing this volume, and was waiting for its host to
+    // return.
     assert!(replaced.is_unowned() && !replaced.is_given_up());
     assert_eq!(
         (first.pod(), first.awaits_operator()),
@@ -126,7 +128,7 @@ fn a_restored_cluster_that_forms_in_format_3() {
     assert_eq!(state.cluster().phase(), MembersPhase::Forming);
     let cluster = state.cluster().incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
-    // An operator has discarded the replaced data.
+    // In this sample, an operator has discarded the data that the restore replaced.
     assert_eq!(state.replaced()[0].cluster_id.to_string(), RESTORED_CLUSTER);
     assert_eq!(state.unsaved().count(), 0);
 }
@@ -170,7 +172,8 @@ fn replaced_data_that_is_in_no_backup_in_format_4() {
         assert_eq!((end.term, end.index), (3, 46));
         assert!(copy.origin.is_voter && !copy.origin.is_expendable);
     }
-    // The upload was for the earlier scheduler.
+    // The sample's upload in progress is dropped, because it was addressed to the earlier
+    // scheduler.
     assert!(state.export().is_none());
 }
 
@@ -317,7 +320,8 @@ fn a_framework_that_mesos_has_removed() {
     );
 }
 
-/// `own_users` parses the data of the lock's node like this, and needs a ZooKeeper.
+/// Parses the data of the ZooKeeper lock node as `own_users` does. The test cannot call that
+/// function, because it needs a ZooKeeper server.
 #[test]
 fn the_users_of_the_lock() {
     let users: BTreeSet<String> =

@@ -1,4 +1,5 @@
-//! Matches an executor's upload with the export that the planner waits for, and tells the planner how it has ended.
+//! Receives the volume data that an executor uploads as a backup. Matches the upload with the
+//! export that the planner has requested, and reports the result to the planner.
 
 use etcd_api::backup_id;
 use etcd_backup_service::{BackupError, BackupService, Upload, VolumeData, VolumeUpload};
@@ -9,7 +10,7 @@ use etcd_planner::model::state::{Export, PersistedState, VolumeBackup};
 use crate::state::facts::FactSender;
 use crate::state::published::Published;
 
-/// An upload that the planner waits for.
+/// An executor's upload of volume data that the planner has requested and is waiting for.
 pub(crate) struct ExpectedUpload {
     secret: String,
     is_database_only: bool,
@@ -17,7 +18,8 @@ pub(crate) struct ExpectedUpload {
 }
 
 impl ExpectedUpload {
-    /// Finds the upload with this path: its secret, a slash, and the revision of the data.
+    /// Returns the expected upload for a URL path of the form `SECRET/REVISION`, or `None` if the
+    /// path is malformed or the planner waits for no upload with that secret.
     pub(crate) fn find(published: &Published, path: &str) -> Option<Self> {
         let (secret, revision) = path.split_once('/')?;
         let revision = revision.parse().ok()?;
@@ -75,7 +77,7 @@ impl ExpectedUpload {
             Err(BackupError::NotImported(why)) => Err(why),
             Err(error) => Err(error.to_string()),
         };
-        // This fails only when the event loop is gone.
+        // Sending fails only if the event loop has ended.
         let _ = facts
             .send_event(Event::UploadEnded {
                 secret: self.secret,
@@ -85,7 +87,8 @@ impl ExpectedUpload {
     }
 }
 
-/// What has replaced the cluster of a copy, for the manifest of its safety backup.
+/// Describes the data that has replaced the exported copy's cluster, such as the ID of the restored
+/// backup. The text goes into the manifest of the copy's safety backup.
 fn replaced_by(state: &PersistedState, export: Export<'_>) -> String {
     let mut replaced = state.replaced().iter();
     let replaced =

@@ -35,7 +35,8 @@ pub(super) fn of(published: &Published) -> ClusterView {
     }
 }
 
-/// The planner knows the source of a cluster only while that is being restored.
+/// Returns where the cluster's initial data came from. The planner knows the source of a restored
+/// cluster only while the restore is in progress, so the origin is `Unknown` afterwards.
 fn origin(published: &Published) -> ClusterOrigin {
     let cluster = published.state.cluster();
     let has_first_raft_index = cluster
@@ -118,11 +119,13 @@ fn etcd(published: &Published) -> EtcdSettings {
     }
 }
 
-/// The backups that have data of the volumes that pods have left.
+/// Returns the IDs of the backups that hold the data of retained volumes, which no pod uses any
+/// more.
 fn volume_backups(published: &Published) -> BTreeSet<String> {
     let left = published.volumes.iter().filter(|row| row.slot.is_none());
     let copies = left.flat_map(|row| &row.volume.contents().copies);
-    // A former voter's host may never return, and must not pin the safety backup of its cluster without an end.
+    // Skips copies that no executor has reported and that were not saved. A former voter's host may
+    // never return, and its copy must not pin the safety backup of its cluster forever.
     copies
         .filter(|copy| copy.found.is_some() || matches!(copy.custody, Custody::Saved(_)))
         .filter_map(|copy| copy.backup_id().cloned())

@@ -1,4 +1,5 @@
-//! A CA for the API's certificate, for operators who have none.
+//! Creates a CA that signs the certificate of the scheduler's HTTP API, for operators who have no
+//! CA of their own.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -14,7 +15,8 @@ pub(crate) fn create() -> Result<KeptAuthority, CertificateError> {
     Ok(authorities::create("etcd-mesos API CA")?)
 }
 
-/// Returns a certificate for these names and addresses, and its key, as PEM.
+/// Issues a certificate for the DNS names and IP addresses in `names`. Returns the certificate and
+/// its private key, both as PEM.
 pub(crate) async fn issue(
     ca: &KeptAuthority,
     names: Vec<String>,
@@ -26,7 +28,8 @@ pub(crate) async fn issue(
     Ok((certificate, key.serialize_pem()))
 }
 
-/// The DNS names and addresses of a certificate. Empty if it cannot be read.
+/// Returns the DNS names and IP addresses (subject alternative names) of the certificate in `file`,
+/// or an empty list if the certificate cannot be read.
 pub(crate) fn names_in(file: &Path) -> Vec<String> {
     let text = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),

@@ -1,4 +1,5 @@
-//! Certificates that nobody renews without an operator: authorities, and that of the API.
+//! Checks the expiry of the certificates that only an operator can renew: the CA certificates and
+//! the certificate of the scheduler's API.
 
 use etcd_planner::status::facts::{Expiry, RENEWAL_DAYS};
 use x509_parser::time::ASN1Time;
@@ -7,7 +8,8 @@ use super::reading;
 
 const DAY: i64 = 24 * 3600;
 
-/// When the first of these certificates expires, in milliseconds since 1970.
+/// Returns the earliest expiry time of these PEM certificates, in milliseconds since the Unix
+/// epoch.
 pub(super) fn first_at_ms(certificates: &[String]) -> Option<u64> {
     let not_after = |pem: &String| {
         reading::read(pem, |certificate| {
@@ -18,7 +20,8 @@ pub(super) fn first_at_ms(certificates: &[String]) -> Option<u64> {
     Some(u64::try_from(seconds).ok()? * 1000)
 }
 
-/// The first of these certificates that has expired, or soon will.
+/// Returns the certificate that expires first, if it has expired or expires in less than
+/// `RENEWAL_DAYS` days.
 pub(crate) fn expires_soon(certificates: &[String]) -> Option<Expiry> {
     let read = |it: &String| {
         reading::read(it, |it| (it.validity().not_after, it.subject().to_string()))

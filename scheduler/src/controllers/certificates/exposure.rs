@@ -1,4 +1,6 @@
-//! Certificates that grant more than their holders were given.
+//! Detects certificates that give their holders more access than intended: etcd client certificates
+//! that the scheduler's API accepts too, and member certificates that etcd accepts as a user's
+//! login.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +16,8 @@ use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
 impl Certificates {
-    /// Whether `scheduler.client_ca` has a CA of etcd's clients, or the issuer of one.
+    /// Whether `scheduler.client_ca` contains a CA of etcd's clients, or the issuer of such a CA.
+    /// If so, etcd's clients can also authenticate to the scheduler's API.
     pub(crate) fn shares_client_ca(&self, numbers: &Authority, api: &Tls) -> bool {
         let trusted: BTreeSet<Vec<u8>> =
             api.client_cas().iter().map(|pem| name_of(pem)).collect();
@@ -43,7 +46,11 @@ impl Certificates {
         });
     }
 
-    /// Asks etcd for its users only if a certificate has a name. Without an answer, the last result stays.
+    /// Updates the set of etcd users whose name is the common name of a member's server
+    /// certificate.
+    ///
+    /// Queries etcd for its users only if authentication is enabled and a certificate has a common
+    /// name. If the query fails, the previous result is kept.
     pub(crate) async fn check_server_names(
         &self,
         client: &Client,
@@ -69,7 +76,7 @@ impl Certificates {
         self.change(|opened| opened.server_users = names);
     }
 
-    /// The etcd users whose names are the common names of members' certificates.
+    /// Returns the etcd users whose name is the common name of a member's server certificate.
     pub(crate) fn users_of_members(&self) -> BTreeSet<String> {
         self.opened().server_users.clone()
     }

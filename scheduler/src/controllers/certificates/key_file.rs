@@ -1,18 +1,20 @@
-//! Which parts of the CA encryption key's file are keys.
+//! Parses the file with the keys that encrypt the CAs in the state store.
 //!
-//! Normally each line is a key or a comment. The first key may also span several lines or be binary, and releases
-//! before 1.4.0 took comments for keys. Whatever the CAs are encrypted with stays a key while the file has it.
+//! Normally each line is a key or a comment. However, the first key may also span several lines or
+//! be binary, and releases before 1.4.0 treated comments as keys. So any text that the CAs are
+//! encrypted with counts as a key for as long as the file contains it.
 
 use etcd_api::sealed::candidate_keys;
 
 use super::CertificateError;
 
-/// As `openssl rand -hex 16` prints.
+/// The minimum length of a key in bytes, which is the length of the output of `openssl rand -hex
+/// 16`.
 pub(super) const SHORTEST_KEY: usize = 32;
 
 pub(crate) type Key = Vec<u8>;
 
-/// Without comments and blank lines.
+/// Returns the trimmed lines of `text`, without comments and blank lines.
 pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b'\n')
         .map(<[u8]>::trim_ascii)
@@ -23,7 +25,8 @@ fn is_valid(line: &[u8]) -> bool {
     line.len() >= SHORTEST_KEY && !line.contains(&b' ')
 }
 
-/// The keys of a file that has encrypted nothing yet. Never empty.
+/// Returns the keys in a key file that has not been used for encryption yet. The list is never
+/// empty.
 pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     let whole = file.trim_ascii();
     let length: usize = lines(file).map(|line| line.len() + 1).sum();
@@ -41,7 +44,8 @@ pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     }
 }
 
-/// The keys of a file that has one of the `known` keys. Never empty.
+/// Returns the keys in a key file, beginning with the `known` keys that it still contains. Fails if
+/// the file contains none of the `known` keys, so the list is never empty.
 pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateError> {
     let candidates = candidate_keys(file);
     let mut keys: Vec<Key> = known
@@ -70,11 +74,13 @@ pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateEr
             "each new line must have no spaces, and".to_owned(),
         ));
     }
-    // Otherwise they are a retired key of several lines.
+    // The lines above the known key are keys only if all of them are valid. Otherwise they are the
+    // remains of a retired multi-line key.
     if above.iter().copied().all(is_valid) {
         added.extend(above);
     }
-    // The key in use may be this line together with comments, which can then be edited.
+    // If the file has only one key line, the key in use may be that line together with the
+    // comments. Adding the line as a key of its own lets an operator edit the comments.
     added.extend(all.iter().filter(|line| all.len() == 1 && is_valid(line)));
     for line in added {
         if !keys.iter().any(|key| key == line) {
@@ -88,7 +94,8 @@ pub(super) fn keys(file: &[u8], known: &[Key]) -> Result<Vec<Key>, CertificateEr
 mod tests {
     use super::*;
 
-    /// A and B are keys, C is a comment, and P a key of several lines.
+    /// Expands the placeholders in `pattern`: A and B are one-line keys, C is a comment, and P is a
+    /// multi-line key.
     fn expand(pattern: &str) -> Key {
         pattern
             .replace('A', &"a".repeat(32))

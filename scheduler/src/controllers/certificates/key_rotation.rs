@@ -1,4 +1,5 @@
-//! Follows the file of the CA encryption key: the CAs are encrypted with each key in it.
+//! Rotates the key that encrypts the CAs: watches the key file, and keeps the stored CAs encrypted
+//! with each key in that file.
 
 use std::sync::{Arc, PoisonError};
 
@@ -15,7 +16,8 @@ impl Certificates {
         let mut changes = credential_file::Changes::subscribe();
         loop {
             changes.next_or_retry().await;
-            // A URL may count requests, so it is fetched again only on a reload.
+            // The server of a key URL may count requests, so the key is fetched again only when a
+            // reload of the credentials was requested.
             if std::mem::replace(&mut reloads, credential_file::reloads()) != reloads {
                 self.sealing.fetch(&self.secrets).await;
             }
@@ -23,7 +25,7 @@ impl Certificates {
                 continue;
             };
             let certificates = Arc::clone(&self);
-            // A panic there is logged, and the next check repeats it.
+            // A panic in the blocking task is logged, and the next iteration tries again.
             let _ =
                 tokio::task::spawn_blocking(move || certificates.follow_key(&standbys))
                     .await;
@@ -43,7 +45,10 @@ impl Certificates {
         self.change(|opened| opened.key_problem = problem);
     }
 
-    /// Names a standby that lacks the newest key.
+    /// Re-encrypts the stored CAs if the keys in the key file have changed. A removed key stays in
+    /// use until every standby scheduler has one of the file's keys.
+    ///
+    /// Returns a problem that names a standby if that standby lacks the newest of several keys.
     fn encrypt_for_file(
         &self,
         standbys: &[StandbyReport],
@@ -66,7 +71,8 @@ impl Certificates {
                 .collect();
             keys.extend(retired);
         }
-        // A key that was removed while no scheduler ran has a ciphertext too.
+        // Also compares the number of ciphertexts, because a key that was removed from the file
+        // while no scheduler ran still has a stored ciphertext.
         if keys != in_use || can_retire && self.opened().ciphertexts != keys.len() {
             let encrypted = sealing::encrypt(
                 &self.sealing.open(&self.store.encrypted_cas()?)?,

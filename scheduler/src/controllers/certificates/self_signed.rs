@@ -1,7 +1,7 @@
-//! Collects the certificates of members that run with `etcd.use_auto_tls`.
+//! Collects the self-signed certificates of members that run with `etcd.use_auto_tls`.
 //!
-//! There is no CA, so each member is trusted on first use. The certificates are not in the state store:
-//! a scheduler that has just started knows none.
+//! There is no CA, so each member is trusted on first use. The certificates are not in the state
+//! store, so a scheduler that has just started knows none of them.
 
 use std::sync::{Arc, PoisonError};
 
@@ -17,16 +17,17 @@ use super::{CertificateError, Certificates, OWN_FILES, are_needed, reading, writ
 use crate::adapters::members::client::certificate_of;
 use crate::state::published::Published;
 
-/// Handshakes with a healthy member before a bundle is refused. All fit into the CLI's timeout.
+/// How many TLS handshakes with a healthy member are attempted before a request for the certificate
+/// bundle fails. All attempts together fit into the CLI's timeout.
 const ATTEMPTS: usize = 3;
 
 impl Certificates {
-    /// Makes sure that [`Self::for_clients`] has the self-signed certificate of every healthy member. Does
-    /// nothing if a CA signs.
+    /// Makes sure that the bundle from [`Self::for_clients`] has the self-signed certificate of
+    /// every healthy member. Does nothing if a CA signs the members' certificates.
     ///
     /// # Errors
     ///
-    /// When a healthy member presents no certificate, or none is known at all.
+    /// Fails if a healthy member presents no certificate, or if no certificate is known at all.
     pub(crate) async fn complete_self_signed(
         &self,
         now: &Published,
@@ -53,7 +54,8 @@ impl Certificates {
         }
     }
 
-    /// Fetches and trusts the certificates that are not known yet.
+    /// Fetches and trusts the self-signed certificates of the running members whose certificate is
+    /// not known yet.
     pub(super) async fn trust_members(&self, now: &Published) {
         let fetches: JoinSet<_> = self.untrusted(now).map(fetch).collect();
         let found: Vec<_> = fetches.join_all().await.into_iter().flatten().collect();
@@ -64,7 +66,8 @@ impl Certificates {
         }
     }
 
-    /// The running members whose current executor has presented no certificate.
+    /// Returns the running members for which no certificate has been fetched since their current
+    /// executor started.
     fn untrusted(&self, now: &Published) -> impl Iterator<Item = Ports> {
         members(now).filter(|ports| {
             let opened = self.opened();
@@ -73,9 +76,11 @@ impl Certificates {
         })
     }
 
-    /// Adds certificates, also to the file for the scheduler's own calls.
+    /// Adds the `found` certificates to the trusted ones, and rewrites the CA file that the
+    /// scheduler uses for its own calls to etcd.
     fn trust(&self, found: Vec<(Ports, String)>) -> Result<(), CertificateError> {
-        // Otherwise an older bundle could overwrite a newer one.
+        // Without this lock, a concurrent call could overwrite a newer certificate bundle with an
+        // older one.
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         let found = found
             .into_iter()
@@ -86,7 +91,7 @@ impl Certificates {
     }
 }
 
-/// The certificate of a member's client port, as PEM.
+/// Fetches the certificate that a member presents on its client port, and returns it as PEM.
 async fn fetch(ports: Ports) -> Option<(Ports, String)> {
     let der = certificate_of(Arc::new(handshake(None)?), ports.clients.clone()).await?;
     let pem = reading::encoded(&Pem::new(reading::CERTIFICATE, &*der));

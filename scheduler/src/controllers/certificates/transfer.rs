@@ -1,4 +1,5 @@
-//! The CAs and their encryption keys, for copies of the scheduler's state.
+//! Exports and imports the CAs, and provides their encryption keys, for the copies of the
+//! scheduler's state in the backup store.
 
 use std::sync::PoisonError;
 
@@ -11,7 +12,8 @@ use super::sealing::Sealing;
 use super::{CertificateError, Certificates};
 use crate::adapters::secrets::SecretReader;
 
-/// As [`Certificates::keys_for_reading`]. Empty if they cannot be read.
+/// Returns the keys that decrypt state copies, like [`Certificates::keys_for_reading`] but from the
+/// options alone. Returns an empty list if the keys cannot be read.
 pub(crate) async fn provided_keys(options: &Options) -> Vec<Key> {
     let sealing = Sealing::new(options);
     sealing.fetch(&SecretReader::without_account()).await;
@@ -23,20 +25,22 @@ impl Certificates {
         self.sealing.is_provided()
     }
 
-    /// Has a key at a URL fetched, unless that was done.
+    /// Fetches the CA encryption key if it comes from a URL and has not been fetched yet.
     pub(crate) async fn fetch_key(&self) {
         if self.sealing.initial_keys().is_err() {
             self.sealing.fetch(&self.secrets).await;
         }
     }
 
-    /// The keys of copies, as a scheduler without state finds them. No comment is among them, since anyone who guessed it
-    /// could read or forge a copy.
+    /// Returns the keys that decrypt state copies, as a scheduler without state finds them in the
+    /// key file. A comment line never counts as a key, because anyone who guessed the comment could
+    /// read or forge a copy.
     pub(crate) fn keys_for_reading(&self) -> Result<Vec<Key>, CertificateError> {
         self.sealing.initial_keys()
     }
 
-    /// Fails while the file has none of the CAs' keys.
+    /// Returns the keys with which a new state copy is encrypted. Fails while the key file contains
+    /// none of the keys that the CAs are encrypted with.
     pub(crate) fn keys_for_writing(&self) -> Result<Vec<Key>, CertificateError> {
         let mut keys = self.sealing.keys_in_file()?;
         keys.retain(|key| key_file::lines(key).next().is_some());
@@ -46,7 +50,8 @@ impl Certificates {
         Ok(keys)
     }
 
-    /// Empty if there are none. It blocks.
+    /// Returns the decrypted CAs from the state store, or an empty map if it has none. This
+    /// function blocks.
     pub(crate) fn export(&self) -> Result<KeptAuthorities, CertificateError> {
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         match self.store.encrypted_cas()?.as_slice() {
@@ -55,7 +60,7 @@ impl Certificates {
         }
     }
 
-    /// Replaces the CAs of a scheduler that has issued no certificate yet. It blocks.
+    /// Replaces the CAs of a scheduler that has issued no certificate yet. This function blocks.
     pub(crate) fn import(
         &self,
         cas: &KeptAuthorities,

@@ -1,7 +1,8 @@
-//! Checks new certificates as members and clients will check them, before a member has to use them.
+//! Issues test certificates and verifies them as members and clients would, before a member has to
+//! use new certificates.
 //!
-//! An authority may be limited to some names, or to some levels below it. Its certificate can be in
-//! order, and what it signs still be refused.
+//! A CA may have name constraints or a path length constraint. So the certificates that it signs
+//! can be rejected even though the CA's own certificate is valid.
 
 use std::sync::Arc;
 
@@ -21,17 +22,19 @@ use rustls::{Error, RootCertStore};
 use super::requests::Wanted;
 use super::{CertificateError, Certificates, authorities};
 
-/// What came of the last check.
+/// The result of the last check that members could use newly issued certificates.
 #[derive(Default)]
 pub(super) struct Tried {
-    /// For which authorities, and where members were reached.
+    /// The inputs of the last check: the CA numbers and the members' addresses. `None` before the
+    /// first check.
     of: Option<(Authority, Vec<String>)>,
-    /// Why members could not use new certificates.
+    /// Why members could not use new certificates, or `None` if they could.
     pub(super) why: Option<String>,
 }
 
 impl Tried {
-    /// Checks again, if the last result may not hold any more.
+    /// Repeats the check if the CAs or the members' addresses have changed, or if the last check
+    /// failed and a periodic check is due (`is_time`).
     pub(super) async fn keep_up(
         &mut self,
         certificates: &Certificates,
@@ -40,7 +43,8 @@ impl Tried {
     ) {
         let places = state.slots().values().filter_map(|pod| pod.placement());
         let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();
-        // A name, since authorities can be limited to some. All members have this one.
+        // Includes a DNS name, because a CA can have name constraints. Every member's certificate
+        // has the name `localhost`.
         reached_at.push("localhost".to_owned());
         let of = Some((state.authority().clone(), reached_at.clone()));
         if of != self.of || (is_time && self.why.is_some()) {
@@ -52,7 +56,8 @@ impl Tried {
 }
 
 impl Certificates {
-    /// Signs for the members of this state, and throws it away.
+    /// Issues and verifies member certificates for the addresses `reached_at`, and then discards
+    /// them.
     async fn try_for(
         &self,
         state: &PersistedState,
@@ -79,11 +84,12 @@ impl Certificates {
     }
 }
 
-/// Whether members accept each other, and whether they and their clients do.
+/// Verifies a member's new certificates as its peers, its clients and the member itself would in a
+/// TLS handshake.
 ///
 /// # Errors
 ///
-/// Why not.
+/// Fails with the reason if one of the certificates would be rejected.
 pub(super) fn check(made: &ForMember) -> Result<(), CertificateError> {
     let of_clients = &made.client_authority;
     let of_server = made.server_authority.as_ref().unwrap_or(of_clients);

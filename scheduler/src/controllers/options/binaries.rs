@@ -1,4 +1,4 @@
-//! Where the options say that agents get the executor and etcd.
+//! Resolves the options to the executor and etcd binaries that agents download.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,10 +20,11 @@ use crate::adapters::secrets::Unusable;
 use crate::options_gate::etcd::{NO_RESTORE_TOOL, lacks_restore_tool};
 use crate::options_gate::{Binaries, Configuration, Proposal};
 
-/// In the place of an option's value.
+/// The text that an error message shows as the value of an option that is not set.
 pub(super) const NOT_SET: &str = "not set";
 
-/// Why a scheduler cannot start with these options.
+/// Why the executor or etcd binaries that the options name cannot be used, so that the scheduler
+/// cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BinaryError {
     #[error(transparent)]
@@ -50,8 +51,8 @@ pub(super) fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusa
     sum.map_err(|_| Unusable::new(option, text, "it has not 64 hexadecimal digits"))
 }
 
-/// Without an option, the executor is where a package or `cargo build` puts
-/// it: beside the scheduler.
+/// Returns the path of the executor binary. Unless `scheduler.executor` is set, that is in the
+/// scheduler's own directory, where a package or `cargo build` puts it.
 fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
     if let Some(executor) = &options.scheduler.executor {
         return Ok(executor.clone());
@@ -62,7 +63,8 @@ fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
     beside.ok_or_else(|| Unusable::new("scheduler.executor", NOT_SET, why))
 }
 
-/// Copies the binaries that this start serves. Runs its own copy of etcd to learn the version.
+/// Copies the binaries that this scheduler process serves to agents. Runs the copy of etcd to find
+/// out its version.
 pub(crate) async fn open(
     options: &Options,
     package: &[PackageEtcd],
@@ -81,7 +83,8 @@ pub(crate) async fn open(
     Ok((artifacts, binaries))
 }
 
-/// The binaries that a start with these options would serve. Runs the etcd in `scheduler.etcd_dir` to learn the version.
+/// Describes the binaries that a scheduler started with these options would serve, without copying
+/// them. Runs the etcd in `scheduler.etcd_dir` to find out its version.
 pub(crate) async fn at_source(
     options: &Options,
     package: &[PackageEtcd],
@@ -98,7 +101,9 @@ pub(crate) async fn at_source(
     Ok(describe(selection, programs, steps, etcd).await)
 }
 
-/// The binaries that a request names. Unless this is a dry run, the scheduler keeps a copy of each other etcd.
+/// Returns the binaries for the options that an API request proposes. If the request selects
+/// another etcd and is not a dry run, the scheduler keeps a copy of each etcd release that the
+/// update needs.
 pub(crate) async fn requested(
     current: &Configuration,
     proposal: &Proposal,
@@ -171,7 +176,10 @@ fn sources(releases: &[Release]) -> Vec<EtcdSource> {
         .collect()
 }
 
-/// The members' etcd need not be carried, as long as this host has copies of it. A standby may never have made them.
+/// Refuses a release that only the stored state names, if this host has no copies of its binaries.
+///
+/// The package or `scheduler.etcd_dir` need not contain the etcd that the members run, as long as
+/// the scheduler has kept copies of it. A standby may never have made those copies.
 fn missing_copy(options: &Options, release: &Release) -> Option<Refusal> {
     let EtcdSource::Stored(programs) = &release.source else {
         return None;
@@ -198,7 +206,9 @@ fn etcd_to_ask(selection: &Selection) -> Option<PathBuf> {
     }
 }
 
-/// `programs` and `steps` have the checksums of the selected releases. The binary `etcd` is asked for its version.
+/// Combines the `selection` with the checksums of its final release (`programs`) and of its
+/// intermediate upgrade `steps`. If the path `etcd` is given, runs that binary to find out its
+/// version.
 async fn describe(
     selection: Selection,
     programs: Programs,
@@ -224,7 +234,8 @@ async fn describe(
     }
 }
 
-/// The `answer` of the binary counts more than the version that the options have `named`.
+/// Sets the etcd version of `programs`. The version that the binary reports (`answer`) takes
+/// precedence over the version from the options (`named`), and a mismatch is recorded.
 fn with_version(
     programs: Programs,
     answer: Option<Result<EtcdVersion, String>>,
@@ -243,7 +254,8 @@ fn with_version(
             }
             Some(found)
         }
-        // The agents may run a binary that this machine cannot run.
+        // This is only a warning, because the agents may be able to run a binary that this machine
+        // cannot run.
         Some(Err(why)) => {
             warn!(why, "cannot find out the version of the etcd binary");
             named

@@ -1,4 +1,5 @@
-//! What clients notice when options change, and what they need first.
+//! Describes how a change of options affects etcd's clients, and what the clients need before the
+//! change.
 
 use etcd_config::{Change, Value};
 use etcd_launch::SlotName;
@@ -14,7 +15,7 @@ use crate::state::published::Published;
 const UPDATE_LISTS: &str =
     "Clients with a fixed list need the new output of `endpoints api`.";
 
-/// One paragraph for each effect of these changes.
+/// Returns one paragraph of text for each way in which these option changes affect etcd's clients.
 pub(crate) async fn of(
     changes: &[Change],
     target: &Target,
@@ -72,7 +73,8 @@ pub(crate) async fn of(
     impact
 }
 
-/// Whether a member runs with another value than the new one. A change that is taken back may not have reached any.
+/// Whether the change affects a member, that is, whether a member runs with a value other than the
+/// new one. A change that reverts an unfinished update may affect no member.
 fn reaches_members(change: &Change, target: &Target, published: &Published) -> bool {
     let new = &target.tuning;
     let differs = |config: &LaunchConfig| match change.option {
@@ -163,7 +165,8 @@ fn of_stops(rollout: &Rollout) -> Option<String> {
     })
 }
 
-/// The client addresses of some pods.
+/// Returns the comma-separated client addresses (`host:port`) of the pods for which `is_listed` is
+/// true.
 fn addresses(published: &Published, is_listed: impl Fn(SlotName) -> bool) -> String {
     let slots = published
         .state
@@ -204,7 +207,8 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
     })
 }
 
-/// Sentences about the members that stay and are not healthy, if there are any.
+/// Returns sentences that name the unhealthy members that would delay a scale-in to `count`
+/// members. Returns an empty string if all remaining members are healthy.
 fn shrink_obstacle(published: &Published, count: u64) -> String {
     let health = &published.status.health;
     let (mut down, mut unknown) = (Vec::new(), Vec::new());
@@ -337,7 +341,8 @@ mod tests {
         }
     }
 
-    /// The impact of a change from the options `old` to those of the sample, on members that `prepare` has changed.
+    /// Returns the client impact of changing from the options `old` back to the sample options,
+    /// after `prepare` has modified the model.
     async fn of_cancel(
         old: &str,
         prepare: impl FnOnce(&mut etcd_planner::Model),

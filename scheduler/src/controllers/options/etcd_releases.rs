@@ -1,14 +1,15 @@
-//! Which release of etcd a service gets, of those that the DC/OS package or `scheduler.etcd_dir` carries.
+//! Selects a service's etcd release among those that are available in the DC/OS package or in
+//! `scheduler.etcd_dir`.
 //!
-//! The first row that applies decides.
+//! The first row of this table that applies decides.
 //!
 //! | Options | Release |
 //! |---|---|
 //! | `etcd.uri` | that archive |
-//! | `etcd.version` | the newest one of that version, with the steps that lead there. If none is carried, the one that members run |
+//! | `etcd.version` | the newest matching release, with the upgrade steps that lead to it. If none is available, the matching release that members run |
 //! | `etcd.enable_v2` when the service was new | the newest 3.5 |
 //! | none | the package's default, or the etcd in `scheduler.etcd_dir` itself |
-//! | none, and `scheduler.etcd_dir` has only subdirectories | the newest one of the service's minor version. A new service has to name one, if there are several |
+//! | none, and `scheduler.etcd_dir` has only subdirectories | the newest release of the service's minor version. A new service has to set `etcd.version` if there are several minor versions |
 
 use std::path::{Path, PathBuf};
 
@@ -29,10 +30,10 @@ use crate::options_gate::{Configuration, EtcdChoice};
 /// The last minor version with the v2 API.
 const WITH_V2_API: VersionPattern = VersionPattern::Minor(EtcdVersion::new(3, 5, 0));
 
-/// A value of `etcd.version`.
+/// A parsed value of `etcd.version`, such as `3.6` or `3.6.18`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum VersionPattern {
-    /// Any patch release of this version's minor version.
+    /// Matches every release that has the same major and minor version as this one.
     Minor(EtcdVersion),
     Exact(EtcdVersion),
 }
@@ -53,7 +54,8 @@ impl VersionPattern {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Release {
-    /// `None` if the binary has not been asked, or cannot run on this machine.
+    /// `None` if the binary has not been run to find out its version, or cannot run on this
+    /// machine.
     pub(super) version: Option<EtcdVersion>,
     pub(super) source: EtcdSource,
 }
@@ -66,8 +68,9 @@ impl Release {
         }
     }
 
-    /// The agents may run a binary that this machine cannot run. Then a name such as `3.6.18` or `etcd-v3.6.18-linux-amd64`
-    /// tells the version.
+    /// Returns the release in a subdirectory of `scheduler.etcd_dir`. The agents may be able to run
+    /// a binary that this machine cannot run. In that case, the version is taken from a directory
+    /// name such as `3.6.18` or `etcd-v3.6.18-linux-amd64`.
     async fn in_subdirectory(directory: PathBuf) -> Self {
         let name = directory.file_name().unwrap_or_default().to_string_lossy();
         let of_name = name
@@ -87,14 +90,15 @@ async fn version_in(directory: &Path) -> Option<EtcdVersion> {
         .flatten()
 }
 
-/// The result of the table in this module's documentation.
+/// The etcd release that was selected for a service, by the rules in this module's documentation.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) release: Release,
-    /// The releases that the members need before that.
+    /// The intermediate releases that the members have to be upgraded to before `release`.
     pub(super) steps: Vec<Release>,
     pub(super) choice: EtcdChoice,
-    /// Why `etcd.version` cannot be had.
+    /// Why no release could be selected for `etcd.version`. If this is set, `release` is only a
+    /// placeholder.
     pub(super) refusal: Option<Refusal>,
 }
 
@@ -109,13 +113,13 @@ impl From<Release> for Selection {
     }
 }
 
-/// The etcd that a service has so far. The default is that of a new service.
+/// The etcd releases that a service has used so far. The default value describes a new service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EtcdHistory {
     current: Option<Configuration>,
-    /// The programs of each member.
+    /// The binaries that each member is launched with.
     running: Vec<Programs>,
-    /// The programs to which a failed update would return a member.
+    /// The binaries that members which are being updated would return to if the update failed.
     previous: Vec<Programs>,
     has_begun: bool,
 }
@@ -163,7 +167,9 @@ impl EtcdHistory {
             .map(Release::stored)
     }
 
-    /// As `find`, unless the options name another `scheduler.etcd_dir`. An operator expects that directory's etcd.
+    /// Returns the newest matching release that a member runs or could roll back to. Returns `None`
+    /// if `options` change `scheduler.etcd_dir`, because the operator then expects the etcd from
+    /// the new directory.
     fn find_in(&self, options: &Options, pattern: VersionPattern) -> Option<Release> {
         let current = self.current.as_ref();
         if current.is_some_and(|current| {
@@ -174,8 +180,9 @@ impl EtcdHistory {
         self.find(pattern)
     }
 
-    /// The steps of the running upgrade to this version. They are not planned again, since the members' versions do not
-    /// tell whether the last step has proved healthy.
+    /// Returns the intermediate releases of the running upgrade to the version `to`, or `None` if
+    /// no such upgrade is running. The steps are not planned again, because the members' versions
+    /// do not show whether the last step has proved healthy.
     fn steps_in_progress(
         &self,
         to: EtcdVersion,
@@ -192,7 +199,8 @@ impl EtcdHistory {
         {
             return None;
         }
-        // A standby that takes over has no copies of the binaries yet.
+        // Prefers the release in the package or directory to the stored copy, because a standby
+        // that takes over has no copies of the binaries yet.
         let release = |step: &Programs| {
             let on_this_host = step
                 .version
@@ -203,7 +211,7 @@ impl EtcdHistory {
     }
 }
 
-/// The releases of an installation.
+/// The etcd releases that are available in the DC/OS package or in `scheduler.etcd_dir`.
 #[derive(Debug, Default)]
 struct Carried {
     default: Option<Release>,
@@ -224,7 +232,9 @@ impl Carried {
         }
     }
 
-    /// No binary is run unless there is something to choose.
+    /// Finds the releases in `directory` and its subdirectories. To avoid running binaries
+    /// needlessly, their versions are queried only if a specific version is wanted
+    /// (`has_preference`) or `directory` itself has no etcd.
     async fn in_directory(directory: &Path, has_preference: bool) -> Self {
         let has_etcd = |directory: &Path| directory.join(ETCD_FILES[0]).is_file();
         let mut own = Release {
@@ -233,7 +243,8 @@ impl Carried {
         };
         let mut others = Vec::new();
         if has_preference || !has_etcd(directory) {
-            // An unreadable directory is reported when its etcd is opened.
+            // Errors are ignored here, because an unreadable directory is reported when its etcd is
+            // opened.
             let entries = directory.read_dir().into_iter().flatten().flatten();
             let mut subdirectories: Vec<PathBuf> = entries
                 .map(|entry| entry.path())
@@ -255,7 +266,8 @@ impl Carried {
         }
     }
 
-    /// The default is last, so that it is the maximum among releases of one version.
+    /// Returns all releases with the default last, so that `max_by_key` prefers the default among
+    /// releases of the same version.
     fn all(&self) -> impl Iterator<Item = &Release> {
         self.others.iter().chain(&self.default)
     }
@@ -290,9 +302,11 @@ impl Carried {
     }
 }
 
+/// Selects the etcd release for a service, by the rules in this module's documentation.
+///
 /// # Errors
 ///
-/// If the options name no source of etcd at all, or an archive without a valid checksum.
+/// Fails if the options name no source of etcd at all, or name an archive without a valid checksum.
 pub(super) async fn select(
     options: &Options,
     package: &[PackageEtcd],
@@ -324,7 +338,7 @@ pub(super) async fn select(
     })
 }
 
-/// Returns `None` if nothing is carried.
+/// Selects one of the available releases. Returns `None` if there are none.
 fn choose(
     options: &Options,
     carried: &Carried,
@@ -361,8 +375,12 @@ fn choose(
     }))
 }
 
-/// A new subdirectory must not begin an upgrade at the next start of the scheduler. A scheduler without state may be about
-/// to adopt stopped members, whose version it cannot ask, so it does not guess.
+/// Returns the release to use if `etcd.version` is not set: the default release, or else the newest
+/// release of the service's minor version.
+///
+/// The minor version is kept so that a new subdirectory does not start an upgrade when the
+/// scheduler restarts. A scheduler without state may be about to adopt stopped members, whose
+/// version it cannot query, so it fails rather than guess among several minor versions.
 fn default_release(
     options: &Options,
     carried: &Carried,
@@ -397,8 +415,11 @@ fn default_release(
     })
 }
 
-/// The packages before 2.1.0 ignored an `etcd.version` without `etcd.uri`. Such a leftover must not begin an upgrade or a
-/// downgrade. The minor version that the members run begins neither, and may be given with the package's upgrade.
+/// Whether `text`, the value of `etcd.version`, is a leftover that must be ignored.
+///
+/// Packages before 2.1.0 ignored `etcd.version` unless `etcd.uri` was set. Such a leftover must not
+/// start an upgrade or a downgrade. The minor version that the members already run starts neither,
+/// so an operator may set it together with the package upgrade.
 fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
     match history.current.as_ref().map(|current| &current.etcd_choice) {
         Some(Some(EtcdChoice::IgnoredVersion(ignored))) => ignored == text,
@@ -417,7 +438,8 @@ fn by_version(
 ) -> Result<Selection, String> {
     let pattern = VersionPattern::parse(text).ok_or("this is no version of etcd")?;
     let found = carried.find(pattern);
-    // If the scheduler cannot run the binary, the operator's word tells its version.
+    // If the scheduler cannot run the default binary, it trusts the exact version that the operator
+    // has set.
     let unknown = match (&carried.default, pattern) {
         (Some(default), VersionPattern::Exact(version)) if default.version.is_none() => {
             Some(Release {
@@ -459,7 +481,11 @@ fn has_v2_release(history: &EtcdHistory) -> bool {
         .is_some_and(|current| current.etcd_choice == Some(EtcdChoice::V2Release))
 }
 
-/// On plain Mesos, other binaries in `scheduler.etcd_dir` itself are an upgrade, and so is another directory without 3.5.
+/// Returns the newest etcd 3.5 if the service gets it for the v2 API: either the service is new and
+/// sets `etcd.enable_v2`, or it was given 3.5 for that reason earlier.
+///
+/// On plain Mesos, this choice does not hold back an upgrade that an operator makes by replacing
+/// the binaries in `scheduler.etcd_dir` itself, or by naming another directory without 3.5.
 fn v2_release(
     options: &Options,
     carried: &Carried,
@@ -492,7 +518,8 @@ mod tests {
         }
     }
 
-    /// The first version is the default, unless it is `-`.
+    /// Returns available releases for the space-separated `versions`. The first one is the default
+    /// release, and `-` stands for no default.
     fn carried(is_package: bool, versions: &str) -> Carried {
         let mut releases = versions.split(' ').map(|version| {
             Some(Release {
@@ -524,7 +551,8 @@ mod tests {
         }
     }
 
-    /// The versions of all steps, or the refusal.
+    /// Selects a release. Returns the versions of all upgrade steps, or the reason of the refusal,
+    /// together with the `EtcdChoice`.
     fn chosen(
         version: Option<&str>,
         enable_v2: bool,

@@ -1,4 +1,5 @@
-//! Which etcd the options name after a request.
+//! Determines the options that select the etcd binaries (`etcd.uri`, `etcd.sha256`, `etcd.version`
+//! and `scheduler.etcd_dir`) after an API request.
 
 use etcd_config::{GivenOptions, OptionRow, Options, Refusal, Value, changes};
 use etcd_launch::EtcdVersion;
@@ -7,9 +8,11 @@ use super::start_options::StartOptions;
 
 const VERSION: &str = "etcd.version";
 
-/// Returns the options that name etcd once `sent` is applied to the `current` ones.
+/// Returns the options that select the etcd binaries, after the request's options `sent` are
+/// applied to the `current` options.
 ///
-/// If they name no source, the default applies: the DC/OS package's releases, or the source in the scheduler's options file.
+/// If the result names no source of etcd, the default applies: the releases in the DC/OS package,
+/// or the source in the scheduler's options file.
 pub(super) fn resolve(
     started: &StartOptions,
     current: &GivenOptions,
@@ -23,12 +26,14 @@ pub(super) fn resolve(
     let [mut current, sent] =
         [current, sent].map(|given| given.only(OptionRow::is_etcd_source));
     let (old, asked) = (values(&current), values(&sent));
-    // A directory takes the place of an archive, and the other way round.
+    // A directory in the request replaces the current archive, and an archive replaces the current
+    // directory.
     let is_other_source = asked.scheduler.etcd_dir.is_some()
         && asked.scheduler.etcd_dir != old.scheduler.etcd_dir
         || asked.etcd.uri.is_some() && old.etcd.uri.is_none();
     if is_other_source {
-        // A full version describes the old source. A minor version is a choice, which holds for any directory.
+        // A full version such as `3.5.30` describes the old source, so it is dropped. A minor
+        // version such as `3.5` is the operator's choice, and stays valid for any directory.
         let is_minor = old
             .etcd
             .version
@@ -37,7 +42,7 @@ pub(super) fn resolve(
         current = current
             .only(|row| row.name == VERSION && is_minor && asked.etcd.uri.is_none());
     }
-    // DC/OS merges a request with nothing if it replaces the options.
+    // On DC/OS, a request that replaces the options inherits none of the current etcd options.
     let merged = if replace && !package.is_empty() {
         sent
     } else {
@@ -56,7 +61,8 @@ pub(super) fn resolve(
         validate_description(&described, &new, false)?;
         return Ok(default);
     }
-    // The version chooses among the default's releases, but a checksum that is left over describes none of them.
+    // `etcd.version` may select one of the default source's releases. A leftover `etcd.sha256` that
+    // matches none of those releases is refused.
     described.etcd.version.clone_from(&new.etcd.version);
     if package
         .iter()
@@ -73,7 +79,8 @@ fn values(given: &GivenOptions) -> Options {
     given.applied_to(&Options::default())
 }
 
-/// Beside `etcd.uri`, `etcd.version` and `etcd.sha256` only describe that archive, so they cannot choose another etcd.
+/// Refuses a change of `etcd.version` or `etcd.sha256` that would have no effect. When `etcd.uri`
+/// is set, these two options only describe that archive, so they cannot select another etcd.
 fn validate_description(
     old: &Options,
     new: &Options,

@@ -1,5 +1,5 @@
-//! Tries the certificates, secrets and backup store that a proposal names, so that the gate can refuse it before a
-//! member stops.
+//! Tests the certificates, secrets and backup store that proposed options name, so that the options
+//! gate can refuse the change before a member is stopped.
 
 mod backup_store;
 
@@ -15,7 +15,8 @@ use crate::adapters::store::Fence;
 use crate::controllers::certificates::{self, api_tls};
 use crate::options_gate::{Binaries, Configuration, Findings, Proposal, Rule, Way};
 
-/// The time limit of each check. They run at once, and a client waits 30 s for the answer.
+/// The timeout of each check. The checks run concurrently, and an API client waits 30 s for the
+/// response.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Members begin to use other certificates, keys or passwords when one of these options changes.
@@ -28,15 +29,16 @@ const CERTIFICATE_OPTIONS: [&str; 6] = [
     "etcd.root_password",
 ];
 
-/// What the checks need to reach secrets and the backup store.
+/// What the checks need in order to read secrets and to write to the backup store.
 #[derive(Clone, Copy)]
 pub(crate) struct Access<'a> {
     pub(crate) secrets: &'a SecretReader,
-    /// Only the holder of the lock may write to the backup store.
+    /// Blocks writes to the backup store unless this scheduler holds the state store's lock.
     pub(crate) fence: &'a Fence,
 }
 
-/// Tries what the proposal changes, as far as a rule of its way depends on that.
+/// Tests the certificates, secrets and backup store that the proposal changes. A test is skipped if
+/// the gate's rule that needs its result does not apply to this kind of proposal.
 pub(crate) async fn inspect(
     current: Option<&Configuration>,
     proposal: &Proposal,
@@ -68,7 +70,8 @@ pub(crate) async fn inspect(
             lacks_key_for_default_store(&current.options, secrets).await;
     }
 
-    // Only the next scheduler has the new account, and so access to its secrets.
+    // If the service account changes, the secrets cannot be tested here: only the next scheduler
+    // process has the new account and can read its secrets.
     if changes
         .iter()
         .any(|change| change.option.starts_with("service.service_account"))
@@ -106,7 +109,8 @@ pub(crate) async fn inspect(
     findings
 }
 
-/// The certificates, keys and passwords of these options that members could not use.
+/// Returns a refusal for each certificate, key or password in these options that members could not
+/// use.
 pub(crate) async fn unusable_certificates(
     options: &Options,
     secrets: &SecretReader,
@@ -168,7 +172,7 @@ async fn unreadable_secrets(
     join_all(reads).await.into_iter().flatten().collect()
 }
 
-/// Refuses the change if `attempt` fails or takes too long.
+/// Returns a refusal of `change` if `attempt` fails or times out.
 async fn check<T>(
     change: &Change,
     attempt: impl Future<Output = Result<T, impl ToString>>,

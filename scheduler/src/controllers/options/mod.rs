@@ -1,11 +1,12 @@
-//! The ways in which options reach a service. Each combines them into a proposal, has `inspection` try what that
-//! names, and asks the [options gate](crate::options_gate) for the permit to store it.
+//! Handles changes of a service's options, from a scheduler start or from an API request. Each
+//! change becomes a proposal. `inspection` tests the files and stores that the proposal names, and
+//! the [options gate](crate::options_gate) decides whether it may be stored.
 //!
 //! | Question | Module |
 //! |---|---|
-//! | What does a start propose, and what does it store? | `startup` |
+//! | What does a scheduler start propose, and what does it store? | `startup` |
 //! | What do a merge, a replacement, a cancel and a restored state propose? | `proposals`, `etcd_source` |
-//! | Which of the releases that are carried does the service get? | `etcd_releases` |
+//! | Which of the available etcd releases does the service get? | `etcd_releases` |
 //! | Do the binaries, files and store of a proposal work? | `inspection`, `binaries` |
 //! | To which options does `update cancel` return? | `rollback` |
 //! | What applies if the stored options cannot be read? | `unreadable` |

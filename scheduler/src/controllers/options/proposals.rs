@@ -1,4 +1,5 @@
-//! Combines the current options with those of a request, or of a lost installation. Nothing is refused here.
+//! Builds proposals by combining the current options with those of an API request or of a lost
+//! installation. The options gate validates the proposals afterwards.
 
 use etcd_config::load::{LoadErrors, Origin, validate_limits};
 use etcd_config::{GivenOptions, OptionRow, Options};
@@ -8,8 +9,9 @@ use super::start_options::StartOptions;
 use super::stored::read_given;
 use crate::options_gate::{Configuration, Proposal, Way, is_service_option};
 
-/// `state restore` skips the options that delete or replace data, or that would let a drill write to production's store.
-/// `service.replace_framework` is an option of the process, and so in no copy.
+/// The options that `state restore` skips, because they delete or replace data, or would let a
+/// restore drill write to the production backup store. `service.replace_framework` need not be
+/// listed: it is an option of the scheduler process, so no state copy contains it.
 const NEVER_RESTORED: [&str; 5] = [
     "service.new_cluster",
     "backup.restore_from",
@@ -33,7 +35,8 @@ pub(crate) fn replace(
     current: &Configuration,
     sent: &[u8],
 ) -> Result<Proposal, LoadErrors> {
-    // Callers that leave out the backup options expect those of the scheduler's file.
+    // On plain Mesos, a caller that omits the backup options expects the values from the
+    // scheduler's options file.
     let base = match start.marathon.app {
         None => start.given.only(OptionRow::configures_backups),
         Some(_) => GivenOptions::default(),
@@ -41,7 +44,8 @@ pub(crate) fn replace(
     combine(Way::Replace, start, current, sent, &base)
 }
 
-/// Returns to the complete options file of an `earlier` target. If the update to the current one runs or has failed,
+/// Builds the proposal for `update cancel`, which returns to `earlier`, the complete options file
+/// of an earlier target. If the update to the current target is running or has failed,
 /// `before_update` has the last options that all members ran.
 pub(crate) fn cancel(
     start: &StartOptions,
@@ -54,13 +58,14 @@ pub(crate) fn cancel(
     } else {
         Way::Undo
     };
-    // The earlier options are complete, so the scheduler's file adds nothing to them.
+    // The earlier options are complete, so the scheduler's options file must add nothing to them.
     let start = StartOptions {
         given: GivenOptions::default(),
         ..start.clone()
     };
     let proposal = combine(way, &start, current, earlier, &GivenOptions::default())?;
-    // A `false` in the earlier options is not the operator's word of today.
+    // No option counts as explicitly named: a `false` in the earlier options is not the operator's
+    // consent to switching a protection off with this cancel.
     Ok(Proposal {
         named: GivenOptions::default(),
         before_update,
@@ -68,7 +73,8 @@ pub(crate) fn cancel(
     })
 }
 
-/// Takes the `saved` options of a lost installation, except those for which `is_kept` holds.
+/// Builds the proposal for `state restore` from the `saved` options of a lost installation. The
+/// options for which `is_kept` is true keep their current values.
 pub(crate) fn restored_state(
     current: &Configuration,
     saved: &serde_json::Value,
@@ -78,7 +84,9 @@ pub(crate) fn restored_state(
         is_service_option(row) && !is_kept(row) && !NEVER_RESTORED.contains(&row.name)
     };
     let restored = read_given(saved)?.only(is_restored);
-    // An open cluster of an earlier release has never named these, and its rebuild would wait for them.
+    // Keeps the operator's explicit `false` for TLS and client certificates. An unprotected cluster
+    // of an earlier release never had these options set, and without them its rebuild would wait
+    // for the operator's consent.
     let etcd = &current.options.etcd;
     let is_consent = |row: &OptionRow| match row.name {
         "etcd.tls_enabled" => !etcd.tls_enabled,
@@ -94,7 +102,7 @@ pub(crate) fn restored_state(
     Ok(Proposal::new(Way::RestoredState, options, given))
 }
 
-/// Applies the options file `sent` to the options `base`.
+/// Builds a proposal by applying the options file `sent` on top of the options `base`.
 fn combine(
     way: Way,
     start: &StartOptions,

@@ -1,8 +1,8 @@
-//! The way back after a failed update: to the last options that all members ran.
+//! Determines how to roll back a failed update to the last options that all members ran.
 //!
-//! One step back may not be enough, since the options before the last change can have the failed value too.
-//! `update cancel` and the next step in `status` both come from [`after_failure`], so `status` advises the command only
-//! where it can roll back.
+//! Undoing only the last change may not be enough, because the options before that change can
+//! contain the failed value too. `update cancel` and the next step that `status` suggests both come
+//! from [`after_failure`], so `status` suggests the command only if it can roll back.
 
 mod cancelled_upgrade;
 
@@ -26,14 +26,16 @@ use crate::options_gate::transitions::removes_no_voter;
 /// How a failed update is undone.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Rollback {
-    /// `update cancel` replaces the options with those of this options file.
+    /// `update cancel` rolls the update back by replacing the current options with this options
+    /// file.
     Cancel(Value),
-    /// `update cancel` cannot undo it.
+    /// `update cancel` cannot roll the update back, so the operator has to do it by hand.
     Manual(ManualRollback),
 }
 
 impl Rollback {
-    /// What to do instead of `update cancel`. `None` if that command works.
+    /// Returns what the operator has to do instead of `update cancel`, or `None` if that command
+    /// can roll back.
     pub(crate) fn manual(&self) -> Option<&ManualRollback> {
         match self {
             Rollback::Cancel(_) => None,
@@ -42,7 +44,8 @@ impl Rollback {
     }
 }
 
-/// What `update cancel` returns to once `new` has replaced the target of `before`.
+/// Returns the targets that `update cancel` can return to after the target `new` has replaced the
+/// target of the model `before`.
 pub(crate) fn previous_targets(
     store: &Store,
     before: &Model,
@@ -59,9 +62,11 @@ pub(crate) fn previous_targets(
         previous.rollback_point.clone()
     };
     let before_last_change = match &rollback_point {
-        // Options that have failed are nothing to return to.
+        // A cancel must not return to the target that has failed, so the rollback point counts as
+        // the old target.
         Some(point) if has_failed => store.before_last_change(None, point, new)?,
-        // Even if it returns to the earlier options, it is no rollback: `update cancel` removes no voter.
+        // A scale-in counts as a change even if it returns to the earlier options. It is not a
+        // rollback, because `update cancel` never removes a voter.
         _ if is_scale_in(store, before, new)? => {
             store.before_last_change(None, old, new)?
         }
@@ -80,8 +85,9 @@ pub(crate) fn previous_targets(
     })
 }
 
-/// Whether `wanted` returns the members to the settings that all of them ran before `current`, or continues such a
-/// rollback. This compares the targets, since on DC/OS a cancel arrives as a start like any other update.
+/// Whether the target `wanted` returns the members to the settings that all of them ran before
+/// `current`, or continues such a rollback. This compares the targets, because on DC/OS a cancel
+/// arrives as a scheduler restart like any other update.
 pub(crate) fn is_rollback(
     store: &Store,
     state: &PersistedState,
@@ -99,7 +105,8 @@ pub(crate) fn is_rollback(
     Ok(proven.is_some_and(|proven| has_same_member_settings(&proven.target, wanted)))
 }
 
-/// Whether a member of one target needs no update for the other. A switch of TLS has its own approval.
+/// Whether a member that runs with one target needs no update for the other. The TLS stage is
+/// ignored, because switching TLS on or off has its own approval.
 fn has_same_member_settings(one: &Target, other: &Target) -> bool {
     one.launch_config(TlsStage::Off) == other.launch_config(TlsStage::Off)
         && (one.needs, &one.disk, &one.network, &one.user)
@@ -118,8 +125,8 @@ fn is_scale_in(
     }))
 }
 
-/// Whether the service has members, and they all run its target. A switch of TLS that waits for the clients counts,
-/// since they may have begun to rely on it.
+/// Whether the cluster has formed and all members run the current target. A TLS switch that is
+/// waiting for the clients counts as rolled out, because clients may already rely on it.
 fn is_rolled_out(model: &Model) -> bool {
     let slots = || model.state.slots().values();
     let is_at = |stage| {
@@ -140,7 +147,8 @@ fn is_rolled_out(model: &Model) -> bool {
         && rollout::predict(&model).members.is_empty()
 }
 
-/// Whether a member has been given other options, and has yet to prove that it serves with them.
+/// Whether the slot's member has been given new options, and has not yet proved that it is healthy
+/// with them.
 fn is_trying_new_options(slot: &Slot) -> bool {
     let updating = slot.updating();
     updating.is_some_and(|updating| {
@@ -149,14 +157,15 @@ fn is_trying_new_options(slot: &Slot) -> bool {
     })
 }
 
-/// The last options that all members ran, if the update to the current target runs or has failed. `None` if it has
-/// completed.
+/// Returns the last options that all members ran, if the update to the current target is running or
+/// has failed. Returns `None` if the update has completed.
 pub(crate) fn options_before_update(
     store: &Store,
     model: &Model,
 ) -> Result<Option<Options>, StoreError> {
     let state = &model.state;
-    // A member that an operator has skipped differs from the target for ever, so the operation has to agree.
+    // A member that an operator has skipped differs from the target permanently. So an update
+    // counts as running only if its operation is still running too.
     let is_running = state
         .operations()
         .running()
@@ -180,7 +189,8 @@ pub(crate) fn options_before_update(
     }
 }
 
-/// As [`after_failure`], for `status`. Advice is not worth failing a start or an accepted change.
+/// Returns the result of [`after_failure`] for `status`. An error of the state store is only
+/// logged, because missing advice must not fail a scheduler start or an accepted change.
 pub(crate) fn advice(
     store: &Store,
     started: &StartOptions,
@@ -192,8 +202,8 @@ pub(crate) fn advice(
     })
 }
 
-/// Whether members have yet to get the etcd that `etcd.version` has chosen. `update cancel` can end such an upgrade
-/// although nothing has failed.
+/// Whether an etcd upgrade that a change of `etcd.version` has started is still in progress.
+/// `update cancel` can stop such an upgrade even though nothing has failed.
 pub(crate) fn is_upgrading_by_version(
     store: &Store,
     state: &PersistedState,
@@ -215,7 +225,7 @@ pub(crate) fn is_upgrading_by_version(
         && is_upgrade_by_version(&current, &previous))
 }
 
-/// How to undo the update to the current target, if it fails.
+/// Returns how to roll back the update to the current target in case that update fails.
 pub(crate) fn after_failure(
     store: &Store,
     started: &StartOptions,
@@ -226,7 +236,8 @@ pub(crate) fn after_failure(
         None => None,
     };
     let Some((previous, failed)) = previous.zip(store.target(state.target())?) else {
-        // The members have not all run the same target yet, or did so before 1.7.0.
+        // There is no rollback point: the members have never all run the same target, or they last
+        // did so under a release before 1.7.0.
         let options = store.options_before(state)?;
         return Ok(
             options.map_or(Rollback::Manual(ManualRollback::Unknown), Rollback::Cancel)
@@ -277,13 +288,16 @@ fn choose(
         && is_etcd_of_package(started, &failed_options);
     let reverts_etcd = has_other_etcd && names_other_etcd && !came_with_package;
     if reverts_etcd && is_on_dcos && (!is_by_version || options.etcd.uri.is_some()) {
-        // `update cancel` sends DC/OS the old values. That would pin the package's etcd for all later package versions.
+        // `update cancel` would send the old values to DC/OS as explicit options. That would pin
+        // the package's etcd for all later package versions, so the operator has to set the etcd
+        // options by hand.
         return Rollback::Manual(ManualRollback::SetEtcd(etcd_settings(
             started, &options,
         )));
     }
 
-    // Members that have joined since stay, because their removal would be a scale-in.
+    // Members that have joined since the rollback point stay, because removing them would be a
+    // scale-in.
     let count = options.node.count.get();
     let keeps_count =
         count < failed_options.node.count.get() && !removes_no_voter(state, count);
@@ -296,14 +310,16 @@ fn choose(
             if is_service_option(row) {
                 !stays(row)
             } else {
-                // Only DC/OS restarts the scheduler for a request.
+                // An option of the scheduler process can be reverted only on DC/OS, which restarts
+                // the scheduler for each update.
                 is_on_dcos && !row.names_a_binary() && !row.is_set_by_package()
             }
         })
     };
     let mut reverted = changes(&failed_options, &options);
     reverted.retain(is_reverted);
-    // To revert a new default would set the earlier one as if an operator had chosen it.
+    // Defaults that a new release has changed are not reverted. Reverting one would set the earlier
+    // default as if an operator had chosen it.
     let new_defaults = previous.new_defaults_in(&failed_options);
     reverted.retain(|change| new_defaults.iter().all(|new| new.option != change.option));
 
@@ -327,7 +343,8 @@ fn choose(
     Rollback::Cancel(options_file(&given, &options, &reverted))
 }
 
-/// The given options, and those `reverted` ones of the scheduler process, which are never stored as given.
+/// Builds the options file for a rollback. It has the `given` options, plus the `reverted` options
+/// of the scheduler process, which are never stored among the given options.
 fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) -> Value {
     let (mut file, values) = (given.to_json(), options.to_json());
     for change in reverted {
@@ -336,7 +353,8 @@ fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) ->
         {
             file[section][key] = values[section][key].clone();
         }
-        // On plain Mesos, a request keeps the etcd that it does not mention.
+        // Clears `etcd.version` explicitly, because on plain Mesos a request keeps the etcd options
+        // that it does not mention.
         if change.option == "etcd.version" && options.etcd.version.is_none() {
             file["etcd"]["version"] = "".into();
         }
@@ -344,12 +362,14 @@ fn options_file(given: &GivenOptions, options: &Options, reverted: &[Change]) ->
     file
 }
 
-/// The default options, with the etcd that these name.
+/// Returns the default options, with only the options that select the etcd binaries taken from
+/// `options`.
 fn etcd_source(options: &Options) -> Options {
     Options::default().with(options, OptionRow::is_etcd_source)
 }
 
-/// The packages before 2.1.0 gave their own archive as `etcd.uri`.
+/// Whether `options` select the etcd that comes with the DC/OS package. Packages before 2.1.0
+/// passed their own archive as `etcd.uri`.
 fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
     let package = &started.marathon.package_etcds;
     match &options.etcd.uri {
@@ -358,7 +378,8 @@ fn is_etcd_of_package(started: &StartOptions, options: &Options) -> bool {
     }
 }
 
-/// The values for `update start --set` that give a DC/OS service the etcd of these options.
+/// Returns the option names and values for `update start --set` that give a DC/OS service the etcd
+/// that `options` select.
 fn etcd_settings(started: &StartOptions, options: &Options) -> Vec<(String, String)> {
     let etcd = &options.etcd;
     let [mut uri, sha256, version] =
@@ -368,7 +389,8 @@ fn etcd_settings(started: &StartOptions, options: &Options) -> Vec<(String, Stri
             [&etcd.uri, &etcd.sha256, &etcd.version]
                 .map(|value| value.clone().unwrap_or_default())
         };
-    // Every reader sees `status`, and the URL may have a password or a signature.
+    // Hides a URL that may contain a password or a signature, because everyone with read access
+    // sees `status`.
     if uri.contains('?') || hide_url_passwords(&uri) != uri {
         uri = "PREVIOUS_URL".to_owned();
     }

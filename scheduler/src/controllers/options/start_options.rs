@@ -1,7 +1,9 @@
 //! The options that the scheduler process was started with.
 //!
-//! Options of the process always come from the start. All others are stored with the target, and a start changes only
-//! those that differ from the last start. So a restart with an old file, or with one other line in it, undoes no request.
+//! The options of the process itself always come from its start. All other options are stored with
+//! the target, and a start changes only those that differ from the previous start. So a restart
+//! with an old options file, or with one edited line in that file, does not undo changes that were
+//! made through the API.
 
 use etcd_config::load::Loaded;
 use etcd_config::{GivenOptions, Options};
@@ -17,7 +19,8 @@ pub(crate) struct StartOptions {
     pub(crate) options: Options,
     /// The service options that were set explicitly.
     pub(crate) given: GivenOptions,
-    /// What Marathon has told the scheduler, if it runs it.
+    /// The settings that Marathon has passed to the scheduler. Empty if the scheduler does not run
+    /// under Marathon.
     pub(crate) marathon: Marathon,
 }
 
@@ -40,9 +43,11 @@ impl StartOptions {
         }
     }
 
-    /// Returns the start's options with the changes that requests have made since the last start.
+    /// Returns the options of this start, combined with the changes that API requests have made
+    /// since the previous start.
     ///
-    /// DC/OS gives all options at each start, also those of requests, so they count as they are.
+    /// DC/OS passes all options at each start, including those changed by requests, so on DC/OS the
+    /// options are returned unchanged.
     pub(crate) fn effective(&self, store: &Store) -> Result<Self, StoreError> {
         let target = match store.load()? {
             Some(stored) => store.target(stored.state.target())?,
@@ -60,7 +65,8 @@ impl StartOptions {
             effective.given = stored.changed_by(&last, &self.given);
             effective.options = effective.given.applied_to(&defaults);
         }
-        // The permission of the last start does not count again. On DC/OS, `update start` takes it back.
+        // `service.allow_scale_in` counts only once, so it is ignored if the previous start had it
+        // too. On DC/OS, the CLI's `update start` resets the option instead.
         if last.pointer("/service/allow_scale_in") == Some(&Value::Bool(true)) {
             effective.options.service.allow_scale_in = false;
         }

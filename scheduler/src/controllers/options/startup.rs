@@ -1,7 +1,9 @@
-//! What a start of the scheduler stores, and what it would change.
+//! Validates the options and binaries when the scheduler starts, and stores the resulting target.
+//! Also previews what a start would change.
 //!
-//! The options and binaries of a start are accepted or refused together. Only a new default, or the value that an
-//! operator gives in its place, applies in both cases.
+//! The options and binaries of a start are accepted or refused together. The only exception is an
+//! option whose default has changed in this release: the new default, or the value that the
+//! operator sets instead, applies even if the start is refused.
 
 mod preview;
 mod stored_service;
@@ -26,10 +28,10 @@ use crate::options_gate::{
 };
 use crate::state::clock;
 
-/// What the event loop begins with.
+/// The model and the options with which the event loop starts.
 pub(crate) struct InitialState {
     pub(crate) model: Model,
-    /// The version of the stored state.
+    /// The version number of the persisted state in the state store.
     pub(crate) version: u64,
     /// The options that are in force.
     pub(crate) options: Options,
@@ -41,11 +43,12 @@ pub(crate) struct InitialState {
 pub(crate) enum StartupError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The first start is refused, and there are no stored options to run with.
+    /// The options of the first start are refused, and there are no stored options to fall back to.
     #[error(transparent)]
     Refused(#[from] Refusals),
-    /// The first start after an upgrade is refused. It cannot run with the stored options instead, since that would
-    /// convert the state, and the operator could not return to the earlier release.
+    /// The options of the first start after a scheduler upgrade are refused. The scheduler cannot
+    /// fall back to the stored options, because that would convert the state, and the operator
+    /// could then not return to the earlier release.
     #[error(
         "the upgrade is refused, and the state store is unchanged:\n{}\nThe members keep running. Correct this \
          and start again, or start the previous release",
@@ -54,7 +57,8 @@ pub(crate) enum StartupError {
     NotUpgraded(Vec<String>),
 }
 
-/// Tries what the options of this start name, for [`begin`] or [`preview`].
+/// Tests the certificates and secrets that the options of this start name. [`begin`] and
+/// [`preview`] need the result.
 pub(crate) async fn inspect(
     store: &Store,
     start: &StartOptions,
@@ -82,7 +86,8 @@ pub(crate) async fn inspect(
     .await)
 }
 
-/// Decides which options apply, stores their target, and returns the model.
+/// Decides whether the options of this start or the stored options apply, stores the resulting
+/// target, and returns the initial model.
 pub(crate) fn begin(
     store: &Store,
     start: &StartOptions,
@@ -135,7 +140,7 @@ pub(crate) fn begin(
     })
 }
 
-/// Validates the options of a start that finds none in the store.
+/// Validates the options of a start that finds no options in the state store.
 pub(crate) fn validate_first(
     start: &StartOptions,
     findings: &Findings,
@@ -162,7 +167,7 @@ fn facts<'a>(
     state: &'a PersistedState,
     findings: &'a Findings,
 ) -> Facts<'a> {
-    // No member has been probed yet.
+    // The size of the largest database is given as 0, because no member has been probed yet.
     Facts {
         platform: start.platform(),
         state,
@@ -190,7 +195,8 @@ fn log_decision(permit: &Permit, refusals: &[String]) {
     }
 }
 
-/// The stored state under the target `id`, which this start has a permit for.
+/// Returns the stored state, switched to the target `id` that `permit` allows, and with this start
+/// recorded in its operations.
 fn state_with_target(
     store: &Store,
     service: &StoredService,
@@ -214,7 +220,8 @@ fn state_with_target(
         let continues = (!service.has_other_options || is_refused)
             && current.programs == wanted.programs;
         if continues {
-            // The ID can differ all the same, since a target has the options of the process too.
+            // The target's ID can change even though no update begins, because a target also
+            // contains the options of the scheduler process.
             state.rename_target(id, previous);
         } else if state.target() != id {
             let old = options_of(stored)
@@ -249,14 +256,16 @@ fn state_with_target(
     let is_unused = !state.has_begun() && state.placements().next().is_none();
     if is_unused && state.framework_id().is_some() && state.framework_user() != Some(user)
     {
-        // ACLs may refuse the first user, and Mesos refuses a known framework with another one.
+        // Uses a new framework ID for the new user. Mesos' ACLs may have refused the first user,
+        // and Mesos refuses a known framework that subscribes with a different user.
         state.change_framework_user(new_framework_id(), user.clone());
     }
     state.fill_missing_users(user);
     Ok(state)
 }
 
-/// Converts the state of an earlier release, unless this start is refused. A service can always be uninstalled.
+/// Converts the state of an earlier release to the current format. Fails instead if this start has
+/// `refusals`, unless the service is being uninstalled, which must always be possible.
 fn upgrade_state(
     store: &Store,
     service: &mut StoredService,
@@ -272,7 +281,8 @@ fn upgrade_state(
     Ok(())
 }
 
-/// A sentence for each option that differs from the options file of this start. DC/OS has no such file.
+/// Returns a message for each option whose value in force differs from the options file of this
+/// start. Returns none on DC/OS, which has no options file.
 fn overridden_options(start: &StartOptions, in_force: &Options) -> Vec<String> {
     if start.marathon.app.is_some() {
         return Vec::new();
@@ -287,7 +297,8 @@ fn overridden_options(start: &StartOptions, in_force: &Options) -> Vec<String> {
         .collect()
 }
 
-/// Keeps the stored target, whose options cannot be read, and refuses those of this start.
+/// Starts with the stored target although its options cannot be read, and refuses the options of
+/// this start.
 fn begin_without_options(
     store: &Store,
     service: &StoredService,
@@ -329,7 +340,8 @@ fn begin_first(
     state.fill_missing_users(&start.options.service.user);
     let mut version = 0;
     if !start.marathon.removes_service {
-        // The ID is stored before Mesos hears of it, so that a crash leaves no framework behind that nobody knows.
+        // The framework ID is stored before it is sent to Mesos, so that a crash cannot leave
+        // behind a framework whose ID is unknown.
         state.set_framework(new_framework_id());
         version = store.save(&state, version)?;
     }

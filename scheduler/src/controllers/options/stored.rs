@@ -1,4 +1,4 @@
-//! Options as the store has them.
+//! Reads the options that are stored with a target in the state store.
 
 use etcd_config::load::{LoadErrors, Origin};
 use etcd_config::{GivenOptions, Options};
@@ -19,15 +19,16 @@ pub(crate) fn configuration_of(stored: &StoredTarget) -> Option<Configuration> {
     })
 }
 
-/// The options of a stored target, and which of them were given. None if this release
-/// cannot read them.
+/// Returns all options of a stored target, and the subset that an operator has set explicitly.
+/// Returns `None` if this release cannot read them.
 pub(super) fn options_of(stored: &StoredTarget) -> Option<(Options, GivenOptions)> {
     let options = option_keys::read(&stored.options).ok()?;
     let given = read_given(stored.given.as_ref()?).ok()?;
     Some((options, given))
 }
 
-/// Reads the keys that this release knows.
+/// Parses stored options that an operator has set, and ignores the keys that this release does not
+/// know.
 pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
     GivenOptions::parse(
         option_keys::known(given).to_string().as_bytes(),
@@ -35,7 +36,8 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
     )
 }
 
-/// Stored options, with the defaults of those that did not exist when they were stored.
+/// Returns the `stored` options, completed with the defaults of the options that did not exist when
+/// they were stored.
 #[must_use]
 pub(crate) fn in_full(stored: &Value) -> Value {
     etcd_config::merged(Options::default().to_json(), stored)

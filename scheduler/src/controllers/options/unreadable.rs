@@ -1,8 +1,9 @@
-//! What applies while the stored options cannot be read.
+//! The fallback for when the options that are stored with the target cannot be read.
 //!
-//! The options of a start may be outdated, and applying them could remove members or switch TLS off. So the planner keeps
-//! the stored target, which is all that repairs need, until an operator gives the complete options again. Those are
-//! validated against an estimate of the lost ones.
+//! The options of the scheduler's start may be outdated, and applying them could remove members or
+//! switch TLS off. So the planner keeps the stored target, which is all that repairs need, until an
+//! operator provides the complete options again. The new options are validated against an estimate
+//! of the lost ones.
 
 use etcd_config::{GivenOptions, Options, Signer, option_table};
 use etcd_launch::{AutoCompaction, TlsStage};
@@ -19,15 +20,17 @@ use crate::options_gate::{Configuration, is_service_option};
 pub(crate) const ADVICE: &str = "The stored options cannot be read, so updates and scaling wait, while repairs go on. \
                                  Give the complete options with `update start --replace --options FILE`.";
 
-/// Estimates the options of a target. Each has its stored value if that can be read, or else the one that the target
-/// implies, or else that of this start.
+/// Estimates the options of a target whose stored options cannot be read as a whole. Each option
+/// gets its stored value if that is readable, otherwise the value that the target implies, and
+/// otherwise the value from this start.
 pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configuration {
     let target = &stored.target;
     let mut options = started.options.clone();
     if target.members_sign != (options.signer() == Signer::Members) {
         options.etcd.use_auto_tls = target.members_sign;
     }
-    // The retention of this start may be shorter than the lost one.
+    // Keeps all backups, because the retention in this start's options may be shorter than in the
+    // lost options.
     let keep_all_backups = json!({"backup": {
         "keep_last": 0, "keep_hourly": 0, "keep_daily": 0, "keep_weekly": 0, "keep_monthly": 0,
     }});
@@ -50,7 +53,8 @@ pub(crate) fn estimate(stored: &StoredTarget, started: &StartOptions) -> Configu
     configuration.in_process_of(&started.options)
 }
 
-/// The options whose change affects members or is validated, as an options file has them.
+/// Reconstructs options from `target`, in the format of an options file. Covers the options whose
+/// change affects members or is validated.
 fn implied_by(target: &Target) -> Value {
     let (needs, tuning, defaults) =
         (&target.needs, &target.tuning, Options::default().etcd);
@@ -111,13 +115,14 @@ fn implied_by(target: &Target) -> Value {
     options
 }
 
-/// Stands in for a target that the store has lost: it has no options, and asks for what the members have. `None` if no
-/// member was ever launched.
+/// Builds a substitute for a target that the state store has lost. The substitute has no options,
+/// and describes what the members currently run. Returns `None` if no member was ever launched.
 pub(super) fn target_of_members(
     state: &PersistedState,
     started: &StartOptions,
 ) -> Option<StoredTarget> {
-    // A member in the middle of an update may have options that do not work.
+    // Prefers a member that is not being updated and has no failed update, because such a member
+    // may have options that do not work.
     let slot = state
         .slots()
         .values()

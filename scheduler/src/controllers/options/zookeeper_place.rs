@@ -5,7 +5,8 @@ use etcd_config::Options;
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{StoreError, ZooKeeperPlace};
 
-/// Where the state is in ZooKeeper, and with which credentials. `None` if it is in a file.
+/// Returns the location of the state in ZooKeeper together with the credentials, or `None` if the
+/// state is in a local file.
 pub(crate) async fn place(
     options: &Options,
     secrets: &SecretReader,

@@ -1,4 +1,4 @@
-//! Keyed digests of every credential file that the options name.
+//! Computes keyed digests of the secrets in every credential file that the options name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -12,7 +12,9 @@ use crate::adapters::retired_secrets::{PASSWORD_ITERATIONS, TokenId, digest};
 pub(super) const TOKENS: &str = "scheduler.token_file";
 pub(super) const ROOT_PASSWORD: &str = "etcd.root_password";
 
-/// Any other option with a path is a credential file, so a new one cannot be forgotten.
+/// The options that can contain a path, but do not name a credential file on the scheduler's host.
+/// Every other option with a path counts as a credential file, so that a new one cannot be
+/// forgotten.
 const NO_CREDENTIALS: [&str; 9] = [
     "service.name",
     "service.service_account_secret",
@@ -21,22 +23,23 @@ const NO_CREDENTIALS: [&str; 9] = [
     "scheduler.state_dir",
     "scheduler.executor",
     "scheduler.etcd_dir",
-    // These are on the agents.
+    // These two files are on the agents, not on the scheduler's host.
     "etcd.tls_certificate",
     "etcd.tls_key",
 ];
 
-/// Besides that of `root`, these files have passwords that people may have chosen.
+/// The options, apart from `etcd.root_password`, whose files contain passwords that a person may
+/// have chosen. Their digests are stretched to slow down guessing.
 const WITH_PASSWORDS: [&str; 3] = [
     "backup.credentials",
     "scheduler.mesos_credential",
     "scheduler.zookeeper_credentials",
 ];
 
-/// Begins a digest that was stretched.
+/// The prefix that marks a stretched digest, which was hashed again with many iterations.
 const STRETCHED: char = 's';
 
-/// The credential files, by option.
+/// Returns the path of each credential file, by the name of its option.
 pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
     let rows = option_table().filter(|row| !NO_CREDENTIALS.contains(&row.name));
     rows.filter_map(|row| match (row.value)(options) {
@@ -52,7 +55,7 @@ pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
     .collect()
 }
 
-/// Each host may have a certificate of its own.
+/// Whether the option names a certificate or key that may differ between the schedulers' hosts.
 pub(super) fn is_host_specific(option: &str) -> bool {
     matches!(
         option,
@@ -63,16 +66,19 @@ pub(super) fn is_host_specific(option: &str) -> bool {
     )
 }
 
-/// One line, certificate or key of a file.
+/// The digest of one secret in a credential file: a line, a certificate or a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Secret {
     pub(super) digest: String,
-    /// Otherwise any secret will do that its peer accepts, which a standby tries.
+    /// Whether a standby must have exactly this secret. If false, any secret that the remote
+    /// service accepts will do, and the standby tests its own.
     pub(super) is_required: bool,
 }
 
 impl Secret {
-    /// Makes guesses slow. It starts from the digest that 1.4.0 has stored, so it needs no secret.
+    /// Stretches the digest of a password with many iterations, to slow down guessing. The input is
+    /// the fast digest that release 1.4.0 stored, so stored digests can be converted without
+    /// knowing the password.
     pub(super) fn stretched(mut self, option: &str, key: &str) -> Self {
         if WITH_PASSWORDS.contains(&option)
             && !self.is_required
@@ -87,22 +93,23 @@ impl Secret {
     }
 }
 
-/// By option.
+/// The digests of the secrets in each credential file, by the name of its option.
 pub(super) type Digests = BTreeMap<String, BTreeSet<Secret>>;
 
-/// All credential files at one moment.
+/// The digests of all credential files at one point in time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Snapshot {
     pub(super) digests: Digests,
-    /// The digest of each line's [`TokenId`], by that of the line.
+    /// Maps the digest of each line of the token file to the digest of that line's [`TokenId`].
     pub(super) token_ids: BTreeMap<String, String>,
 }
 
 impl Snapshot {
-    /// Leaves out the files that cannot be read. Their users report that.
+    /// Reads and digests the credential files. Skips files that cannot be read, because the
+    /// components that use them report the error.
     pub(super) fn read(files: &BTreeMap<&'static str, PathBuf>, key: &str) -> Self {
         let mut snapshot = Snapshot::default();
-        // A pipe can be read only once.
+        // Only regular files are read, because a pipe can be read only once.
         for (option, path) in files.iter().filter(|(_, path)| path.is_file()) {
             if let Ok(content) = std::fs::read(path) {
                 snapshot.add(option, &content, key);
@@ -112,7 +119,8 @@ impl Snapshot {
     }
 
     pub(super) fn add(&mut self, option: &str, content: &[u8], key: &str) {
-        // A file is empty for a moment while it is rewritten. Only the token file may stay so.
+        // Ignores an empty file, because a file is briefly empty while it is rewritten. Only the
+        // token file may be empty on purpose.
         if option != TOKENS && content.trim_ascii().is_empty() {
             return;
         }

@@ -1,4 +1,5 @@
-//! What the active schedulers' credential files have had, and what follows from it.
+//! Records which secrets the active scheduler's credential files contain and have contained, to
+//! detect outdated files on other hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,41 +7,47 @@ use serde::{Deserialize, Serialize};
 
 use super::digests::{Digests, ROOT_PASSWORD, Secret, TOKENS, is_host_specific};
 
-/// For each option. The state store limits the size of an entry.
+/// How many removed secrets are remembered for each option. The state store limits the size of an
+/// entry.
 const RETIRED_LIMIT: usize = 100;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct History {
-    /// Random. It stays in the state store, and no digest is ever shown.
+    /// The random key of the digests. It stays in the state store, and no digest is ever shown to
+    /// users.
     pub(super) key: String,
-    /// The process that has written this.
+    /// The scheduler process that wrote this history.
     pub(super) scheduler: String,
-    /// The host whose files are `current`.
+    /// The host whose credential files `current` describes.
     host: String,
     pub(super) current: Digests,
-    /// What operators have removed, the oldest first.
+    /// The secrets that operators have removed from each option's file, oldest first.
     retired: BTreeMap<String, Vec<Secret>>,
-    /// What the operator's copy of the files has, as far as that is known.
+    /// The secrets in the operator's safe copy of the credential files, as far as they are known.
     kept: Option<Digests>,
-    /// As in a snapshot, for the current and retired lines. 1.4.0 has stored none.
+    /// Maps the digest of each current or retired line of the token file to the digest of its token
+    /// and scope. Empty in a history that release 1.4.0 stored.
     pub(super) token_ids: BTreeMap<String, String>,
 }
 
-/// A retired secret of these options is not used. Another file's may still be needed, as to decrypt a backup.
+/// The options whose retired secrets are rejected even if a file still contains them. A retired
+/// secret of any other option may still be needed, for example to decrypt a backup.
 pub(super) const FILTERED: [&str; 2] = [TOKENS, ROOT_PASSWORD];
 
-/// How a standby's files differ from those of the active scheduler.
+/// How a standby's credential files differ from those of the active scheduler.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Comparison {
-    /// What a takeover would lock out or bring back.
+    /// The differences because of which a takeover would lose a required secret or bring back a
+    /// removed one.
     pub(crate) problems: Vec<String>,
     /// The options whose files differ in a harmless way, as during a rotation.
     pub(crate) differences: Vec<String>,
 }
 
 impl History {
-    /// The same for all lines with one token and scope.
+    /// Returns the ID of a secret. Lines of the token file that have the same token and scope have
+    /// the same ID. For any other secret, the ID is its digest.
     pub(super) fn id_of<'a>(&'a self, secret: &'a Secret) -> &'a String {
         self.token_ids.get(&secret.digest).unwrap_or(&secret.digest)
     }
@@ -65,7 +72,8 @@ impl History {
             .collect()
     }
 
-    /// The options whose files, on another host than the last, have a retired secret or lack a required one.
+    /// Returns the options whose `files` contain a retired secret or lack a required one, after a
+    /// scheduler on `host` has taken over from another host. Returns none if the host is unchanged.
     pub(super) fn outdated_at_takeover(
         &self,
         host: &str,
@@ -102,7 +110,8 @@ impl History {
             .any(|secret| secrets.contains(secret))
     }
 
-    /// Returns each option whose file has changed, and how.
+    /// Records the `new` digests of the files on `host`. Returns each option whose file has
+    /// changed, with a description of the change.
     pub(super) fn update(&mut self, host: &str, new: Digests) -> Vec<(String, String)> {
         let is_takeover = std::mem::replace(&mut self.host, host.to_owned()) != host;
         let mut changes = Vec::new();
@@ -162,7 +171,7 @@ impl History {
         self.kept = Some(self.current.clone());
     }
 
-    /// The options whose files are not those of the operator's copy.
+    /// Returns the options whose credential files differ from the operator's safe copy.
     pub(super) fn changed_since_kept(&self) -> Vec<&str> {
         let changed = self.current.iter().filter(|(option, secrets)| {
             self.kept
@@ -201,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_standby_is_ready_if_a_takeover_locks_out_and_brings_back_nothing() {
-        // The last column counts problems and harmless differences.
+        // `expected` is the number of problems and the number of harmless differences.
         for (option, active, standby, expected) in [
             (TOKENS, &["a\nb"][..], "\u{feff}b\r\n# note\r\na", (0, 0)),
             (TOKENS, &["a"], "a\nb", (0, 1)),

@@ -1,5 +1,6 @@
-//! Follows all credential files. Each change is an event, revocations outlast a takeover, standbys compare their files
-//! with the active scheduler's, and `doctor` knows when the operator's copy is outdated.
+//! Watches all credential files and stores digests of their secrets. This way each change is logged
+//! as an event, revocations survive a takeover, standbys can compare their files with the active
+//! scheduler's, and `doctor` can report when the operator's safe copy of the files is outdated.
 
 mod digests;
 mod history;
@@ -31,12 +32,14 @@ use crate::told::events::{EventLog, NewEvent};
 
 const KEY: &str = "secret-digests";
 
-/// The digests of the active scheduler's files, as a standby reads them.
+/// The digests of the active scheduler's credential files, as a standby reads them from the state
+/// store.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ActiveSecrets(History);
 
 impl ActiveSecrets {
-    /// Empty if `active` has not written them, as with a release before 1.4.0.
+    /// Reads the digests from the state store. The result is empty if they were not written by the
+    /// scheduler `active`, for example because it runs a release before 1.4.0.
     pub(crate) fn read(store: &Store, active: Option<&str>) -> Self {
         let history = Entry::<History>::read(store, KEY).ok();
         ActiveSecrets(
@@ -61,12 +64,13 @@ pub(crate) struct SecretWatcher {
     store: Arc<Store>,
     entry: Entry<History>,
     options: Options,
-    /// Held during a read, so that no earlier snapshot follows a later one.
+    /// This lock is held while the files are read, so that an older snapshot is never applied after
+    /// a newer one.
     watched: Mutex<WatchedFiles>,
     revocations: Mutex<Revocations>,
 }
 
-/// The files that the options of one target name.
+/// The credential files that the options of one target name.
 struct WatchedFiles {
     target: TargetId,
     paths: BTreeMap<&'static str, PathBuf>,
@@ -90,7 +94,8 @@ impl WatchedFiles {
 }
 
 impl SecretWatcher {
-    /// Retired secrets are filtered when this returns, so it has to precede the API and the event loop.
+    /// Loads the history and reads the credential files once. Revoked secrets are rejected only
+    /// after this has returned, so it must be called before the API and the event loop start.
     pub(crate) fn open(
         published: PublishedReceiver,
         facts: FactSender,
@@ -132,7 +137,7 @@ impl SecretWatcher {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs as long as the event loop.
+    /// Records each change of the credential files, until the event loop ends.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut changes = credential_file::Changes::subscribe();
         while !self.facts.is_closed() {
@@ -141,14 +146,16 @@ impl SecretWatcher {
         }
     }
 
-    /// Records what the files have now. After a failure, the next call tries again.
+    /// Reads the credential files and saves their digests in the state store. After a failure, the
+    /// next call tries again.
     pub(crate) async fn refresh(self: &Arc<Self>) {
         let watcher = Arc::clone(self);
         let _ = tokio::task::spawn_blocking(move || watcher.read_files()).await;
         self.entry.save(|| self.revocations().history.clone()).await;
     }
 
-    /// It blocks.
+    /// Reads the credential files, updates the revoked secrets, and publishes the changes as events
+    /// and findings. This function blocks.
     pub(crate) fn read_files(&self) -> Result<(), StoreError> {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         let target = self.published.borrow().target_id.clone();
@@ -190,7 +197,8 @@ impl SecretWatcher {
             })
             .collect();
         self.findings.send_modify(|findings| {
-            // Without a token, nobody can read `status`.
+            // Outdated files are also logged, because nobody can read `status` if all tokens are
+            // revoked.
             for new in outdated
                 .iter()
                 .filter(|new| !findings.outdated_files.contains(new))
@@ -208,7 +216,8 @@ impl SecretWatcher {
         Ok(())
     }
 
-    /// Records that the operator has copied the files as they were read last.
+    /// Records that the operator has made a safe copy of the credential files in the state in which
+    /// they were last read.
     pub(crate) async fn mark_kept(self: &Arc<Self>) {
         self.revocations().history.mark_kept();
         self.refresh().await;

@@ -1,6 +1,8 @@
-//! Decides which tokens and passwords stay revoked while one scheduler is active.
+//! Decides which API tokens and root passwords stay revoked while one scheduler is active.
 //!
-//! What was retired before it took over stays retired, until it has seen the file without the secret and then with it.
+//! A secret that was removed before this scheduler took over stays revoked, even if this host's
+//! file still contains it. It becomes valid again only when the scheduler has seen the file without
+//! the secret, and later with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +10,25 @@ use super::digests::{Digests, ROOT_PASSWORD, Snapshot, TOKENS};
 use super::history::{FILTERED, History};
 use crate::adapters::retired_secrets::RetiredSecrets;
 
-/// How a file of the active scheduler is outdated.
+/// In what way a credential file of the active scheduler is outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outdated {
     SomeRetired,
     AllRetired,
-    /// It differs from the previous scheduler's, and is used as it is.
+    /// The file differs from the previous scheduler's file, but is used as it is.
     Unfiltered,
 }
 
 pub(super) struct Revocations {
     pub(super) history: History,
-    /// By option.
+    /// The outdated files, by the name of their option.
     pub(super) outdated: BTreeMap<String, Outdated>,
-    /// The IDs that are filtered, by option.
+    /// The IDs of the revoked secrets, by the name of their option.
     revoked: BTreeMap<&'static str, BTreeSet<String>>,
-    /// Those among them that a file has lacked.
+    /// The revoked IDs that this scheduler has seen missing from their file. Such a secret becomes
+    /// valid again if it returns to the file.
     seen_absent: BTreeSet<String>,
-    /// The files as they were last read.
+    /// The digests of the files at the previous read.
     previous: Digests,
 }
 
@@ -51,7 +54,8 @@ impl Revocations {
         }
     }
 
-    /// Returns each option whose secrets have changed, and how.
+    /// Applies a new snapshot of the credential files on `host`. Returns each option whose secrets
+    /// have changed, with a description of the change.
     pub(super) fn update(
         &mut self,
         host: &str,
@@ -83,7 +87,8 @@ impl Revocations {
             .map(|secret| self.history.id_of(secret).clone())
             .collect();
         revoked.retain(|id| !(ids.contains(id) && self.seen_absent.contains(id)));
-        // An empty file may be one that is being rewritten with the same content.
+        // An empty file does not prove that a secret was removed, because the file may be in the
+        // middle of being rewritten with the same content.
         if !ids.is_empty() {
             self.seen_absent.extend(revoked.difference(&ids).cloned());
         }
@@ -97,7 +102,8 @@ impl Revocations {
             Outdated::SomeRetired
         };
         self.outdated.insert(option.to_owned(), how);
-        // What an outdated file has never had was not removed from it.
+        // Keeps the current secrets that this outdated file has never contained. They were not
+        // removed from it, so they must not be recorded as retired.
         let previous = self.previous.get(option);
         let current = self.history.current.get(option).into_iter().flatten();
         secrets.extend(
@@ -115,7 +121,8 @@ mod tests {
     use super::*;
     use crate::adapters::retired_secrets::TokenId;
 
-    /// Each step is a host and its file. Another host than before takes over.
+    /// Returns the revocations after a sequence of `steps`, each of which is the active host and
+    /// the content of its file. A change of the host simulates a takeover.
     fn after(option: &str, steps: &[(&str, &str)]) -> Revocations {
         let mut active = (
             None,

@@ -1,4 +1,5 @@
-//! The format of a copy, and the decisions about copies.
+//! The file format of the state copies in the backup store, and the rules for which copy to restore
+//! and which copies to delete.
 
 use aws_lc_rs::error::Unspecified;
 use etcd_api::sealed::{self, KeptAuthorities};
@@ -10,13 +11,15 @@ use crate::controllers::certificates::Key;
 
 const FORMAT: u32 = 1;
 
-/// What only the state store has. It holds private keys, so it cannot be printed.
+/// The part of the scheduler's state that exists only in the state store. It contains private keys,
+/// so it does not implement `Debug`.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SavedState {
-    /// `scheduler.masters`. A Mesos cluster runs only one installation of a service at a time.
+    /// The value of `scheduler.masters`. It identifies the installation, because a Mesos cluster
+    /// runs only one installation of a service at a time.
     pub(crate) masters: Vec<String>,
     pub(crate) is_uninstalled: bool,
-    /// The service's options that operators have set, as an options file has them.
+    /// The service options that operators have set, in the format of an options file.
     pub(crate) options: serde_json::Value,
     pub(crate) authority: Authority,
     pub(crate) cas: KeptAuthorities,
@@ -24,16 +27,17 @@ pub(crate) struct SavedState {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct StateCopy {
-    /// Encrypted too, so that an older copy cannot pass for a newer one.
+    /// The ID is encrypted together with the state, so that an older copy cannot be passed off as a
+    /// newer one.
     pub(crate) id: StateCopyId,
     pub(crate) state: SavedState,
 }
 
-/// A file in the backup store.
+/// An encrypted state copy, as it is stored as a file in the backup store.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Encrypted {
     format: u32,
-    /// One for each key.
+    /// The copy, encrypted once with each key.
     ciphertexts: Vec<String>,
 }
 
@@ -49,7 +53,8 @@ impl Encrypted {
         })
     }
 
-    /// `None` if it has another key, name or format, or was changed.
+    /// Returns the decrypted copy, or `None` if the file was encrypted with another key, has
+    /// another ID or format, or was tampered with.
     pub(super) fn decrypt(&self, id: &StateCopyId, key: &Key) -> Option<StateCopy> {
         let copy: StateCopy = self
             .ciphertexts
@@ -58,7 +63,7 @@ impl Encrypted {
         (self.format == FORMAT && copy.id == *id).then_some(copy)
     }
 
-    /// Whether it has this state for exactly these keys.
+    /// Whether this file contains `state`, encrypted with exactly these `keys`.
     pub(super) fn is_current(
         &self,
         id: &StateCopyId,
@@ -73,7 +78,9 @@ impl Encrypted {
     }
 }
 
-/// The lost installation's copy, given the newest of each installation. `None` if only the operator can tell.
+/// Chooses the copy to restore among `candidates`, the newest copy of each installation. Prefers
+/// the newest copy from the same Mesos `masters`, and otherwise takes the only candidate. Returns
+/// `None` if the operator has to choose.
 pub(super) fn choose<'a>(
     candidates: &'a [StateCopy],
     masters: &[String],
@@ -86,7 +93,8 @@ pub(super) fn choose<'a>(
         .or(candidates.first().filter(|_| candidates.len() == 1))
 }
 
-/// The copies of one installation that had been replaced before its oldest backup began.
+/// Returns the copies that no backup needs: those of the installation's `own` copies (oldest first)
+/// that a newer copy had replaced before the oldest backup began.
 pub(super) fn expired(own: &[StateCopyId], oldest_backup_ms: u64) -> &[StateCopyId] {
     &own[..own
         .partition_point(|id| id.number <= oldest_backup_ms)

@@ -1,4 +1,5 @@
-//! Copies the CAs and the options in use to the backup store, encrypted with the CAs' key.
+//! Copies the CAs and the options in use to the backup store, encrypted with the CA encryption key,
+//! so that they can be restored if the state store is lost.
 
 mod copy;
 mod recovery;
@@ -27,7 +28,7 @@ use etcd_backup_service::BackupError;
 use etcd_backup_service::BackupService;
 
 const KEY: &str = "installation";
-/// Finds a copy that was deleted or damaged.
+/// How often the newest copy is read back, to detect that it was deleted or damaged.
 const READ_BACK_INTERVAL: Duration = Duration::from_secs(600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -67,7 +68,8 @@ pub(crate) enum StateCopyError {
     Ambiguous(String),
 }
 
-/// It has no name until a scheduler without state has decided what to start with.
+/// Identifies this installation's state copies in the backup store. The name is `None` until a
+/// scheduler without state has decided whether to restore an earlier installation's copy.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Installation {
@@ -96,7 +98,8 @@ pub(crate) struct StateCopies {
     store: Arc<Store>,
     masters: Vec<String>,
     entry: Entry<Installation>,
-    /// Held during a decision about the lost state.
+    /// This lock is held while an operator's decision to restore or ignore the lost state is
+    /// carried out.
     installation: tokio::sync::Mutex<Installation>,
     lost: watch::Sender<LostState>,
 }
@@ -133,7 +136,8 @@ impl StateCopies {
             .send_modify(|findings| findings.state_copy_failure = failure);
     }
 
-    /// Runs as long as the event loop.
+    /// Keeps the state copy in the backup store up to date, until the event loop ends. While the
+    /// scheduler has no state yet, it searches for the copies of a lost installation instead.
     pub(crate) async fn run(self: Arc<Self>) {
         let version = |published: &Published| {
             let state = &published.state;
@@ -221,7 +225,8 @@ impl StateCopies {
         })
     }
 
-    /// Writes a copy unless the newest one is current, and deletes those that no backup needs.
+    /// Writes a new state copy unless the newest one is up to date, and deletes the copies that no
+    /// backup needs.
     async fn save(&self, published: &Published) -> Result<(), StateCopyError> {
         self.certificates.fetch_key().await;
         let (state, keys) = (
@@ -237,7 +242,8 @@ impl StateCopies {
         let mut own = store.state_copies().await?;
         own.retain(|id| id.installation == name);
         let is_current = match own.last() {
-            // One that cannot be read, as in an archive storage class, is of no use either.
+            // A copy that cannot be read, for example in an archive storage class, is useless and
+            // counts as outdated.
             Some(id) => read(&store, id)
                 .await
                 .is_ok_and(|file| file.is_current(id, &state, &keys)),
@@ -278,7 +284,8 @@ impl StateCopies {
     }
 }
 
-/// A damaged file has no ciphertext.
+/// Reads a state copy from the backup store. A damaged file is returned as a copy without
+/// ciphertexts, which no key decrypts.
 async fn read(
     store: &etcd_backup::Store,
     id: &StateCopyId,

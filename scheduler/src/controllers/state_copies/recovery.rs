@@ -1,4 +1,5 @@
-//! A scheduler without state finds the copies of earlier installations, and uses one on request.
+//! Lets a scheduler without state find the state copies of earlier installations, and restore one
+//! when an operator requests it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use super::{
 use crate::adapters::mesos::adoption::LostState;
 use crate::controllers::certificates::Key;
 
-/// For one commit of the state store.
+/// How long a restore waits for the event loop to commit the restored CA numbers to the state
+/// store.
 const PERSISTED_WITHIN: Duration = Duration::from_secs(15);
 
 impl Installation {
@@ -32,7 +34,8 @@ fn describe(copy: &StateCopy) -> String {
     format!("{} (Mesos at {})", copy.id, copy.state.masters.join(","))
 }
 
-/// The `wanted` copy, or the newest of each installation that these keys open. Also returns all IDs.
+/// Returns the newest state copy of each installation that one of the `keys` decrypts, or only the
+/// copy with the ID `wanted`. Also returns the IDs of all copies in the store.
 pub(crate) async fn newest_readable(
     store: &Store,
     keys: &[Key],
@@ -71,7 +74,8 @@ impl StateCopies {
                 Err(error) => Some(NotAdopted::StateCopiesUnreadable(error.to_string())),
             };
         }
-        // An operator may have decided meanwhile.
+        // Checks the installation again, because an operator may have restored or ignored the
+        // copies during the search.
         let installation = self.installation.lock().await;
         let new = if installation.name.is_none() && why.is_some() {
             LostState::Undecided(why)
@@ -82,7 +86,8 @@ impl StateCopies {
             .send_if_modified(|state| std::mem::replace(state, new.clone()) != new);
     }
 
-    /// As [`newest_readable`], without the installations that were uninstalled.
+    /// Returns the result of [`newest_readable`]. Copies of uninstalled installations are left out,
+    /// unless one is `wanted` by its ID.
     async fn candidates(
         &self,
         wanted: Option<&str>,
@@ -102,7 +107,8 @@ impl StateCopies {
         Ok((found, ids))
     }
 
-    /// This copy or the lost installation's, and what its operator should know.
+    /// Returns the state copy with the ID `wanted`, or by default the lost installation's copy,
+    /// together with warnings for the operator.
     pub(crate) async fn find(
         &self,
         wanted: Option<&str>,
@@ -120,7 +126,7 @@ impl StateCopies {
                 ));
             }
         };
-        // The listing's error is in `status`.
+        // The error is ignored here, because `status` shows a failed listing of the backups.
         let _ = self.backups.refresh().await;
         let mut warnings =
             Vec::from_iter(self.backups.facts().moved.map(|moved| format!("{moved}.")));
@@ -147,7 +153,9 @@ impl StateCopies {
         Ok((chosen.clone(), warnings))
     }
 
-    /// Only then has no certificate been issued, and no member launched.
+    /// Fails unless the scheduler has no state and is waiting for an operator's decision about the
+    /// lost state. Only then is it certain that no certificate has been issued and no member
+    /// launched.
     pub(crate) fn validate_waiting(&self) -> Result<(), StateCopyError> {
         let published = self.published();
         let is_waiting = matches!(
@@ -163,7 +171,8 @@ impl StateCopies {
         }
     }
 
-    /// Lets the scheduler start with its own CAs and options.
+    /// Ignores the state copies of earlier installations, so that the scheduler starts with its own
+    /// CAs and options.
     pub(crate) async fn ignore(&self) -> Result<(), StateCopyError> {
         let mut installation = self.installation.lock().await;
         self.validate_waiting()?;
@@ -173,7 +182,9 @@ impl StateCopies {
         Ok(())
     }
 
-    /// The decision is stored last, so after an interruption the copy is offered again.
+    /// Restores the CAs from `copy`, and then awaits `set_options` to restore the options. The
+    /// decision is stored last, so that the copy is offered to the operator again after an
+    /// interruption.
     pub(crate) async fn restore<E: From<StateCopyError>>(
         &self,
         copy: &StateCopy,
@@ -190,7 +201,9 @@ impl StateCopies {
             self.restore_cas(copy).await?;
         }
         set_options.await?;
-        // On other masters, the copy's installation may still run. And an outdated copy must not become its newest.
+        // Continues under the copy's installation name only if that is safe. An installation on
+        // other Mesos masters may still be running, and an outdated copy must not become the newest
+        // copy of its installation.
         let name = if copy.state.masters == self.masters && is_newest {
             copy.id.installation.clone()
         } else {
@@ -212,7 +225,8 @@ impl StateCopies {
             .all(|other| other.installation != id.installation || other <= id))
     }
 
-    /// The numbers come first, since CAs that the persisted state does not name are dropped.
+    /// Restores the CAs from `copy`. The CA numbers are persisted before the CAs are imported,
+    /// because CAs that the persisted state does not name are dropped.
     async fn restore_cas(&self, copy: &StateCopy) -> Result<(), StateCopyError> {
         let numbers = &copy.state.authority;
         let persisted = async {

@@ -1,7 +1,9 @@
-//! Tells Mesos whether the members leave an agent before its maintenance.
+//! Answers Mesos' inverse offers, which ask whether the members will leave an agent before its
+//! maintenance.
 //!
-//! The planner acts on the maintenance schedule, which a master with ACLs may hide without an error. So an inverse
-//! offer is accepted only once the schedule has its window.
+//! The planner acts on the maintenance schedule, which a master with ACLs may hide without
+//! returning an error. So an inverse offer is accepted only once its maintenance window appears in
+//! the schedule.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +16,17 @@ use mesos_v1::v1;
 
 use crate::adapters::mesos::translate::offers::absence;
 
-/// Mesos shows the last answer, which must not be out of date for long.
+/// After how many seconds Mesos should repeat an inverse offer. Mesos shows the last answer in its
+/// maintenance status, so that answer must not stay outdated for long.
 const ASK_AGAIN_AFTER_SECONDS: f64 = 5.0;
 
-/// Mesos stops asking when a window is cancelled, and says nothing else.
+/// How long a maintenance window that is missing from the schedule is remembered after its last
+/// inverse offer. When a window is cancelled, Mesos only stops sending inverse offers, without any
+/// notification.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(20);
 
-/// The first one may have been read before the window was scheduled.
+/// After how many reads of the maintenance schedule a missing window counts as hidden. One read is
+/// not enough, because it may have been made before the window was scheduled.
 const HIDDEN_AFTER_SCHEDULES: u32 = 2;
 
 #[derive(Default)]
@@ -63,7 +69,8 @@ impl InverseOffers {
         calls
     }
 
-    /// `None` until the schedule has been read.
+    /// Returns whether to accept the inverse offer, or `None` if the answer has to wait until the
+    /// maintenance schedule has been read again.
     fn is_accepted(
         &mut self,
         offer: &v1::InverseOffer,
@@ -72,7 +79,7 @@ impl InverseOffers {
     ) -> Option<bool> {
         let agent = AgentId(offer.agent_id.as_ref()?.value.clone());
         if absence(&offer.unavailability, now).is_none() {
-            // The window is over, and nobody moves for it.
+            // The maintenance window is over, so no member will move because of it.
             return Some(false);
         }
         if has_window(model, &agent) {
@@ -83,7 +90,8 @@ impl InverseOffers {
         (window.schedules_read >= HIDDEN_AFTER_SCHEDULES).then_some(false)
     }
 
-    /// Whether Mesos announces a maintenance window that its schedule does not show.
+    /// Whether Mesos sends inverse offers for a maintenance window that the schedule does not show
+    /// to this scheduler.
     pub(super) fn is_schedule_hidden(&self) -> bool {
         let mut windows = self.unlisted.values();
         windows.any(|window| window.schedules_read >= HIDDEN_AFTER_SCHEDULES)

@@ -1,4 +1,4 @@
-//! What Mesos says, taken in by the event loop.
+//! Handles the events from the Mesos master, and translates them into events for the model.
 
 use std::sync::Arc;
 
@@ -79,7 +79,8 @@ impl EventLoop {
         Ok(())
     }
 
-    /// The verdict needs each executor's report, and the next periodic one may take 10 s.
+    /// Asks every running executor for a health report. The service's health verdict needs each
+    /// executor's report, and the next periodic report may take 10 s.
     pub(super) fn request_health_reports(&mut self, epoch: Epoch) {
         let slots = self.model.state.slots().values();
         let calls: Vec<Call> = slots
@@ -175,7 +176,8 @@ impl EventLoop {
         }
     }
 
-    /// A member that stages a restore may have announced its key only to an earlier scheduler.
+    /// Records the key with which snapshots for this executor's task are encrypted. A member that
+    /// is staging a restore may have sent the key in a status update only to an earlier scheduler.
     fn note_recipient(&self, executor: &v1::ExecutorId, key: &str) {
         let mut launches = self
             .model
@@ -189,8 +191,8 @@ impl EventLoop {
         }
     }
 
-    /// Says whether the members leave agents before their maintenance. Mesos shows the answers in
-    /// its maintenance status.
+    /// Answers the pending inverse offers with whether the members will leave the agent before its
+    /// maintenance. Mesos shows the answers in its maintenance status.
     pub(super) fn answer_inverse_offers(&mut self) {
         let epoch = Epoch(self.model.session().map_or(0, |session| session.epoch));
         for call in self.inverse_offers.take_answers(&self.model, clock::now()) {
@@ -202,7 +204,8 @@ impl EventLoop {
         }
     }
 
-    /// Has certificates signed beside the event loop, which may take long on DC/OS.
+    /// Validates an executor's certificate request, and signs and sends the certificates in a
+    /// background task. Signing can take long on DC/OS, so it must not block the event loop.
     fn certify(
         &mut self,
         epoch: Epoch,
@@ -216,7 +219,8 @@ impl EventLoop {
             Ok(wanted) => wanted,
             Err(error) => {
                 self.refused_certificates.note(&executor.value, pod, &error);
-                // Whoever does not run the pod says nothing about it.
+                // A refused request from an executor that does not run the pod is not recorded as a
+                // problem of that pod.
                 if !matches!(error, NoCertificates::NotItsPod) {
                     let refused = Some(error.to_string());
                     self.apply(Event::CertificatesAnswered { pod, refused });
@@ -232,7 +236,7 @@ impl EventLoop {
                 return;
             };
             let refused = signed.as_ref().err().map(ToString::to_string);
-            // Both fail only when the process is ending.
+            // Sending the event and sending the job fail only if the process is shutting down.
             let answered = Event::CertificatesAnswered { pod, refused };
             let _ = facts.send_event(answered).await;
             let Ok(signed) = signed else {
@@ -240,7 +244,7 @@ impl EventLoop {
             };
             info!(%pod, "sent certificates");
             let message = SchedulerMessage::Certificates(signed);
-            // This is plain data, so creating the JSON cannot fail.
+            // The message is plain data, so serializing it to JSON cannot fail.
             let data = serde_json::to_vec(&message).unwrap_or_default();
             let call = Call::message(agent, executor, data);
             let effect = None;
@@ -289,7 +293,8 @@ impl EventLoop {
             slot.running()
                 .is_some_and(|launch| launch.task_id.0 == status.task_id.value)
         });
-        // Health updates are for load balancers. The planner probes members itself.
+        // Status updates from health checks are meant for load balancers. The planner does not use
+        // them for health, because the scheduler probes the members itself.
         if status.reason() == v1::task_status::Reason::TaskHealthCheckStatusUpdated {
             if let Some(((pod, _), why)) =
                 slot.zip(statuses::label(status, RESTART_REASON))
@@ -319,7 +324,7 @@ impl EventLoop {
                 );
             }
             let pod = slot.map(|(pod, _)| pod);
-            // Mesos has no reason of its own for this.
+            // Mesos has no reason code for a failed download, so the message text is checked.
             if status.message().contains(FETCH_FAILED) {
                 let errors = self.wiring.fetch_errors.borrow();
                 let known = pod.and_then(|pod| errors.get(&pod));
@@ -335,7 +340,7 @@ impl EventLoop {
                     }
                 }
             }
-            // Reports were lost while the agent was away.
+            // The executors' health reports were lost while the agent was disconnected.
             if status.reason() == v1::task_status::Reason::AgentReregistered {
                 self.request_health_reports(epoch);
             }

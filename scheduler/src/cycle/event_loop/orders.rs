@@ -1,5 +1,5 @@
-//! Commands of operators. Each is judged with all that came before it, is stored with the next
-//! decision, and is answered then.
+//! Handles operators' commands. Each command is validated against a model that includes all earlier
+//! events, is persisted with the planner's next decision, and is answered after that.
 
 use etcd_launch::{SlotName, TlsStage};
 use etcd_planner::Event;
@@ -16,15 +16,16 @@ use crate::state::commands::{
     Reply, Taken,
 };
 
-/// An operation reaches the loop within milliseconds of its start, in which only a few restores can end.
+/// How many results of prefix restores are kept, in case a restore ends before its operation has
+/// reached the event loop. That takes only milliseconds, in which only a few restores can end.
 const PREFIX_RESULTS_KEPT: usize = 8;
 
-/// An answer that waits until the command is stored.
+/// The response to a command, which is sent only after the command has been persisted.
 pub(super) struct Answer {
     by: Actor,
     request: String,
     about: Option<SlotName>,
-    /// Whether later events are attributed to the command, if it is accepted.
+    /// Whether the event log attributes later events to this command, if the command is accepted.
     has_consequences: bool,
     said: Taken,
     operation: Option<OperationId>,
@@ -32,7 +33,8 @@ pub(super) struct Answer {
 }
 
 impl EventLoop {
-    /// Takes in a command. Returns whether the next one has to be judged by a new plan.
+    /// Handles a command. Returns whether the planner has to run before the next command is
+    /// validated.
     pub(super) fn take_command(&mut self, command: LoopCommand) -> bool {
         match command {
             LoopCommand::Operator(order) => self.take_order(order),
@@ -50,11 +52,12 @@ impl EventLoop {
             mode,
             reply,
         } = order;
-        // The command is validated with what is current now.
+        // Advances the model's clock, so that the command is validated at the current time.
         self.apply(Event::Tick);
-        // In all cases, the client may have disconnected. The command stays valid.
+        // Errors of `reply.send` are ignored throughout: the client may have disconnected, and the
+        // command stays valid anyway.
         if mode == Mode::Preview {
-            // Its dry run waits for reports of the free disk space.
+            // The dry run of a restore waits for the executors to report their free disk space.
             if let (Command::Restore { .. }, Some(session)) =
                 (&command, self.model.session())
             {
@@ -81,7 +84,8 @@ impl EventLoop {
         }
         let about = command.pod();
         let is_of_plan = matches!(command, Command::TellPlan { .. });
-        // A save changes no member, so the events of members do not follow from it.
+        // Saving volumes changes no member, so later member events are not attributed to that
+        // command.
         let has_consequences =
             !is_dry_run && !matches!(command, Command::SaveVolumes { .. });
         let newest = self.newest_operation();
@@ -139,7 +143,8 @@ impl EventLoop {
         }
     }
 
-    /// Answers the commands that are stored.
+    /// Sends the responses to the commands that have been persisted, and records them in the event
+    /// log.
     pub(super) fn answer(&mut self) {
         for (reply, id) in self.started_jobs.drain(..) {
             let _ = reply.send(id);
@@ -163,13 +168,14 @@ impl EventLoop {
         }
     }
 
-    /// A command that has no text of its own gets that of its preview.
+    /// Validates a command without applying it. If the validation returns no message, the text of
+    /// the command's preview is returned instead.
     fn dry_run(&self, command: Command, by: &Actor) -> Taken {
         if let Command::SaveVolumes { pod } = command {
             return judging::preview_save(&self.model, pod).map(Some);
         }
         let (event, said) = self.judge(command.clone(), by)?;
-        // For a plan, that could create a CA.
+        // A dry run of a plan command does not open the CAs, because that could create a new CA.
         if !matches!(command, Command::TellPlan { .. }) {
             self.open_for(&event)?;
         }
@@ -204,7 +210,8 @@ impl EventLoop {
         command.judge(&self.model, by.to_string())
     }
 
-    /// Members that start for a command need certificates.
+    /// Opens or creates the CAs that the command in `event` needs, so that the command is refused
+    /// if members could not get certificates.
     fn open_for(&self, event: &Event) -> Result<(), CommandRefusal> {
         let certificates = &self.wiring.certificates;
         let Event::Command { command, by } = event else {

@@ -1,4 +1,4 @@
-//! What would come of a command. Nothing is changed or stored.
+//! Previews the effect of an operator's command, without changing or storing anything.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::state::clock;
 use crate::state::commands::{Actor, Command, Taken};
 
 impl EventLoop {
-    /// Judges a command. If it is accepted, the answer also has what its pod would wait for first.
+    /// Validates a command without applying it. If it would be accepted, the returned text also
+    /// describes the impact on clients and what the command would wait for first.
     pub(super) fn preview(&self, command: Command, by: &Actor) -> Taken {
         let pod = command.pod();
         let is_cancel = matches!(command, Command::CancelReplace { .. });
@@ -25,7 +26,8 @@ impl EventLoop {
             } | Command::Maintain { .. }
         );
         let impact = match &command {
-            // What clients must have done before the plan continues.
+            // `impact` describes side effects of the command, and what clients must have done
+            // before a plan continues.
             Command::TellPlan {
                 part,
                 verb: PlanVerb::Start,
@@ -67,7 +69,8 @@ impl EventLoop {
         };
         let (event, said) = self.judge(command, by)?;
         let first = match pod {
-            // What the pod waits for then is about the member that leaves.
+            // After a cancelled replacement, the pod's waiting reason is about the member that
+            // leaves, so it is not shown.
             Some(_) if is_cancel => None,
             Some(pod) => {
                 first_reason(&self.model, event, pod).map(|reason| reason.to_string())
@@ -81,7 +84,8 @@ impl EventLoop {
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
 
-    /// What a plan that this event starts would wait for. Most pods only wait for their turn.
+    /// Returns the first new waiting reason of the plan that `event` would start. Skips pods that
+    /// only wait for other pods or earlier steps, as most pods do.
     fn first_new_reason(&self, event: Event) -> Option<String> {
         let published = self.wiring.published.borrow().clone();
         let mut reasons = reasons_after(&self.model, event).into_iter();
@@ -95,7 +99,7 @@ impl EventLoop {
     }
 }
 
-/// What a pod waits for in the turn after an event.
+/// Returns what `pod` would wait for in the planner pass that follows `event`.
 fn first_reason(model: &Model, event: Event, pod: SlotName) -> Option<WaitingReason> {
     reasons_after(model, event).remove(&pod)
 }
@@ -129,7 +133,7 @@ mod tests {
         assert_eq!(first(&model), Some("stopping"));
         let other = model.state.edit_slots().get_mut(SlotName::of(2)).unwrap();
         other.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Restart);
-        // A member that was told to stop counts as down.
+        // A member that has been asked to stop counts as down.
         assert_eq!(first(&model), Some("stop_would_cost_quorum"));
     }
 }

@@ -1,7 +1,8 @@
-//! How the event loop keeps its state in the state store.
+//! Persists the event loop's state in the state store.
 //!
-//! A disk can take seconds for a commit. Storing runs on a thread of its own, and while it lasts,
-//! nothing is acknowledged or begun. What comes meanwhile waits, and is stored with one commit.
+//! A commit to disk can take seconds. It runs on a separate thread, and until it completes, the
+//! loop acknowledges nothing and starts no action. Events that arrive in the meantime are queued,
+//! and are then persisted together in one commit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,17 +19,20 @@ use crate::cycle::failpoint::{self, EVENT, Stage};
 use crate::state::clock;
 use crate::state::published::Published;
 
-/// While the state store cannot be reached.
+/// How often the event loop retries while the state store is unreachable.
 const LOOK_FOR_STORE_EVERY: Duration = Duration::from_secs(1);
 
-/// Liveness checks want to see that the loop turns.
+/// How often the event loop publishes its state after an uninstall, so that liveness checks see
+/// that it is still running.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// A commit that takes longer is told to operators, and how long it has taken, as often.
+/// A commit that takes longer than this is reported to operators as slow. The report is updated
+/// with the elapsed time at the same interval.
 const IS_SLOW_AFTER: Duration = Duration::from_secs(1);
 
 impl EventLoop {
-    /// Stores a state, if it is new. `effects` are those that wait for it.
+    /// Writes `state` to the state store if it has changed. `effects` has the names of the effects
+    /// that wait for this write, which select the failpoints for crash tests.
     pub(super) async fn persist(
         &mut self,
         state: &PersistedState,
@@ -78,8 +82,9 @@ impl EventLoop {
         }
     }
 
-    /// Probes continue while the loop waits for its store, so that wait is no pause. A real pause is left for the next
-    /// reading of the clock, since the model must not change in the middle of a pass.
+    /// Keeps the time spent waiting for the state store from being mistaken for a pause of the
+    /// process, because probes continue during that wait. A real pause is left to be detected at
+    /// the next clock reading, because the model must not change in the middle of a planner pass.
     fn skip_wait_for_store(&mut self) {
         let now = clock::monotonic_time();
         if now.since(self.awake_at) <= super::PAUSED_AFTER {
@@ -87,7 +92,8 @@ impl EventLoop {
         }
     }
 
-    /// What was shown last is still what is stored.
+    /// Reports in the published state that a commit has been running for `seconds`. The rest of the
+    /// published state stays, because it still matches what is stored.
     fn show_slow_store(&self, seconds: u64) {
         let why = format!("the state store has been writing for {seconds} s");
         warn!(why, "the state store is slow; nothing is started meanwhile");
@@ -104,7 +110,9 @@ impl EventLoop {
         });
     }
 
-    /// Nothing is begun and nothing acknowledged before the store is surely ours again.
+    /// Schedules a retry after a transient error of the state store, and returns any other error.
+    /// The loop starts and acknowledges nothing until it is certain that this scheduler still owns
+    /// the store.
     pub(super) fn wait_for_store(&mut self, error: StoreError) -> Result<(), LoopError> {
         if !error.passes_by() {
             return Err(error.into());
@@ -119,13 +127,14 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Deletes the state once, and shows from then on that the service is removed. DC/OS
-    /// waits for that before it removes the scheduler.
+    /// Completes an uninstall: deletes the state on the first call, and publishes on every call
+    /// that the service is removed. DC/OS waits for that status before it removes the scheduler.
     pub(super) fn leave(&mut self) -> Result<(), LoopError> {
         if !self.has_left {
             self.store.delete()?;
             self.has_left = true;
-            // A framework that subscribes again would exist again.
+            // Ends the Mesos subscription, because subscribing again would recreate the removed
+            // framework.
             self.wiring.unsubscribe.cancel();
             self.answer();
             info!("the service is removed, and its state is deleted");
@@ -148,22 +157,25 @@ impl EventLoop {
         };
         let mut shown = Published::of(&self.model, facts, clock::monotonic())
             .assessed_at(self.awake_at);
-        // Retention and operators act on the volumes, so they must not see a state that may never be stored. The need for
-        // the task list is kept too, since only a pass can act on that list.
+        // Keeps the last published volumes. Backup retention and operators act on them, so they
+        // must not see a state that may never be stored. `needs_task_list` is kept too, because
+        // only a planner pass can act on the task list.
         let last = Arc::clone(&self.wiring.published.borrow());
         shown.volumes.clone_from(&last.volumes);
         shown.needs_task_list = last.needs_task_list;
         self.wiring.published.send_replace(Arc::new(shown));
     }
 
-    /// Brings the authorities, and the scheduler's own certificate, to a new stage.
+    /// Updates the CAs and the scheduler's own client certificate after the CA rotation has reached
+    /// a new stage.
     fn open_authorities(&self, numbers: &Authority) {
         if let Err(error) = self.wiring.certificates.open(numbers) {
             warn!(%error, "cannot open the CAs");
         }
     }
 
-    /// Removes copies of programs that the state does not name any more.
+    /// Deletes the scheduler's copies of the binaries that neither `state` nor the target refers to
+    /// any more.
     fn let_go_of_programs(&self, state: &PersistedState) {
         let programs = |state: &PersistedState| -> Vec<Programs> {
             let launch_configs = state.launch_configs();

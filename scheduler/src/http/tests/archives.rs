@@ -1,4 +1,5 @@
-//! Downloads of a backup: one that is cut, or resumed with another backup, never looks complete.
+//! Tests downloads of backups. A download that is truncated, or that is resumed with a different
+//! backup, must never look complete.
 
 use axum::http::{HeaderMap, HeaderName, Version};
 use etcd_backup::Manifest;
@@ -17,7 +18,8 @@ impl Download {
     }
 }
 
-/// Several pieces, and several blocks of zstd.
+/// Returns 1 MiB of fake database content, which spans several chunks of a download and several
+/// zstd blocks.
 fn database() -> Vec<u8> {
     (0..1_u64 << 20)
         .map(|offset| ((offset * offset) >> 9) as u8)
@@ -42,7 +44,7 @@ async fn with_backup() -> (Service, Manifest) {
     (service, manifest)
 }
 
-/// Uses HTTP/1.0, as nginx does by default.
+/// Sends a GET request over HTTP/1.0, which nginx uses by default when it proxies.
 async fn download(
     service: &Service,
     path: &str,

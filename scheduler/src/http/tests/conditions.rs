@@ -1,4 +1,5 @@
-//! Every interface renders the same list.
+//! Tests that the API, `doctor`, the metrics, the events and the web UI all report the same
+//! conditions.
 
 use etcd_api::doctor::DoctorReport;
 use etcd_api::{ServiceStatus, What};
@@ -11,7 +12,8 @@ use super::Service;
 use crate::samples;
 use crate::told::events::faults::Faults;
 
-/// A stand-in for the planner's `status`. Each condition has its own subject, so that none counts as the symptom of another.
+/// Replaces the planner's `status` with one that has a condition for every code. Each condition has
+/// its own subject, so that none counts as the symptom of another.
 fn status_with_every_code(model: &Model, facts: &SchedulerFacts) -> Status {
     let codes = Code::ALL.iter().zip(10..);
     let conditions = Vec::from_iter(codes.map(|(code, pod)| {

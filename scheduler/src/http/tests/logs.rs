@@ -1,4 +1,4 @@
-//! Logs of pods: a stand-in has the files that agents have.
+//! Tests the API for pod logs, against a fake Mesos agent that serves sandbox files.
 
 use std::sync::Mutex;
 
@@ -12,10 +12,11 @@ use mesos_v1::{Access as MesosAccess, OperatorClient};
 
 use super::*;
 
-/// File names after the executors, and what is in them.
+/// The contents of the fake agent's sandbox files, by `EXECUTOR_ID/FILE_NAME`.
 type Files = Arc<Mutex<BTreeMap<String, String>>>;
 
-/// Answers as Mesos 1.11 does.
+/// Starts a fake agent whose `/files/read` endpoint behaves as in Mesos 1.11, and returns its
+/// address.
 async fn agent(files: Files) -> String {
     let read = async move |Query(query): Query<BTreeMap<String, String>>|
                 -> Result<Json<Value>, StatusCode> {
@@ -65,7 +66,7 @@ fn with_agents(mut model: Model, address: &str) -> Model {
     model
 }
 
-/// A service whose agents have these files.
+/// Returns a service whose fake agent serves these files, and a handle for changing the files.
 async fn with_files(files: &[(&str, &str)]) -> (Service, Files) {
     let files = files
         .iter()
@@ -90,7 +91,7 @@ async fn log(service: &Service, query: &str) -> Log {
     serde_json::from_str(&answer.body).unwrap()
 }
 
-/// All lines, in parts as they come.
+/// Returns all log lines for `query`, requesting further parts until no more follow.
 async fn whole_log(service: &Service, query: &str) -> Vec<String> {
     let mut part = log(service, query).await;
     let mut lines = part.lines;
@@ -106,7 +107,7 @@ const OLD_LOG: &str = "etcd__etcd__1/stderr.1";
 
 #[tokio::test]
 async fn the_last_lines_also_from_the_file_before() {
-    // More than one piece.
+    // The rotated log is larger than one read from the agent.
     let old: String = (0..20_000).map(|line| format!("{line}\n")).collect();
     let new = "2026-12-20T15:29:47.1Z  INFO starting etcd\na\nb\n";
     let (service, files) = with_files(&[(OLD_LOG, &old), (LOG, new)]).await;
@@ -118,7 +119,7 @@ async fn the_last_lines_also_from_the_file_before() {
     let of_executor = log(&service, "executor&lines=3").await.lines;
     assert_eq!(of_executor, [new.lines().next().unwrap(), "a", "b"]);
 
-    // New lines, then another file.
+    // Follows the log while new lines are appended, and then across a log rotation.
     let end = log(&service, "lines=0").await.next;
     let part = log(&service, &format!("after={end}")).await;
     assert_eq!(
@@ -166,7 +167,7 @@ async fn a_log_goes_on_after_a_restart() {
     let after = format!("after={}", change.next);
     assert_eq!(whole_log(&service, &after).await, ["new"]);
 
-    // While it waits for another place, there is nothing new.
+    // While the pod has no task because it waits for a new reservation, the log has no new lines.
     let mut published = (*service.state.published()).clone();
     *published
         .state
@@ -226,7 +227,7 @@ async fn why_there_is_no_log() {
 async fn the_page_shows_the_last_lines_as_text() {
     let lines = "first\n<script>alert(1)</script>\n";
     let (mut service, _) = with_files(&[(LOG, lines)]).await;
-    // Without tokens, everyone may look.
+    // If the API requires no token, everyone may view the web UI.
     service.state.access = Arc::new(Access::Open);
     let page = service.ask("GET", "/page/pod?name=etcd-1", None).await.body;
     assert!(page.contains("<code>first</code>"), "{page}");

@@ -1,17 +1,19 @@
-//! Pages of other sites that send commands. Admin Router turns the cookie of whoever has logged in into a
-//! token, also for them.
+//! Tests the protection against cross-site request forgery. Admin Router turns the logged-in user's
+//! cookie into a token even for requests that pages of other sites send.
 
 use super::*;
 
 const HOST: &str = "dcos.corp.example";
-/// Requests that change something, as a form or a script sends them.
+/// The paths and form bodies of requests that change something, as an HTML form or a script would
+/// send them.
 const CHANGES: [(&str, &str); 3] = [
     ("/v1/uninstall?service=etcd", ""),
     ("/v1/pod/etcd-0/restart", ""),
     ("/page/do", "do=restart&on=etcd-0&sure=yes"),
 ];
 
-/// What a request gets that Admin Router passes on.
+/// Sends a POST request with a write token, as Admin Router would forward it, and returns the
+/// response.
 async fn send(
     service: &Service,
     (path, form): (&str, &str),
@@ -35,17 +37,19 @@ async fn send(
     }
 }
 
-/// Over HTTP, browsers send no `Sec-Fetch-Site`.
+/// Requests from other origins are refused, even without `Sec-Fetch-Site`, which browsers do not
+/// send over plain HTTP.
 #[tokio::test]
 async fn they_are_refused() {
     let mut service = healthy();
-    // A command that got through would wait for an answer.
+    // Closes the command channel, because a command that got through would otherwise wait forever
+    // for a response.
     service.commands.close();
     for headers in [
         &[("origin", "http://evil.example")][..],
         &[("origin", "http://wiki.corp.example")],
         &[("origin", "http://dcos.corp.example:8080")],
-        // A sandboxed frame, or a page that hides its address.
+        // Browsers send this origin for a sandboxed frame, or for a page that hides its address.
         &[("origin", "null")],
         &[
             ("origin", "https://evil.example"),
@@ -70,7 +74,8 @@ async fn they_are_refused() {
     }
 }
 
-/// The page itself, the page of DC/OS, and programs.
+/// Requests from the scheduler's own web UI, from the DC/OS UI and from non-browser clients pass
+/// the cross-site check.
 #[tokio::test]
 async fn others_are_not() {
     let mut service = healthy();
@@ -91,7 +96,8 @@ async fn others_are_not() {
     ] {
         for change in &CHANGES[..2] {
             let answer = send(&service, *change, headers).await;
-            // Nobody takes commands here.
+            // 503 shows that the request has passed the check, and has failed only because the
+            // command channel is closed.
             assert_eq!(
                 answer.status, 503,
                 "{change:?} {headers:?}: {}",

@@ -1,4 +1,4 @@
-//! The page for operators: what it shows, whom it lets in, and which requests it takes.
+//! Tests the web UI: what it shows, who may sign in, and which requests it accepts.
 
 use etcd_api::What;
 use etcd_planner::commands::operations;
@@ -16,7 +16,8 @@ mod parts;
 
 const HTML: &str = "<script>alert('x')</script>";
 
-/// A browser that has signed in, or not.
+/// A simulated browser. If it has a token, it signs in and sends the session cookie with each
+/// request.
 struct Browser<'a> {
     service: &'a Service,
     token: Option<&'static str>,
@@ -56,7 +57,7 @@ impl Browser<'_> {
         self.send("GET", path, &[], "").await
     }
 
-    /// As the form of the page does.
+    /// Posts a form with the scheduler's own origin, as the web UI does.
     async fn post(&self, path: &str, form: &str) -> Answer {
         let own = [("origin", "http://10.0.0.5:8080")];
         self.send("POST", path, &own, form).await
@@ -72,7 +73,7 @@ impl Browser<'_> {
         assert_eq!(answer.status, 303, "{}", answer.body);
         let cookie = answer.header(header::SET_COOKIE).to_owned();
         let (pair, rest) = cookie.split_once("; ").unwrap();
-        // Without a path, browsers bind it to that of the page.
+        // The cookie has no `Path` attribute, so browsers restrict it to the path of the web UI.
         assert_eq!(rest, "Max-Age=43200; HttpOnly; SameSite=Strict");
         pair.to_owned()
     }
@@ -112,7 +113,8 @@ async fn the_first_sentence_and_what_is_waited_for() {
     assert_eq!(answer.header(header::LOCATION), "page/");
 }
 
-/// Nothing else than files of the page may run, also in a browser that finds a mistake of ours.
+/// The Content Security Policy allows only the web UI's own files to run, so that an escaping bug
+/// cannot lead to script injection.
 #[tokio::test]
 async fn the_browser_is_told_to_run_nothing_else() {
     let service = healthy();
@@ -182,7 +184,7 @@ async fn signing_in() {
         cookie.starts_with("etcd-token8080=; Max-Age=0;"),
         "{cookie}"
     );
-    // The cookie is for the page alone.
+    // The session cookie is valid only for the web UI, not for the API.
     assert_eq!(reader(&service).get("/v1/status").await.status, 401);
     let secure = [("origin", "https://10.0.0.5:8080")];
     let form = "token=read-read-read-read";
@@ -200,7 +202,7 @@ async fn other_sites_send_nothing() {
         (&[("sec-fetch-site", "same-origin")], 303),
         (&[], 403),
         (&[("origin", "null")], 403),
-        // Another port of the same host is another site.
+        // Another port on the same host is a different origin.
         (&[("origin", "http://10.0.0.5:9090")], 403),
         (
             &[
@@ -214,7 +216,8 @@ async fn other_sites_send_nothing() {
         let answer = nobody.send("POST", "/page/sign-in", headers, form).await;
         assert_eq!(answer.status, expected, "{headers:?}");
     }
-    // Admin Router would add the token of whoever has logged in.
+    // A cross-site request is refused even with a valid token, because Admin Router would add the
+    // logged-in user's token.
     let foreign = [("authorization", WRITE), ("sec-fetch-site", "cross-site")];
     let restart = "/v1/pod/etcd-0/restart";
     let answer = stranger(&service).send("POST", restart, &foreign, "").await;
@@ -225,7 +228,8 @@ async fn other_sites_send_nothing() {
     );
 }
 
-/// Without tokens, nobody knows who sends a command.
+/// If the API requires no tokens, the web UI is read-only, because the sender of a command would be
+/// unknown.
 #[tokio::test]
 async fn an_open_scheduler_is_only_shown() {
     let mut service = healthy();
@@ -239,7 +243,8 @@ async fn an_open_scheduler_is_only_shown() {
     assert!(answer.body.contains("Set scheduler.token_file"));
 }
 
-/// A loop that takes every command, and notes it.
+/// Spawns a fake event loop that accepts every command. Returns the list in which it records each
+/// command's text and whether it was a preview.
 fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
     let mut commands = std::mem::replace(&mut service.commands, Orders::channel().1);
     let notes = Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -292,7 +297,7 @@ async fn an_action_is_shown_before_it_is_done() {
     assert_eq!(unknown.status, 404);
 }
 
-/// Each row with a button is the same command on the page and in the API.
+/// Each button of the web UI sends the same command as the corresponding API route.
 #[tokio::test]
 async fn buttons_and_routes_come_from_the_table() {
     let mut service = healthy();
@@ -387,7 +392,8 @@ async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
     }
 }
 
-/// Notes that the present options have a heartbeat of 200 ms, and the ones before had 150 ms.
+/// Stores a change of options in which `etcd.heartbeat_interval` went from 150 ms in the previous
+/// target to 200 ms in the current one.
 fn note_a_change(service: &Service) {
     let before = TargetId("before".to_owned());
     let present = service.state.published().target_id.clone();
@@ -455,7 +461,8 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
     let fields = "shown=before&etcd.heartbeat_interval=150&backup.keep_last=9";
     let preview = writer.post("/page/options", fields).await.body;
     assert!(preview.contains("<h2>backup.keep_last</h2>"), "{preview}");
-    // The form for the way back has all that was typed.
+    // Ignores the hidden form behind the back button, which contains every field that was
+    // submitted.
     let (confirmed, _) = preview.split_once("<form id=\"typed\"").unwrap();
     assert!(!confirmed.contains("heartbeat_interval"), "{preview}");
 }

@@ -1,4 +1,5 @@
-//! Compares each preview with the rollout that follows it. The planner's simulation stands in for Mesos and etcd.
+//! Compares the preview of each options change with the rollout that follows it. The planner's
+//! simulation stands in for Mesos and etcd.
 
 mod installation;
 mod upgrades;
@@ -7,7 +8,8 @@ use etcd_config::{ChangeClass, option_table};
 
 use self::installation::{Installation, Platform};
 
-/// Each line is one `update start`, on the result of the line before.
+/// A sequence of option changes. Each string is one `update start`, applied to the result of the
+/// previous one.
 type Changes = &'static [&'static str];
 
 const IN_PLACE: Changes = &[
@@ -57,7 +59,7 @@ const TLS: Changes = &[
 
 const CERTIFICATES: Changes = &["etcd.tls_certificate=/b.crt", "etcd.tls_key=/b.key"];
 
-/// As a refusal advises it.
+/// The settings that return to the default etcd, exactly as a refusal message recommends them.
 const DEFAULT_ETCD: &str = "etcd.uri= etcd.sha256= etcd.version=";
 
 const ARCHIVE: &str =
@@ -72,7 +74,8 @@ const BINARIES: Changes = &[
     "--replace service.update_timeout=700",
 ];
 
-/// Only on plain Mesos: an upgrade, and a downgrade.
+/// An etcd upgrade and a downgrade through `scheduler.etcd_dir`, which is possible only on plain
+/// Mesos.
 const DIRECTORIES: Changes = &["scheduler.etcd_dir=ROOT/3.6.17", "scheduler.etcd_dir="];
 
 async fn compare(installation: &mut Installation, line: &str) {

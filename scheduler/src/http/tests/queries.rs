@@ -1,11 +1,13 @@
-//! No request with a parameter that its operation does not know reaches a handler.
+//! Tests that an API request that changes something is refused before it reaches its handler if it
+//! has an unknown or malformed query parameter.
 
 use std::time::Duration;
 
 use super::*;
 use crate::state::commands::Mode;
 
-/// The method, a path and the query parameters of each operation of the OpenAPI document that is no read.
+/// Returns the method, a sample path and the query parameters of each operation in the OpenAPI
+/// document other than GET.
 fn mutating_operations() -> Vec<(String, String, Vec<Value>)> {
     let document = etcd_api::openapi::document();
     let mut operations = Vec::new();
@@ -67,7 +69,8 @@ async fn an_unknown_parameter_is_refused_by_every_operation_that_changes_somethi
                 .await;
         }
     }
-    // The trailing slash is removed before the check.
+    // The parameter check also applies to a path with a trailing slash, which is removed before the
+    // check.
     let target = "/v1/migration/heartbeat/?dry_run=true";
     assert_refused(&mut service, "DELETE", target, "takes none").await;
 }
@@ -94,7 +97,8 @@ async fn a_switch_is_true_or_false_and_given_once() {
     assert!(switches.contains(&"replace".to_owned()), "{switches:?}");
 }
 
-/// Monitors and browsers add parameters of their own.
+/// GET requests accept unknown parameters, because monitoring tools and browsers add parameters of
+/// their own.
 #[tokio::test]
 async fn a_read_ignores_unknown_parameters() {
     assert_eq!(healthy().get("/v1/status?_=17").await.status, 200);

@@ -1,4 +1,5 @@
-//! After a member has died under a snapshot, an operator's repairs still get theirs.
+//! Tests the circuit breaker that suspends the scheduler's own snapshots after a member has crashed
+//! during a snapshot. The repairs that an operator requests must still be able to take snapshots.
 
 use etcd_backup::catalog::Warning;
 use etcd_backup_service::Job;
@@ -10,7 +11,8 @@ use crate::adapters::members::memory_bytes;
 use crate::controllers::backups::reports::warnings;
 
 async fn crash_member_under_snapshot(site: &mut Site) {
-    // The breaker ignores smaller databases.
+    // The circuit breaker ignores databases that are smaller than 1/64 of a member's memory, so the
+    // probes report a larger one.
     let in_use = memory_bytes(&site.published.borrow()) / 48;
     site.publish(|published| {
         for probe in published.probes.values_mut() {
@@ -40,7 +42,7 @@ async fn crash_member_under_snapshot(site: &mut Site) {
             .any(|warning| matches!(warning, Warning::RequestsSuspended(_))),
         "{warnings:?}"
     );
-    // An operator's command is later than the failure.
+    // Lets time pass, so that the operator's command that follows is later than the failure.
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 

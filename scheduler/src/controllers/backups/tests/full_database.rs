@@ -1,20 +1,25 @@
-//! A prefix restore while etcd has raised NOSPACE, and its history is compacted.
+//! Tests a prefix restore that waits because etcd has raised the NOSPACE alarm, while etcd's
+//! history is compacted.
 
 use etcd_api::keys::KeyRemark;
 use etcd_client::{AlarmAction, AlarmType};
 
 use super::*;
 
-/// A cluster at NOSPACE, and a restore of `/app/` that has not written a key yet.
+/// A cluster with an active NOSPACE alarm, and a restore of the prefix `/app/` that has not written
+/// any key yet.
 struct FullCluster {
     site: Site,
-    /// They never see the end of the alarm, so they write nothing.
+    /// The backup services of the schedulers before each restart. They never see that the alarm is
+    /// cleared, so they write no keys.
     former_schedulers: Vec<Arc<BackupService>>,
 }
 
 impl FullCluster {
-    /// The backup has the keys `a` to `e`. At the preview, only `d` and `e` exist, with other values. A client then
-    /// creates and deletes `b`. `in_use` is what the probes report, in bytes.
+    /// Sets up the cluster and starts the restore. The backup has the keys `a` to `e`. At the
+    /// revision of the restore's preview, only `d` and `e` exist, with other values. After that, a
+    /// client creates and deletes `b`. `in_use` is the database size in use that the probes report,
+    /// in bytes.
     async fn new(in_use: u64) -> Self {
         let site = Site::new().await;
         let etcd = &site.etcd;
@@ -35,7 +40,8 @@ impl FullCluster {
         };
         etcdctl(etcd, &["put", "/app/b", "theirs"]);
         etcdctl(etcd, &["del", "/app/b"]);
-        // A compaction keeps a tombstone at its own revision.
+        // Advances the revision past the deletion, because a compaction keeps a tombstone that has
+        // the compaction's own revision.
         etcdctl(etcd, &["put", "/other", "1"]);
         etcdctl(etcd, &["put", "/other/next", "1"]);
 
@@ -67,7 +73,8 @@ impl FullCluster {
         self.site.restore()
     }
 
-    /// Publishes etcd's alarms as the prober does.
+    /// Publishes etcd's current alarms in the probe results, as the scheduler's prober does, with
+    /// `in_use` bytes as the database size in use.
     async fn probe(&self, in_use: u64) {
         let errors = self.site.etcd.client.status().await.unwrap().errors;
         self.site.publish(|published| {
@@ -97,7 +104,8 @@ impl FullCluster {
         assert_eq!(self.restore().state, PartialState::Running);
     }
 
-    /// Clears the alarm, and returns the restore at its end with the keys and values under its prefix.
+    /// Clears the alarm and waits until the restore ends. Returns the restore, and the keys and
+    /// values under its prefix.
     async fn end(&self) -> (PartialRestore, String) {
         etcdctl(&self.site.etcd, &["alarm", "disarm"]);
         self.probe(0).await;
@@ -117,7 +125,8 @@ fn named(restore: &PartialRestore) -> Vec<(KeyRemark, String)> {
 
 #[tokio::test]
 async fn a_restore_ends_complete_and_leaves_out_what_a_client_has_deleted() {
-    // etcd refuses the first transaction, or the restore's own check of the quota does.
+    // With 0 bytes in use, etcd refuses the first transaction. With 2 GiB, the restore's own quota
+    // check stops the restore before it writes.
     for in_use in [0, 2 << 30] {
         let cluster = Box::pin(FullCluster::new(in_use)).await;
         cluster.probe(0).await;
@@ -156,7 +165,8 @@ async fn after_a_compaction_without_a_record_the_restore_fails_and_revives_nothi
         &cluster.site.etcd,
         &["compaction", "--physical", &(revision - 1).to_string()],
     );
-    // The scheduler's own compaction comes too late to record anything.
+    // The history is compacted already, so the scheduler's own compaction comes too late to record
+    // which keys clients have deleted.
     cluster.compact().await;
     let (restore, keys) = cluster.end().await;
     assert_eq!(restore.state, PartialState::Failed);

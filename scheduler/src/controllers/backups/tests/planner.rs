@@ -1,4 +1,4 @@
-//! What passes between the backup service and the planner or Mesos.
+//! Tests the data that the backup service exchanges with the planner and with Mesos.
 
 use etcd_backup_service::{VerificationError, VerificationRequest};
 use etcd_launch::verification::{DataSeen, Verified};
@@ -28,7 +28,8 @@ async fn next_fact(facts: &mut FactReceiver) -> Fact {
     timeout(MINUTE, facts.recv()).await.unwrap().unwrap()
 }
 
-/// Runs a verification whose task gets these status updates, with the time that passes before each.
+/// Runs a backup verification whose Mesos task sends the status `updates`, each after its delay and
+/// with `data` as its payload.
 async fn verify(
     updates: &[(Duration, TaskState)],
     data: &Verified,
@@ -178,7 +179,7 @@ async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
         matches!(proof, Fact::Observation(_, Observation::BackupProof(_))),
         "{proof:?}"
     );
-    // The reporter looks again each second, and has nothing new to say.
+    // The reporter polls every second, but sends nothing while the proof is unchanged.
     timeout(Duration::from_millis(1500), facts.recv())
         .await
         .unwrap_err();

@@ -1,4 +1,4 @@
-//! The metrics and events that follow from the service's facts.
+//! Tests the metrics and events that the scheduler derives from the backup service's facts.
 
 use std::fs;
 
@@ -23,7 +23,7 @@ fn metrics(site: &Site, reporter: &BackupReporter) -> String {
         .unwrap()
 }
 
-/// What the metrics say is wrong.
+/// Returns the labels and values of all series of the metric `etcd_scheduler_backup_trouble`.
 fn troubles(site: &Site, reporter: &BackupReporter) -> String {
     let metrics = metrics(site, reporter);
     let troubles = metrics
@@ -38,7 +38,7 @@ async fn a_refused_delete_has_a_metric_and_one_event() {
     let reporter = reporter(&site);
     let oldest = site.back_up().await;
     site.back_up().await;
-    // Only files can be deleted.
+    // Replaces the archive with a directory, so that retention fails to delete it.
     let archive = site.backups.open_store().await.unwrap().location(&oldest);
     fs::remove_file(&archive).unwrap();
     fs::create_dir(&archive).unwrap();

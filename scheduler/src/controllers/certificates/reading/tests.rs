@@ -1,4 +1,4 @@
-//! Certificates and keys as people have them.
+//! Tests the validation of CA certificates and keys in the formats that operators provide.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,7 +27,8 @@ fn signed_by_itself(params: &CertificateParams) -> KeptAuthority {
     }
 }
 
-/// What is said of two files: `works`, or which one is wrong and why.
+/// Validates a CA certificate and its key. Returns `works`, or which of the two files is invalid
+/// and why.
 fn said(certificate: &[u8], key: &[u8]) -> String {
     let (certificate, key) = match (text(certificate), text(key)) {
         (Ok(certificate), Ok(key)) => (certificate, key),
@@ -94,7 +95,8 @@ fn files_as_people_save_them() {
         format!("\u{feff}{key}"),
         "works",
     );
-    // As `openssl pkcs12` writes names in Latin-1.
+    // `openssl pkcs12` writes names in Latin-1 before the PEM block, so the file is not valid
+    // UTF-8.
     let named = [
         b"Bag Attributes\n  name: M\xfcller\n",
         certificate.as_bytes(),
@@ -144,7 +146,8 @@ fn files_as_people_save_them() {
     check(certificate, der(key), "key: it is not PEM");
 }
 
-/// OpenSSL makes keys that our own library does not.
+/// Runs `openssl` with the space-separated arguments in `words`. OpenSSL can generate kinds of keys
+/// that the scheduler's own library cannot.
 fn openssl(directory: &Path, words: &str) {
     let output = Command::new("openssl")
         .args(words.split(' '))
@@ -200,7 +203,8 @@ fn keys_of_all_kinds() {
     super::tests::check(read("trusted"), read("key"), "works");
 }
 
-/// A company's root has signed the authorities of two teams.
+/// The certificate file has a company's root CA and two team CAs that the root has signed.
+/// Validation must move the certificate that matches the private key to the front.
 #[test]
 fn the_certificate_of_the_key_comes_first() {
     let root_key = KeyPair::generate().unwrap();

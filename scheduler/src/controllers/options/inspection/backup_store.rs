@@ -1,4 +1,5 @@
-//! Tries a new backup store or new credentials, so that a change does not stop all backups.
+//! Tests a new backup store or new backup credentials before they are accepted, so that a change of
+//! options does not stop all backups.
 
 use etcd_backup::Store;
 use etcd_backup::settings::{
@@ -12,7 +13,8 @@ use crate::adapters::secrets::SecretReader;
 use etcd_backup_service::read_credentials;
 use etcd_backup_service::store_url;
 
-/// The content of `backup.credentials`. `None` without that option, or if it cannot be read in time.
+/// Returns the settings in `backup.credentials`, or `None` if that option is not set or the
+/// credentials cannot be read in time.
 async fn credentials(
     options: &Options,
     secrets: &SecretReader,
@@ -21,8 +23,11 @@ async fn credentials(
     tokio::time::timeout(TIMEOUT, read).await.ok()?.ok()
 }
 
-/// Whether a service with client certificates has credentials without a key for its default store. Credentials that
-/// cannot be read let no backup be written, so they expose none.
+/// Whether a service that requires client certificates uses the default backup store with
+/// credentials that have no encryption key.
+///
+/// Returns false if the credentials cannot be read. No backup can be written in that case, so no
+/// data is exposed.
 pub(super) async fn lacks_key_for_default_store(
     options: &Options,
     secrets: &SecretReader,
@@ -35,7 +40,8 @@ pub(super) async fn lacks_key_for_default_store(
         .is_some_and(|settings| !has_key(&settings))
 }
 
-/// Refuses credentials that omit the encryption key of the `current` ones. This does not contact the store.
+/// Refuses new backup credentials that omit the encryption key although the `current` credentials
+/// have one. Does not contact the backup store.
 pub(super) async fn validate_key_is_kept(
     current: &Options,
     wanted: &Options,
@@ -74,7 +80,7 @@ pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(),
             .check()
             .map_err(|error| etcd_backup::StoreError::Store(error.to_string()))
     });
-    // The scheduler creates the default store itself.
+    // Only a configured store is tested, because the scheduler creates the default store itself.
     if options.backup.store.is_some() {
         store
             .look_for_directory(false, SILENT_FOR)
@@ -82,7 +88,8 @@ pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(),
             .map_err(explain)?;
         store.try_out().await.map_err(explain)?;
     }
-    // No plaintext is stored beside encrypted backups, so each new backup would fail.
+    // The scheduler stores no unencrypted backup next to encrypted ones, so without a key every new
+    // backup would fail.
     if omits_key(&settings) && store.has_encrypted_backup().await.map_err(explain)? {
         return Err(missing_key("the store has encrypted backups"));
     }

@@ -1,7 +1,9 @@
-//! Where `update cancel` leaves an upgrade that `etcd.version` has begun.
+//! Determines the etcd version at which `update cancel` leaves an upgrade that a change of
+//! `etcd.version` has started.
 //!
-//! The service stays at the oldest etcd that a member has. So the current step rolls back while etcd allows that, and
-//! finishes once the last member has begun it. No further step begins, since the options then name that version.
+//! The service stays at the oldest etcd version that any member has. So the current upgrade step is
+//! rolled back while etcd allows that, and is completed once the last member has begun the step. No
+//! further step begins, because the options then name that version.
 
 use etcd_launch::EtcdVersion;
 use etcd_planner::PersistedState;
@@ -11,11 +13,12 @@ use crate::controllers::options::stored::options_of;
 use crate::options_gate::EtcdChoice;
 
 pub(super) enum VersionAfterCancel {
-    /// The options from before the upgrade choose the right etcd.
+    /// The options from before the upgrade select the etcd version to stay at.
     Previous,
-    /// This value of `etcd.version` does.
+    /// `etcd.version` has to be set to this value to select the etcd version to stay at.
     Named(String),
-    /// All members have the etcd of the last step. This value of `etcd.version` would downgrade them to the step before.
+    /// All members already have the etcd version of the last upgrade step, so a cancel cannot stop
+    /// the upgrade. Setting `etcd.version` to this value would downgrade them to the previous step.
     NeedsDowngrade(String),
 }
 
@@ -62,14 +65,17 @@ pub(super) fn version(
         .filter_map(|programs| programs.version)
         .any(is_newer_patch)
     {
-        // A minor version, or no version, would choose that patch release again.
+        // Names the exact version, because a minor version or an empty `etcd.version` would select
+        // the newer patch release again.
         return VersionAfterCancel::Named(oldest.to_string());
     }
     let is_step = steps.iter().any(|step| step.version == Some(oldest));
     if is_step || previous.etcd_choice == Some(EtcdChoice::V2Release) {
         return VersionAfterCancel::Named(oldest.minor_version());
     }
-    // A new package has another default, and an ignored value would count from now on.
+    // The previous options may select a different etcd than they did before: a new package
+    // (recognized by its executor) has another default, and an `etcd.version` that was ignored
+    // would take effect.
     let chooses_same_again = new.executor == old.executor
         && previous.etcd_choice == Some(EtcdChoice::ByOptions);
     if Some(oldest) == old.version && chooses_same_again {

@@ -10,7 +10,7 @@ use crate::controllers::options::tests::stored_target;
 use crate::options_gate::{self, Binaries, Facts};
 use crate::samples;
 
-/// The etcd of the package.
+/// The hexadecimal digit that identifies the etcd of the DC/OS package in these tests.
 const PACKAGE: char = 'a';
 
 fn uri(etcd: char) -> String {
@@ -21,7 +21,8 @@ fn checksum(letter: char) -> String {
     letter.to_string().repeat(64)
 }
 
-/// A target with these options. Each binary is named by a hexadecimal digit.
+/// Returns a stored target with these options. `etcd` and `executor` are hexadecimal digits from
+/// which the checksums of the two binaries are built.
 fn target(etcd: char, executor: char, options: &Value) -> StoredTarget {
     let source = json!({"etcd": {"uri": uri(etcd), "sha256": checksum(etcd), "version": "3.5.30"}});
     let text = etcd_config::merged(source, options).to_string();
@@ -56,7 +57,8 @@ fn started(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
     }
 }
 
-/// The options that an accepted `update cancel` changes, or the advice that replaces it.
+/// Returns the names of the options that `update cancel` changes to roll back from `failed` to
+/// `previous`, or the advice for a manual rollback if the command cannot roll back.
 fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) -> String {
     let (started, state) = (started(is_on_dcos, failed), samples::formed_state());
     let rollback = choose(&started, failed, previous, &state);

@@ -1,4 +1,5 @@
-//! What a start would change, for `plan-update` and for a standby.
+//! Previews what starting the scheduler with given options would change. The `plan-update` command
+//! and standby schedulers use this.
 
 use etcd_config::{Change, ChangeClass, OptionRow, find_option};
 use etcd_launch::{EtcdVersion, SlotName};
@@ -19,11 +20,12 @@ pub(crate) struct Preview {
     pub(crate) changes: Vec<Change>,
     /// The binaries of the current target.
     pub(crate) present: Programs,
-    /// The binaries of the start.
+    /// The binaries that the started scheduler would roll out.
     pub(crate) wanted: Programs,
-    /// See [`Model::upgrade_path`].
+    /// The etcd versions that the members would go through. See [`Model::upgrade_path`].
     pub(crate) upgrade_path: Vec<EtcdVersion>,
-    /// The members that would be restarted or replaced, in that order, and whether each has a task that is known to run.
+    /// The members that would be restarted or replaced, in restart order. The flag is true if the
+    /// member's task is known to be running.
     pub(crate) members: Vec<(SlotName, bool)>,
 }
 
@@ -35,7 +37,8 @@ pub(crate) enum PreviewError {
     NoStoredOptions,
 }
 
-/// What a start would change, or why it would not. The outer error is that of the state store.
+/// Returns what starting the scheduler with these options would change, or why the options would
+/// not be applied. The outer error is a failure of the state store.
 pub(crate) fn preview(
     store: &Store,
     start: &StartOptions,
@@ -61,12 +64,14 @@ pub(crate) fn preview(
         changes.extend(in_place_of_new_defaults);
     }
     if wanted.programs == current.programs {
-        // The same binaries come from another place.
+        // The same binaries only come from another location, which affects the scheduler but no
+        // member.
         for change in changes.iter_mut().filter(|change| names_a_binary(change)) {
             change.class = ChangeClass::Scheduler;
         }
     }
-    // Under another ID, since a new target is tried again where the last one has failed.
+    // The model gets a different target ID, because the planner tries a new target again on members
+    // where the previous target has failed.
     let model = Model::new(
         TargetId(String::new()),
         permit.target().clone(),
@@ -81,17 +86,18 @@ pub(crate) fn preview(
     }))
 }
 
-/// Whether an option says where a binary comes from.
+/// Whether the changed option specifies where a binary comes from.
 fn names_a_binary(change: &Change) -> bool {
     find_option(change.option).is_some_and(OptionRow::names_a_binary)
 }
 
-/// The members that would be restarted or replaced, and whether each has a task that is known to run.
+/// Returns the members that would be restarted or replaced, in restart order, each with whether its
+/// task is known to be running.
 fn affected_members(model: &Model) -> Vec<(SlotName, bool)> {
     let members = rollout::predict(model).members;
     let mut pods: Vec<SlotName> = members.iter().map(|member| member.pod).collect();
     let order = restart_order(model);
-    // Added pods have no slot yet, and come last.
+    // Pods that the change adds have no slot yet, so they are sorted last.
     pods.sort_by_key(|pod| {
         order
             .iter()

@@ -1,4 +1,5 @@
-//! What a start finds in the state store, and what it proposes. Nothing is written here.
+//! Reads the service from the state store when the scheduler starts, and builds the proposal for
+//! that start. This module writes nothing.
 
 use etcd_config::{OptionRow, Options};
 use etcd_planner::PersistedState;
@@ -15,25 +16,30 @@ use crate::options_gate::{
 };
 
 pub(super) struct StoredService {
-    /// The options of this start, with the changes that requests have made since the last one.
+    /// The options of this start, combined with the changes that API requests have made since the
+    /// previous start.
     pub(super) start: StartOptions,
-    /// Whether the service options of this start differ from those of the last one.
+    /// Whether the service options of this start differ from those of the previous start.
     pub(super) has_other_options: bool,
     pub(super) stored: StoredState,
-    /// The stored state, with what this start knows about the members' binaries.
+    /// The stored state, in which the members' binaries have the download URLs and etcd versions
+    /// that this start knows for them.
     pub(super) state: PersistedState,
-    /// The current target. `None` if it is lost, and no member was ever launched.
+    /// The current target. `None` if the state store has lost it and no member was ever launched.
     pub(super) target: Option<StoredTarget>,
     /// The binaries of the current target.
     pub(super) programs: Programs,
-    /// The configuration of the current target. `None` if that is lost, or its options cannot be read.
+    /// The configuration of the current target. `None` if the target is lost or its options cannot
+    /// be read.
     pub(super) current: Option<Configuration>,
-    /// On DC/OS, the last options that all members ran, if an update runs or has failed.
+    /// The last options that all members ran. Set only on DC/OS, if this start changes options
+    /// while an update is running or has failed.
     before_update: Option<Options>,
 }
 
 impl StoredService {
-    /// Returns `None` if the store has no state. `binaries` are those of this start.
+    /// Returns `None` if the state store has no state. `binaries` are the binaries that this
+    /// scheduler process serves.
     pub(super) fn read(
         store: &Store,
         start: &StartOptions,
@@ -46,7 +52,8 @@ impl StoredService {
         let has_other_options = store.start_options()? != Some(start.given.to_json());
         let start = start.effective(store)?;
         let mut state = stored.state.clone();
-        // The same binaries from another place are no change.
+        // Updates the download URLs of unchanged binaries, so that a new location does not count as
+        // a change.
         for launch_config in state.launch_configs_mut() {
             for programs in binaries.all() {
                 launch_config.program.adopt(programs);
@@ -84,7 +91,8 @@ impl StoredService {
         }))
     }
 
-    /// The stored target, with what this start knows about its binaries.
+    /// Returns the `stored` target with the download URLs and the etcd version that this start
+    /// knows for its binaries.
     pub(super) fn with_known_sources(&self, stored: &Target) -> Target {
         let target = Target {
             program: self.programs.clone(),
@@ -94,7 +102,7 @@ impl StoredService {
         target.through(&stored.intermediate_programs())
     }
 
-    /// The current target, if its options cannot be read.
+    /// Returns the current target if its options cannot be read, and `None` otherwise.
     pub(super) fn unreadable_target(&self) -> Option<&StoredTarget> {
         self.target.as_ref().filter(|_| self.current.is_none())
     }
@@ -124,11 +132,14 @@ impl StoredService {
     }
 }
 
-/// The configuration of a stored target, in which an option that still has an earlier release's default gets the value
-/// of this start. That is the operator's value, or else the new default.
+/// Returns the configuration of a stored target, in which each option that still has an earlier
+/// release's default gets its value from this start. That value is the operator's setting, or
+/// otherwise the new default.
 ///
-/// The stored options cannot tell these apart, since on DC/OS they have Cosmos' defaults as given. This also holds if the
-/// start is refused: a new option must not act although the upgrade has switched it off.
+/// The stored options cannot distinguish a default from an operator's setting, because on DC/OS
+/// they include Cosmos' defaults as if the operator had set them. The value from this start applies
+/// even if the start is refused, so that a new option does not take effect when the operator has
+/// switched it off in the upgrade.
 fn with_new_defaults(
     stored: &StoredTarget,
     start: &StartOptions,

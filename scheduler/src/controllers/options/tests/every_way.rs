@@ -1,4 +1,4 @@
-//! Each rule's forbidden change, sent through each way.
+//! Tests every rule of the options gate by submitting a forbidden change as every kind of proposal.
 
 use std::fs;
 
@@ -11,7 +11,8 @@ use crate::controllers::options::inspection::{self, Access};
 use crate::controllers::options::startup;
 use crate::options_gate::{Rule, Way};
 
-/// The columns of [`Case::refused_in`], which has one more for the web form.
+/// The kinds of proposal, in the order of the characters in [`Case::refused_in`]. That string has
+/// one more character, for the form in the web UI.
 const WAYS: [Way; 9] = [
     Way::FirstStart,
     Way::Removal,
@@ -25,18 +26,20 @@ const WAYS: [Way; 9] = [
 ];
 
 struct Case {
-    /// The options of the service, and the version of its etcd.
+    /// The service's current options and etcd version.
     current: (Value, &'static str),
-    /// The complete options after the forbidden change, and the version of their etcd.
+    /// The complete options and the etcd version after the forbidden change.
     wanted: (Value, &'static str),
     is_on_dcos: bool,
-    /// A part of the refusal.
+    /// Text that the refusal must contain.
     words: &'static str,
-    /// `x` for each way that refuses the change. A way with `.` is spared, only warns, or cannot express it.
+    /// One character for each kind of proposal: `x` if the change is refused, and `.` if the rule
+    /// is skipped, only warns, or that kind of proposal cannot express the change.
     refused_in: &'static str,
 }
 
-/// A new rule does not compile without a case.
+/// Returns the test case for `rule`. The match is exhaustive, so a new rule does not compile
+/// without a test case.
 fn case_of(rule: Rule, directory: &TempDir) -> Case {
     let file = |name: &str, content: &str| {
         fs::write(directory.path().join(name), content).unwrap();
@@ -176,7 +179,7 @@ impl Case {
         served(checksum, self.wanted.1, "e").binaries
     }
 
-    /// A service whose three members run with the current options.
+    /// Returns a service whose three members run with the case's current options.
     fn running_service(&self) -> Service {
         let service = Service::new();
         let start = self.start(&self.current.0, false);
@@ -247,7 +250,8 @@ impl Case {
             .unwrap_or_default()
     }
 
-    /// A new way does not compile without an arm here.
+    /// Submits the forbidden change as the given kind of proposal, and returns the text of the
+    /// refusals. The match is exhaustive, so a new kind does not compile without an arm here.
     async fn refusals_in(&self, way: Way) -> String {
         let wanted = &self.wanted.0;
         let file = merged(started(wanted).given.to_json(), wanted);

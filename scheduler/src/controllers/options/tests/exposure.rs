@@ -1,4 +1,5 @@
-//! Options that would leave a new cluster open, or let others around its client certificates.
+//! Tests options that would leave a new cluster unprotected, or that would let others bypass its
+//! client certificates.
 
 use etcd_config::merged;
 use etcd_planner::model::target::MissingProtection::{
@@ -8,7 +9,8 @@ use etcd_planner::model::target::MissingProtection::{
 use super::*;
 use crate::adapters::marathon::Marathon;
 
-/// A start under Marathon. `make up` keeps the scheduler's sandbox.
+/// Returns the options of a scheduler that Marathon has started. `keeps_sandbox` simulates the
+/// local DC/OS of `make up`, where the scheduler's sandbox survives restarts.
 fn on_dcos(options: &Value, keeps_sandbox: bool) -> StartOptions {
     let zookeeper = json!({"scheduler": {"zookeeper": "zk://a:1"}, "etcd": {"tls_ca_key_uri": "https://a/key"}});
     let marathon = Marathon::new(|name| match name {
@@ -38,7 +40,8 @@ fn missing_at_first_start(start: &StartOptions) -> Vec<MissingProtection> {
         .missing_protections
 }
 
-/// The refusals of a start with `next`, in a service whose members run with the options `current`.
+/// Returns the refusals when a service that runs with the options `current` is restarted with the
+/// options `next`.
 fn refusals(
     current: &StartOptions,
     next: &StartOptions,

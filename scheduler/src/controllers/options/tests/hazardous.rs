@@ -1,4 +1,5 @@
-//! Options that earlier releases accepted, and that are now refused for new changes.
+//! Tests hazardous options that earlier releases accepted. They are refused when a change
+//! introduces them, but a service that has them already keeps running.
 
 use etcd_config::merged;
 

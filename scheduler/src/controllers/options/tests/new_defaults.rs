@@ -1,4 +1,5 @@
-//! The first start after release 1.7.0, on plain Mesos and on DC/OS.
+//! Tests how changed option defaults are applied at the first start after an upgrade from release
+//! 1.7.0, on plain Mesos and on DC/OS.
 
 use etcd_config::{KEEP_OPTIONS, NEW_DEFAULTS, Seconds};
 
@@ -9,7 +10,8 @@ const TEN_YEARS: u64 = 315_360_000;
 const TIMEOUT: &str = "scheduler.framework_failover_timeout";
 const PLATFORMS: [Option<&str>; 2] = [None, Some("/etcd")];
 
-/// A start with an operator's options. On DC/OS, Cosmos adds the defaults.
+/// Returns the start options for an operator's `options`. If `app` names a Marathon app (DC/OS),
+/// all defaults count as explicitly set, because Cosmos fills them in.
 fn start_on(app: Option<&str>, options: &Value) -> StartOptions {
     let mut start = started(options);
     start.marathon.app = app.map(str::to_owned);
@@ -20,7 +22,8 @@ fn start_on(app: Option<&str>, options: &Value) -> StartOptions {
     start
 }
 
-/// A service as release 1.7.0 has stored it after a start with these options.
+/// Returns a service whose state store looks as release 1.7.0 left it after a start with these
+/// options.
 fn stored_by_1_7_0(app: Option<&str>, options: &Value) -> Service {
     let mut start = start_on(app, options);
     start.given = start.given.only(|row| row.name != "etcd.reclaim_history");
@@ -78,7 +81,8 @@ fn the_retention_that_cosmos_filled_in_for_1_7_0_does_not_count() {
             "up to 19 backups",
         ),
     ] {
-        // Fewer members are refused.
+        // The service has 5 members, so the start with 3 is refused as a scale-in. The retention
+        // must be the same in both cases.
         for (app, members) in PLATFORMS.into_iter().flat_map(|app| [(app, 5), (app, 3)]) {
             let options = |members| {
                 etcd_config::merged(file(members, 150), &json!({"backup": backup}))
@@ -143,7 +147,7 @@ fn new_defaults_apply_once_and_change_no_member() {
             old.target.launch_config(old.target.tls)
         );
         assert_eq!(new.target.needs, old.target.needs);
-        // No operator has changed anything.
+        // The new defaults do not count as changes that an operator has made.
         assert_eq!(service.store.changes(&old_id, &new_id).unwrap(), []);
 
         let second = service.upgrade(app, &file(3, 150));

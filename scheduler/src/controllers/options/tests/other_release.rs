@@ -1,4 +1,5 @@
-//! Stored options that another release has written.
+//! Tests starts with stored options that another release has written, which have unknown keys or
+//! cannot be read.
 
 use etcd_config::merged;
 
@@ -10,7 +11,8 @@ impl Service {
         self.store.target(&id).unwrap().unwrap()
     }
 
-    /// Merges `patch` into the stored options, and into those of the last start.
+    /// Merges `patch` into the options of the stored target, and into the stored options of the
+    /// last start.
     fn patch(&self, patch: &Value) {
         let mut target = self.current();
         target.options = merged(target.options, patch);

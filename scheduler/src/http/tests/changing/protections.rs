@@ -1,8 +1,9 @@
-//! A request switches a protection off only by name.
+//! Tests that a request switches off a protection, such as TLS or the backup store, only if it
+//! names the option explicitly.
 
 use super::*;
 
-/// A service that has got these options from a request.
+/// Returns a service to which `options` have been applied through the API.
 async fn service_with(options: &Value) -> Changing {
     let service = Changing::new().without_tasks();
     let answer = service.put("", None, options).await;
@@ -43,7 +44,8 @@ async fn a_replacement_that_omits_a_protection_is_refused() {
         let answer = service.put(query, None, &tuning).await;
         assert_eq!(refused_options(&answer), etcd_config::PROTECTIONS);
 
-        // The credentials may have the key of the backups in the state directory too.
+        // `backup.credentials` must be named even when the store is cleared, because the
+        // credentials may also hold the encryption key for the backups in the state directory.
         let partly = json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}, "backup": {"store": ""}});
         let answer = service.put(query, None, &partly).await;
         assert_eq!(refused_options(&answer), ["backup.credentials"]);
@@ -59,12 +61,13 @@ async fn a_replacement_that_omits_a_protection_is_refused() {
 #[tokio::test]
 async fn the_preview_for_dcos_is_refused_too() {
     let service = Changing::with_target(Some("/etcd"), |stored| {
-        // Release 1.7.0 has stored Cosmos' defaults as given.
+        // Release 1.7.0 stored Cosmos' defaults as if the operator had set them.
         let backup = json!({"backup": {"store": "file:///backups", "credentials": null}});
         stored.options = etcd_config::merged(stored.options.clone(), &backup);
         stored.given = Some(backup);
     });
-    // The sample has no package that could supply etcd.
+    // The request names `scheduler.etcd_dir`, because the sample service has no package that could
+    // supply etcd.
     let only_etcd =
         json!({"scheduler": {"etcd_dir": samples::options().scheduler.etcd_dir}});
     let answer = service
@@ -99,7 +102,8 @@ async fn a_rollback_switches_off_what_its_update_has_switched_on() {
 async fn the_cancel_of_a_completed_update_switches_no_protection_off() {
     let directory = tempfile::tempdir().unwrap();
     let service = Changing::new();
-    // The earlier options name `false`, which is not the operator's word for this cancel.
+    // The earlier options set `client_cert_auth` to `false` explicitly, but that is not the
+    // operator's consent to switching it off with this cancel.
     service
         .set(json!({"etcd": {"tls_enabled": true, "client_cert_auth": false}}))
         .await;

@@ -1,4 +1,5 @@
-//! Only a client with write access gets the value of an option that leads to a secret.
+//! Tests that only clients with write access can see the values of options that give access to a
+//! secret, such as signed URLs.
 
 use etcd_config::HIDDEN;
 
@@ -6,7 +7,8 @@ use super::*;
 
 const SIGNATURE: &str = "s3cr3t";
 
-/// A service whose last change has set two options that lead to a secret, and the ID of the target before.
+/// Returns a service that has two options with a secret in their URL, one of them set by the last
+/// change. Also returns the ID of the target before that change.
 async fn service_with_secrets() -> (Changing, String) {
     let service = Changing::with_target(None, |stored| {
         let key =

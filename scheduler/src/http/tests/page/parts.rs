@@ -1,4 +1,5 @@
-//! What the parts of the page say: the next step, events, a pod, and the form with options.
+//! Tests the content of the web UI's sections: the next step, the events, a pod's page and the
+//! options form.
 
 use super::*;
 
@@ -7,7 +8,7 @@ fn writer(service: &Service) -> Browser<'_> {
     Browser { service, token }
 }
 
-/// What is between two texts.
+/// Returns the part of `text` between the first `from` and the next `to`.
 #[track_caller]
 fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
     let (_, rest) = text.split_once(from).expect(from);
@@ -137,7 +138,8 @@ async fn the_footer_has_the_release() {
     assert!(footer.contains(env!("CARGO_PKG_VERSION")), "{footer}");
 }
 
-/// A request for a pod, and so many events that follow it.
+/// Logs an operator's request to restart `pod`, followed by `events` events that are attributed to
+/// it. Returns the sequence number of the request.
 fn request(service: &Service, pod: u16, events: usize) -> u64 {
     let log = &service.state.events;
     let request = format!("restart etcd-{pod}");
@@ -208,7 +210,8 @@ async fn sizes_have_one_unit() {
 async fn all_mistakes_are_beside_their_fields() {
     let service = healthy();
     note_a_change(&service);
-    // No number; below a limit; wrong only beside another option; right.
+    // The four values are: not a number, below the minimum, invalid only in combination with
+    // another option, and valid.
     let form = "node.mem=much&etcd.quota=1&etcd.election_timeout=300&node.cpus=0.5";
     let answer = writer(&service).post("/page/options", form).await;
     assert_eq!(answer.status, 400);

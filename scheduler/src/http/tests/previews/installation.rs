@@ -1,4 +1,5 @@
-//! A service whose options take the scheduler's real path: its API, or the package's template and a new start.
+//! A simulated service whose option changes go through the scheduler's real code: through the API
+//! on plain Mesos, and through the package's template and a scheduler restart on DC/OS.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,15 +40,15 @@ pub(super) struct Installation {
     pub(super) world: Box<World>,
     service: Box<Service>,
     package: Package,
-    /// The options that DC/OS keeps.
+    /// The package options that DC/OS (Cosmos) stores for the service. Empty on plain Mesos.
     kept: Value,
     root: TempDir,
 }
 
-/// The first one is the default.
+/// The etcd versions in the test package. The first one is the default.
 const VERSIONS: [&str; 3] = ["3.5.32", "3.6.17", "3.7.5"];
 
-/// Writes stand-ins for all binaries, and builds the real package of them.
+/// Writes fake binaries into `root`, and builds a real DC/OS package from them.
 fn build_package(root: &Path) -> Package {
     for version in VERSIONS {
         fs::create_dir(root.join(version)).unwrap();
@@ -101,7 +102,7 @@ impl Installation {
             installation.kept = document;
         }
         let mut model = installation.begin().await;
-        // The simulated master assigns *it.
+        // Clears the framework ID, because the simulated master assigns one.
         *model.state.edit_framework_id() = None;
         installation.restart_with(model);
         installation.world.roll_out().unwrap();
@@ -134,7 +135,7 @@ impl Installation {
         .unwrap()
     }
 
-    /// What a start of the scheduler does with its options.
+    /// Loads and validates the options as a starting scheduler does, and returns the initial model.
     async fn begin(&mut self) -> Model {
         let environment = self.environment();
         let marathon = Marathon::new(|name| environment.get(name).cloned());
@@ -167,7 +168,8 @@ impl Installation {
         self.world.crash();
     }
 
-    /// What the CLI sends for a line of `OPTION=VALUE`.
+    /// Returns the options document that the CLI would send for `line`, a space-separated list of
+    /// `OPTION=VALUE`.
     fn document(&self, line: &str) -> Value {
         let mut document = if line.contains("--replace") {
             json!({})
@@ -237,7 +239,8 @@ impl Installation {
         self.restart_with(model);
     }
 
-    /// `update cancel`. On DC/OS, the CLI replaces the options that Cosmos keeps.
+    /// Runs `update cancel`. On DC/OS, this replaces the options that Cosmos stores, as the CLI
+    /// does, and restarts the scheduler.
     pub(super) async fn cancel(&mut self) {
         self.save_state();
         if self.platform == Platform::Mesos {

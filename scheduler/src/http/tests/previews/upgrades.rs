@@ -1,4 +1,5 @@
-//! An upgrade of several steps, from the request through the gate to the last member.
+//! Tests an etcd upgrade across several minor versions, from the request through the options gate
+//! to the restart of the last member.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use etcd_planner::model::state::OperationResult;
 use super::compare;
 use super::installation::{Installation, Platform};
 
-/// On plain Mesos, the root has a subdirectory for each release.
+/// Returns the settings that request an upgrade to etcd 3.7. On plain Mesos, `ROOT` stands for a
+/// directory with a subdirectory for each release.
 fn upgrade_line(platform: Platform) -> &'static str {
     match platform {
         Platform::Mesos => "scheduler.etcd_dir=ROOT etcd.version=3.7",
@@ -15,7 +17,7 @@ fn upgrade_line(platform: Platform) -> &'static str {
     }
 }
 
-/// The versions that the members are launched with, the oldest first.
+/// Returns the etcd versions that the members are launched with, oldest first.
 fn versions(installation: &Installation) -> Vec<String> {
     let configs = installation.world.stored.launch_configs_in_use();
     let mut versions =
@@ -24,7 +26,8 @@ fn versions(installation: &Installation) -> Vec<String> {
     versions
 }
 
-/// Returns the versions that a backup has preceded meanwhile.
+/// Runs the simulation until the members have the `expected` etcd versions. Returns the versions
+/// for which a pre-upgrade backup was seen along the way.
 fn run_until(installation: &mut Installation, expected: [&str; 3]) -> BTreeSet<String> {
     let mut backups = BTreeSet::new();
     for _ in 0..3000 {
