@@ -14,7 +14,7 @@ use super::store::Deleter;
 use super::*;
 
 /// The interval, in ticks, at which executors report their set-aside and staged data again.
-const REMINDS_EVERY: u64 = 30;
+const REPORT_INTERVAL_TICKS: u64 = 30;
 
 #[derive(Default)]
 pub(super) struct Restores {
@@ -529,7 +529,7 @@ impl World {
     }
 
     pub(super) fn remind_of_volumes(&mut self) {
-        if !self.tick.is_multiple_of(REMINDS_EVERY) {
+        if !self.tick.is_multiple_of(REPORT_INTERVAL_TICKS) {
             return;
         }
         for id in self.tasks.keys().cloned().collect::<Vec<_>>() {

@@ -26,10 +26,10 @@ pub(super) struct ShutOut {
     /// at which the block ends.
     pub(super) walls: BTreeMap<usize, u64>,
     /// Until this tick, the executors' messages to the scheduler are lost too.
-    deaf_until: u64,
+    messages_lost_until: u64,
     /// Whether somebody has enabled etcd's authentication, so that members reject the scheduler's
     /// requests.
-    users_are_on: bool,
+    is_auth_enabled: bool,
     /// The position of the last write in the newest scheduled backup of each cluster.
     pub(super) backups: BTreeMap<ClusterId, LogPosition>,
     /// When the newest scheduled backup of each cluster was taken.
@@ -48,12 +48,12 @@ impl World {
         self.faults.shut_outs -= 1;
         if self.chance.once_in(3) {
             self.note(|| "authentication is enabled".into());
-            self.shut_out.users_are_on = true;
+            self.shut_out.is_auth_enabled = true;
             return;
         }
         let is_all = self.chance.once_in(2);
         if self.chance.once_in(2) {
-            self.shut_out.deaf_until = self.tick + 20 + self.chance.below(200);
+            self.shut_out.messages_lost_until = self.tick + 20 + self.chance.below(200);
         }
         for agent in 0..self.agents.len() {
             if is_all || self.chance.once_in(2) {
@@ -68,7 +68,7 @@ impl World {
 
     /// Whether messages between the scheduler and the executors are currently lost.
     pub(super) fn is_deaf(&self) -> bool {
-        self.shut_out.deaf_until > self.tick
+        self.shut_out.messages_lost_until > self.tick
     }
 
     /// Returns the error with which the scheduler's probes of a member on this agent fail, or
@@ -81,7 +81,7 @@ impl World {
         if wall.is_some_and(|until| *until > self.tick) {
             return Some("no route to host".into());
         }
-        self.shut_out.users_are_on.then(|| NoAnswer {
+        self.shut_out.is_auth_enabled.then(|| NoAnswer {
             why: "user name is empty".into(),
             wants_user: true,
         })
@@ -199,12 +199,12 @@ impl World {
             match action {
                 Action::DisableAuthentication => {
                     self.note(|| "the operator switches etcd's users off".into());
-                    self.shut_out.users_are_on = false;
+                    self.shut_out.is_auth_enabled = false;
                 }
                 Action::CheckNetwork => {
                     self.note(|| "the operator opens the firewall".into());
                     self.shut_out.walls.clear();
-                    self.shut_out.deaf_until = 0;
+                    self.shut_out.messages_lost_until = 0;
                 }
                 Action::SaveVolume { pod } => {
                     self.save_volumes(pod.0);

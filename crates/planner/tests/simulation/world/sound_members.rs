@@ -65,7 +65,9 @@ impl World {
         let mut faults = conditions.iter().filter(|condition| {
             condition.is_fault() && condition.code != Code::NoRoomToGrow
         });
-        match faults.find(|condition| doubted.iter().any(|pod| stops(condition, *pod))) {
+        match faults
+            .find(|condition| doubted.iter().any(|pod| advises_stopping(condition, *pod)))
+        {
             Some(condition) => Err(format!(
                 "one of {doubted:?} is sound and serves, and is to be stopped: {condition}"
             )),
@@ -108,7 +110,7 @@ impl World {
     }
 }
 
-fn stops(condition: &Condition, member: SlotName) -> bool {
+fn advises_stopping(condition: &Condition, member: SlotName) -> bool {
     let mut actions = condition.remedies.iter().flat_map(|remedy| &remedy.actions);
     actions.any(|action| match action {
         Action::RestartPod { pod }

@@ -23,11 +23,11 @@ const CHECK_EVERY: u64 = 7;
 
 /// The number of consecutive checks within which the scheduler must have noticed a lower fault
 /// tolerance, provided that all reports reach it.
-const OBSERVED_AFTER_LOOKS: u32 = 3;
+const MAX_OVERSTATED_CHECKS: u32 = 3;
 
 /// The number of consecutive checks within which an injected fault must have a condition. This is
 /// generous because a peer link counts as failed only after half a minute.
-const REPORTED_AFTER_LOOKS: u32 = 7;
+const MAX_MISSED_CHECKS: u32 = 7;
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -184,7 +184,7 @@ impl World {
         } else {
             0
         };
-        if self.reader.overstated >= OBSERVED_AFTER_LOOKS {
+        if self.reader.overstated >= MAX_OVERSTATED_CHECKS {
             return Err(format!("not true of etcd: tolerates {claimed} failures"));
         }
 
@@ -199,15 +199,17 @@ impl World {
             {
                 continue;
             }
-            let looks = before.get(&fault).map_or(1, |looks| looks + 1);
-            if looks >= REPORTED_AFTER_LOOKS {
+            let missed_checks = before
+                .get(&fault)
+                .map_or(1, |missed_checks| missed_checks + 1);
+            if missed_checks >= MAX_MISSED_CHECKS {
                 let codes: Vec<_> = conditions
                     .iter()
                     .map(|condition| (condition.code, condition.subject.to_string()))
                     .collect();
                 return Err(format!("missed fault: {fault:?} is not in {codes:?}"));
             }
-            self.reader.missed.insert(fault, looks);
+            self.reader.missed.insert(fault, missed_checks);
         }
         Ok(())
     }

@@ -42,11 +42,11 @@ struct Backup {
     /// Whether this is the safety backup of a restore, and its pin (the exemption from retention)
     /// has not expired.
     is_pinned: bool,
-    fate: Fate,
+    state: BackupState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum BackupState {
     Stored,
     /// The store silently lost the backup at this time. The scheduler finds out only by a listing.
     Lost(Timestamp),
@@ -107,22 +107,22 @@ impl Store {
             writes,
             stored_at,
             is_pinned,
-            fate: Fate::Stored,
+            state: BackupState::Stored,
         };
         self.backups.insert(id.to_owned(), backup);
     }
 
     pub(super) fn delete(&mut self, id: &str) {
-        self.end(id, Fate::Deleted);
+        self.end(id, BackupState::Deleted);
     }
 
     pub(super) fn delete_by_mistake(&mut self, id: &str) {
-        self.end(id, Fate::Missing);
+        self.end(id, BackupState::Missing);
     }
 
-    fn end(&mut self, id: &str, fate: Fate) {
+    fn end(&mut self, id: &str, state: BackupState) {
         if let Some(backup) = self.backups.get_mut(id) {
-            backup.fate = fate;
+            backup.state = state;
         }
     }
 
@@ -171,7 +171,7 @@ impl World {
             .store
             .backups
             .values()
-            .filter(|backup| backup.fate == Fate::Stored);
+            .filter(|backup| backup.state == BackupState::Stored);
         let newest = stored.map(|backup| backup.stored_at).max();
         let has_failed = self.store.last.is_some_and(|listing| listing.has_failed);
         let warning = has_failed.then(|| BackupWarning {
@@ -216,9 +216,11 @@ impl World {
     fn report_deletions(&mut self) {
         let mut checks = BackupChecks::new();
         for id in self.model.state.backups_of_copies() {
-            let check = match self.store.backups.get(id).map(|backup| backup.fate) {
-                Some(Fate::Deleted) => BackupCheck::Deleted,
-                Some(Fate::Missing) => BackupCheck::Lost("it is missing".to_owned()),
+            let check = match self.store.backups.get(id).map(|backup| backup.state) {
+                Some(BackupState::Deleted) => BackupCheck::Deleted,
+                Some(BackupState::Missing) => {
+                    BackupCheck::Lost("it is missing".to_owned())
+                }
                 _ => continue,
             };
             checks.insert(id.clone(), check);
@@ -242,18 +244,18 @@ impl World {
             2..=4 => {
                 self.note(|| "the backup store loses all backups".into());
                 for backup in self.store.backups.values_mut() {
-                    if backup.fate == Fate::Stored {
-                        backup.fate = Fate::Lost(self.now);
+                    if backup.state == BackupState::Stored {
+                        backup.state = BackupState::Lost(self.now);
                     }
                 }
             }
             5 | 6 if !ids.is_empty() && self.faults.is_store_in_sandbox => {
                 let id = &ids[self.pick(ids.len() as u64)];
                 let backup = self.store.backups.get_mut(id).unwrap();
-                if backup.is_pinned && backup.fate == Fate::Stored {
+                if backup.is_pinned && backup.state == BackupState::Stored {
                     backup.is_pinned = false;
                     if kind == 6 {
-                        backup.fate = Fate::Deleted;
+                        backup.state = BackupState::Deleted;
                     }
                     self.note(|| format!("the pin of {id} ends"));
                 }
@@ -328,10 +330,10 @@ impl World {
         let Some(backup) = self.store.backups.get(id) else {
             return lost();
         };
-        match backup.fate {
-            Fate::Deleted => BackupCheck::Deleted,
-            Fate::Missing => lost(),
-            Fate::Lost(at) if at <= listing.began_at => lost(),
+        match backup.state {
+            BackupState::Deleted => BackupCheck::Deleted,
+            BackupState::Missing => lost(),
+            BackupState::Lost(at) if at <= listing.began_at => lost(),
             _ if self.faults.is_store_in_sandbox => {
                 BackupCheck::Restorable(Storage::Sandbox {
                     is_pinned: backup.is_pinned,
@@ -349,7 +351,7 @@ impl World {
             && backups.any(|backup| {
                 backup.cluster == wal.identity.cluster_id
                     && backup.is_pinned
-                    && backup.fate == Fate::Stored
+                    && backup.state == BackupState::Stored
             })
     }
 
@@ -389,12 +391,12 @@ impl World {
             && deleter == Deleter::Executor
             && self.store.last_replaced == Some(cluster)
             && !self.is_space_needed(volume);
-        let counts = |backup: &&Backup| match backup.fate {
-            Fate::Deleted => true,
+        let counts = |backup: &&Backup| match backup.state {
+            BackupState::Deleted => true,
             _ if must_stay && backup.is_pinned => false,
-            Fate::Stored => true,
-            Fate::Missing => false,
-            Fate::Lost(at) => self.store.last.is_some_and(|listing| {
+            BackupState::Stored => true,
+            BackupState::Missing => false,
+            BackupState::Lost(at) => self.store.last.is_some_and(|listing| {
                 !listing.has_failed
                     && listing.began_at < at
                     && self.now.since(listing.began_at).as_secs() < PROOF_SECONDS
@@ -431,16 +433,16 @@ impl World {
         let Some(Some(stored_at)) = stored_at else {
             return false;
         };
-        let within_reach_at = match deleter {
+        let deletable_since = match deleter {
             Deleter::Executor => self.store.reported_at.get(&(volume.clone(), cluster)),
             Deleter::Agent => self.store.offered_at.get(volume),
         };
-        let (Some(listing), Some(within_reach_at)) = (self.store.last, within_reach_at)
+        let (Some(listing), Some(deletable_since)) = (self.store.last, deletable_since)
         else {
             return true;
         };
         listing.has_failed
-            || listing.began_at <= stored_at.max(*within_reach_at)
+            || listing.began_at <= stored_at.max(*deletable_since)
             || self.now.since(listing.began_at).as_secs() >= PROOF_SECONDS
     }
 

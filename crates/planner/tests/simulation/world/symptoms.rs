@@ -35,7 +35,7 @@ pub(super) struct Symptoms {
     /// began. The key is the task, so that each new task gets time for its first reports.
     silent_source_since: BTreeMap<TaskId, u64>,
     /// Whether the probes are repeating a stale answer.
-    is_misled: bool,
+    are_probes_stale: bool,
     /// Members that are being defragmented.
     busy: BTreeSet<MemberId>,
 }
@@ -88,13 +88,14 @@ impl World {
         };
         // While the probes repeat a stale answer, the scheduler cannot be expected to notice an
         // outage.
-        let is_misled = self
+        let are_probes_stale = self
             .sources
             .fault
             .is_some_and(|fault| fault.repeats && fault.source == Source::Probe);
-        let is_outage =
-            !cluster.takes_writes() && self.is_anything_heard(cluster) && !is_misled;
-        if before.is_misled && !is_misled {
+        let is_outage = !cluster.takes_writes()
+            && self.is_anything_heard(cluster)
+            && !are_probes_stale;
+        if before.are_probes_stale && !are_probes_stale {
             // Restart the timers, because the scheduler counts from the first fresh probe answer.
             // Until then, it relied on the client check.
             before.unavailable_since.clear();
@@ -122,7 +123,7 @@ impl World {
             };
             // Skip learners, which get no client check. While probes are stale, also skip members
             // that the scheduler still takes for learners, since only a probe reveals a promotion.
-            if member.is_learner || is_misled && !slot.membership().has_vote() {
+            if member.is_learner || are_probes_stale && !slot.membership().has_vote() {
                 continue;
             }
             let task_id = slot.running().map(|launch| &launch.task_id);
@@ -151,7 +152,7 @@ impl World {
         self.symptoms.outage_since = is_outage.then(|| outage_since.unwrap_or(tick));
         self.symptoms.unavailable_since = unavailable;
         self.symptoms.silent_source_since = silent;
-        (self.symptoms.is_misled, self.symptoms.busy) = (is_misled, busy);
+        (self.symptoms.are_probes_stale, self.symptoms.busy) = (are_probes_stale, busy);
     }
 
     pub(super) fn check_symptoms(&self, conditions: &[Condition]) -> Result<(), String> {

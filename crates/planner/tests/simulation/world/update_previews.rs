@@ -30,7 +30,7 @@ const QUIET_TICKS: u64 = 8;
 
 /// What really happened during an update, for comparison with its preview.
 #[derive(Debug, Default)]
-struct History {
+struct ObservedUpdate {
     has_ended: bool,
     voters_before: BTreeMap<SlotName, MemberId>,
     voters_after: BTreeMap<SlotName, MemberId>,
@@ -213,10 +213,10 @@ impl World {
         self.serving_voters() > voters / 2
     }
 
-    fn record_history(&mut self, ticks: u64) -> Result<History, String> {
-        let mut history = History {
+    fn record_history(&mut self, ticks: u64) -> Result<ObservedUpdate, String> {
+        let mut history = ObservedUpdate {
             voters_before: self.voters_by_pod(),
-            ..History::default()
+            ..ObservedUpdate::default()
         };
         let snapshot = self.stored.snapshot().cloned();
         let mut known_tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
@@ -266,7 +266,7 @@ impl World {
     fn compare_misfits(
         &mut self,
         preview: &Rollout,
-        history: &History,
+        history: &ObservedUpdate,
     ) -> Result<(), String> {
         let is_about_count =
             |misfit: &Misfit| matches!(misfit, Misfit::TooFewAgents { .. });
@@ -284,7 +284,7 @@ impl World {
     fn compare_effects(
         &self,
         preview: &Rollout,
-        history: &History,
+        history: &ObservedUpdate,
         is_at_rest: bool,
     ) -> Result<(), String> {
         // If a member is already restarting for the previous update, the predicted outage may not
@@ -321,7 +321,7 @@ impl World {
 
 fn compare_members(
     preview: &Rollout,
-    history: &History,
+    history: &ObservedUpdate,
     is_at_rest: bool,
 ) -> Result<(), String> {
     let (before, after) = (&history.voters_before, &history.voters_after);

@@ -9,17 +9,17 @@ const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The number of ticks within which the cluster must recover after the last host has returned. It
 /// allows for three slow starts, each with a minute to spare.
-const WELL_WITHIN: u64 = 240;
+const RECOVERY_TIMEOUT_TICKS: u64 = 240;
 
 impl World {
     pub(crate) fn live_a_year(&mut self) -> Result<(), String> {
         (self.obeys, self.only_obeys) = (true, true);
         self.model.target.placement = "@zone:MAX_PER:2".parse().unwrap();
-        self.become_well("the installation")?;
+        self.wait_until_healthy("the installation")?;
         for month in 1..=12 {
-            self.new_hosts()?;
+            self.replace_oldest_host()?;
             self.now = self.now.plus(WEEK * 2);
-            self.become_well("two quiet weeks")?;
+            self.wait_until_healthy("two quiet weeks")?;
             match month {
                 1 | 5 | 10 => self.power_off_all(|_| false),
                 2 | 8 => self.power_off_all(|_| true),
@@ -28,7 +28,7 @@ impl World {
                 6 | 11 => self.start_with_another_file(month),
                 _ => {}
             }
-            self.become_well(&format!("the event of month {month}"))?;
+            self.wait_until_healthy(&format!("the event of month {month}"))?;
             self.now = self.now.plus(WEEK * 2);
         }
         self.check_end_state()
@@ -36,7 +36,7 @@ impl World {
 
     /// Simulates a host replacement script, which deletes the oldest host and adds a new host in
     /// the same zone.
-    fn new_hosts(&mut self) -> Result<(), String> {
+    fn replace_oldest_host(&mut self) -> Result<(), String> {
         let oldest = self.faults.old_hosts;
         self.faults.old_hosts += 1;
         self.wait_for("an empty host", |world| world.agents[oldest].is_dead)
@@ -72,7 +72,7 @@ impl World {
         self.crash();
     }
 
-    fn become_well(&mut self, after: &str) -> Result<(), String> {
+    fn wait_until_healthy(&mut self, after: &str) -> Result<(), String> {
         let is_up = |task: &Task| matches!(task.phase, TaskPhase::Up { .. });
         self.wait_for(&format!("health after {after}"), |world| {
             let mut slots = world.stored.slots().values();
@@ -86,16 +86,16 @@ impl World {
     fn wait_for(
         &mut self,
         what: &str,
-        is_so: impl Fn(&World) -> bool,
+        is_met: impl Fn(&World) -> bool,
     ) -> Result<(), String> {
         let alive = self.agents.iter().filter(|agent| !agent.is_dead);
         let back = alive
             .map(|agent| agent.down_until)
             .max()
             .unwrap_or_default();
-        for _ in self.tick..self.tick.max(back) + WELL_WITHIN {
+        for _ in self.tick..self.tick.max(back) + RECOVERY_TIMEOUT_TICKS {
             self.step()?;
-            if is_so(self) {
+            if is_met(self) {
                 return Ok(());
             }
         }
