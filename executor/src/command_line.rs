@@ -72,7 +72,7 @@ pub fn run() -> ExitCode {
             let Some((program, arguments)) = command.split_first() else {
                 return ExitCode::from(64);
             };
-            complain(&run_etcd::become_etcd(parent_pid, program, arguments));
+            print_error(&run_etcd::become_etcd(parent_pid, program, arguments));
             return ExitCode::from(71);
         }
         Some(Mode::RunMember { spec }) => on_main_thread(run_member(spec)),
@@ -84,7 +84,7 @@ pub fn run() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complain(&format!("{error:#}"));
+            print_error(&format!("{error:#}"));
             ExitCode::FAILURE
         }
     }
@@ -92,7 +92,7 @@ pub fn run() -> ExitCode {
 
 /// Prints an error message to stderr. Unlike `eprintln!`, this does not panic if stderr cannot be
 /// written.
-fn complain(message: &str) {
+fn print_error(message: &str) {
     let _ = writeln!(std::io::stderr(), "etcd-executor: {message}");
 }
 

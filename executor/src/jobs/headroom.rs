@@ -29,8 +29,8 @@ pub(crate) async fn guarded<T>(
 ) -> Result<T, JobState> {
     tokio::select! {
         biased;
-        why = memory_is_short() => Err(JobState::NoCapacity(why)),
-        state = disk_is_short(data, volume_bytes) => Err(state),
+        why = wait_for_memory_shortage() => Err(JobState::NoCapacity(why)),
+        state = wait_for_disk_shortage(data, volume_bytes) => Err(state),
         done = job => done.map_err(failed),
     }
 }
@@ -46,7 +46,7 @@ pub(super) fn free_memory() -> Option<u64> {
     Some(allowed.saturating_sub(memory_in_use()?))
 }
 
-async fn memory_is_short() -> String {
+async fn wait_for_memory_shortage() -> String {
     let Some(limit) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
@@ -62,7 +62,7 @@ async fn memory_is_short() -> String {
 /// Waits until the volume is nearly full, and returns the state with which the job ends. A failure
 /// to measure the volume ends the job too, since nothing else would keep the job below the disk
 /// limit.
-async fn disk_is_short(data: &Path, volume_bytes: u64) -> JobState {
+async fn wait_for_disk_shortage(data: &Path, volume_bytes: u64) -> JobState {
     loop {
         let data = data.to_owned();
         let shortage =

@@ -11,7 +11,7 @@ use tokio::io::AsyncReadExt;
 use crate::jobs::download::client_for;
 use crate::volume::files::PathContext;
 
-const READ_AT_ONCE: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// Encrypts and uploads the file at `path`. `progress` is called with the bytes sent so far and the
 /// size of the file.
@@ -34,7 +34,7 @@ pub(crate) async fn upload(
             let Some(mut sealing) = sealing else {
                 return anyhow::Ok(None);
             };
-            let mut piece = Vec::with_capacity(READ_AT_ONCE);
+            let mut piece = Vec::with_capacity(CHUNK_BYTES);
             Ok(Some(
                 match file.read_buf(&mut piece).await.with_path("read", &path)? {
                     0 => (sealing.finish()?, (file, path, None)),

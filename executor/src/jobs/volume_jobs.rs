@@ -85,14 +85,14 @@ pub(crate) async fn run(
         export: Progress::default(),
         applied: Cell::default(),
     };
-    let stages = follow(
+    let stages = run_requested_jobs(
         requests.clone(),
         |it| it.stage.clone().map(|job| (job.id.clone(), job)),
         &worker.stage,
         async |job| worker.stage(job).await,
         async || worker.remove_staged().await,
     );
-    let exports = follow(
+    let exports = run_requested_jobs(
         requests.clone(),
         |it| it.export.clone().map(|job| (job.id.clone(), job)),
         &worker.export,
@@ -108,7 +108,7 @@ pub(crate) async fn run(
 
 /// Runs the job that `pick` selects from the scheduler's latest request, once for each job ID. A
 /// running job is cancelled when the request names another job or none.
-async fn follow<Wanted>(
+async fn run_requested_jobs<Wanted>(
     mut requests: watch::Receiver<VolumeRequest>,
     pick: impl Fn(&VolumeRequest) -> Option<(String, Wanted)>,
     progress: &Progress,

@@ -29,7 +29,7 @@ impl fmt::Display for ClosedDirectory {
 }
 
 /// Returns the ancestors of `path`, from the root down.
-fn above(path: &Path) -> Vec<&Path> {
+fn ancestors_from_root(path: &Path) -> Vec<&Path> {
     let mut directories: Vec<&Path> = path.ancestors().skip(1).collect();
     directories.reverse();
     directories
@@ -41,7 +41,7 @@ pub(crate) fn find(path: &Path) -> Option<ClosedDirectory> {
         let entered = std::fs::metadata(directory.join("."));
         entered.is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
-    let closed = above(path).into_iter().find(is_closed)?;
+    let closed = ancestors_from_root(path).into_iter().find(is_closed)?;
     Some(ClosedDirectory(closed.to_owned()))
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn for_user(user: &str, path: &Path) -> Option<ClosedDirectory>
     // Test with `/` first, because a `chroot` that is not from coreutils may not support these
     // flags.
     test(Path::new("/")).await.filter(|code| *code == 0)?;
-    for directory in above(path) {
+    for directory in ancestors_from_root(path) {
         if test(directory).await == Some(NOT_SEARCHABLE) {
             return Some(ClosedDirectory(directory.to_owned()));
         }

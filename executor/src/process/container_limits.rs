@@ -12,16 +12,16 @@ use std::sync::OnceLock;
 use mesos_v1::v1;
 
 /// The mount point of cgroups on an agent, for both v1 and v2.
-const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 
 /// `GOMEMLIMIT` as a percentage of the container's memory limit. Above it, Go collects garbage
 /// before it requests more memory. The remainder is for the executor, and for memory that Go does
 /// not account for.
-const GO_MAY_USE_PERCENT: u64 = 85;
+const GOMEMLIMIT_PERCENT: u64 = 85;
 
 /// The minimum for `GOMAXPROCS`. Go uses the same minimum, because its garbage collector needs a
 /// thread beside the application's.
-const LEAST_PROCESSORS: u64 = 2;
+const MIN_GOMAXPROCS: u64 = 2;
 
 /// The resource limits of a container. A field is `None` if that resource is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,12 +29,12 @@ pub(crate) struct ContainerLimits {
     /// The memory limit in bytes.
     pub memory: Option<u64>,
     /// The CPU limit, rounded up to whole CPUs.
-    pub processors: Option<u64>,
+    pub cpus: Option<u64>,
 }
 
 /// The sum of the resources of the task and its executor, which Mesos sets as the container's
 /// limits.
-static OF_TASK: OnceLock<ContainerLimits> = OnceLock::new();
+static TASK_RESOURCES: OnceLock<ContainerLimits> = OnceLock::new();
 
 /// Stores the task's resources, as a fallback for limits that cannot be read from the cgroup.
 pub(crate) fn set_task(task: &v1::TaskInfo) {
@@ -48,36 +48,36 @@ pub(crate) fn set_task(task: &v1::TaskInfo) {
         let sum: f64 = named.filter_map(|it| Some(it.scalar.as_ref()?.value)).sum();
         (sum > 0.0).then_some(sum.ceil() as u64)
     };
-    OF_TASK.get_or_init(|| ContainerLimits {
+    TASK_RESOURCES.get_or_init(|| ContainerLimits {
         memory: sum("mem").map(|megabytes| megabytes << 20),
-        processors: sum("cpus"),
+        cpus: sum("cpus"),
     });
 }
 
 impl ContainerLimits {
     /// Reads the limits of the container in which this process runs.
     pub(crate) fn read() -> Self {
-        let of_task = OF_TASK.get().copied().unwrap_or_default();
+        let task_resources = TASK_RESOURCES.get().copied().unwrap_or_default();
         ContainerLimits::of(
-            &own_groups(),
-            Path::new(CONTROL_GROUPS),
-            of_task,
+            &own_cgroups(),
+            Path::new(CGROUP_MOUNT),
+            task_resources,
             has_image(),
         )
     }
 
     /// Fills in the task's resources for each limit that the agent does not enforce.
     pub(crate) fn or_of_task(self) -> Self {
-        let of_task = OF_TASK.get().copied().unwrap_or_default();
+        let task_resources = TASK_RESOURCES.get().copied().unwrap_or_default();
         ContainerLimits {
-            memory: self.memory.or(of_task.memory),
-            processors: self.processors.or(of_task.processors),
+            memory: self.memory.or(task_resources.memory),
+            cpus: self.cpus.or(task_resources.cpus),
         }
     }
 
-    /// Reads the limits from the cgroup file system at `mounted`, and falls back to `of_task` for a
+    /// Reads the limits from the cgroup file system at `mounted`, and falls back to `task_resources` for a
     /// limit that cannot be read. `groups` is the content of `/proc/self/cgroup`.
-    fn of(groups: &str, mounted: &Path, of_task: Self, has_image: bool) -> Self {
+    fn of(groups: &str, mounted: &Path, task_resources: Self, has_image: bool) -> Self {
         let read = |controller, v1: &[&str], v2| match Cgroup::find(
             groups, mounted, controller,
         )? {
@@ -104,8 +104,8 @@ impl ContainerLimits {
                 .filter(|it| (1..1 << 60).contains(it))
         };
         ContainerLimits {
-            memory: memory.map_or(of_task.memory, |bytes: String| number(&bytes)),
-            processors: cpu.map_or(of_task.processors, |text| {
+            memory: memory.map_or(task_resources.memory, |bytes: String| number(&bytes)),
+            cpus: cpu.map_or(task_resources.cpus, |text| {
                 let (time, period) = text.split_once(char::is_whitespace)?;
                 Some(number(time)?.div_ceil(number(period)?))
             }),
@@ -114,9 +114,9 @@ impl ContainerLimits {
 
     /// Returns the environment variables that pass these limits to the Go runtime.
     pub(crate) fn variables_for_go(self) -> impl Iterator<Item = (&'static str, String)> {
-        let memory = self.memory.map(|bytes| bytes / 100 * GO_MAY_USE_PERCENT);
-        let processors = self.processors.map(|count| count.max(LEAST_PROCESSORS));
-        let variables = [("GOMEMLIMIT", memory), ("GOMAXPROCS", processors)];
+        let memory = self.memory.map(|bytes| bytes / 100 * GOMEMLIMIT_PERCENT);
+        let cpus = self.cpus.map(|count| count.max(MIN_GOMAXPROCS));
+        let variables = [("GOMEMLIMIT", memory), ("GOMAXPROCS", cpus)];
         let known = |(name, value): (_, Option<u64>)| Some((name, value?.to_string()));
         variables.into_iter().filter_map(known)
     }
@@ -125,7 +125,7 @@ impl ContainerLimits {
 /// Returns the bytes that this container uses and that the kernel cannot reclaim. This excludes the
 /// page cache.
 pub(crate) fn memory_in_use() -> Option<u64> {
-    memory_used_by(&own_groups(), Path::new(CONTROL_GROUPS))
+    memory_used_by(&own_cgroups(), Path::new(CGROUP_MOUNT))
 }
 
 fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
@@ -146,7 +146,7 @@ fn has_image() -> bool {
     sandbox.is_some() && sandbox != on_host
 }
 
-fn own_groups() -> String {
+fn own_cgroups() -> String {
     fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
@@ -199,9 +199,9 @@ impl Cgroup {
 mod tests {
     use super::*;
 
-    const OF_TASK: ContainerLimits = ContainerLimits {
+    const TASK_RESOURCES: ContainerLimits = ContainerLimits {
         memory: Some(500),
-        processors: Some(5),
+        cpus: Some(5),
     };
     const V1: &str = "4:memory:/mesos/a\n2:cpu,cpuacct:/mesos/a\n0::/\n";
 
@@ -225,10 +225,11 @@ mod tests {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        let limits = ContainerLimits::of(groups, mounted.path(), OF_TASK, has_image);
+        let limits =
+            ContainerLimits::of(groups, mounted.path(), TASK_RESOURCES, has_image);
         let found = [
             limits.memory,
-            limits.processors,
+            limits.cpus,
             memory_used_by(groups, mounted.path()),
         ];
         assert_eq!(found.map(Option::unwrap_or_default), expected);
@@ -297,7 +298,7 @@ mod tests {
     fn variables_for_go() {
         let limits = ContainerLimits {
             memory: Some(1000),
-            processors: Some(1),
+            cpus: Some(1),
         };
         let variables: Vec<_> = limits.variables_for_go().collect();
         assert_eq!(

@@ -21,33 +21,33 @@ use etcd_launch::{EtcdVersion, Refusal, Tuning};
 use crate::process::container_limits::{ContainerLimits, memory_in_use};
 
 /// The Raft log may use the container's memory limit divided by this number.
-const SHARE: u64 = 4;
+const LOG_MEMORY_DIVISOR: u64 = 4;
 
 /// etcd's default for the maximum request size, 1.5 MiB.
-const LARGEST: u64 = 3 << 19;
+const DEFAULT_MAX_REQUEST_BYTES: u64 = 3 << 19;
 
 /// The smallest entry size in bytes that is assumed when sizing the log. Larger entries are rare.
 /// If all entries are smaller, more of them would fit, but a client that then begins to write large
 /// values would fill the memory within seconds.
-const USUAL: u64 = 64 << 10;
+const MIN_ASSUMED_ENTRY_BYTES: u64 = 64 << 10;
 
 /// etcd's default for the number of entries that it keeps for slow followers.
-const USUAL_FOR_OTHERS: u64 = 5_000;
+const DEFAULT_CATCH_UP_ENTRIES: u64 = 5_000;
 
 /// The lower bound for both entry counts. With fewer entries, a follower would need a full copy of
 /// the database after each short pause.
-const FEWEST: u64 = 50;
+const MIN_ENTRIES: u64 = 50;
 
 /// How often the WAL and the memory usage are polled while there is no memory pressure.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Memory counts as exhausted at this percentage of the limit. Go stays below it for as long as
 /// there is garbage to collect.
-const RUNS_OUT_AT_PERCENT: u64 = 90;
+const EXHAUSTED_AT_PERCENT: u64 = 90;
 
 /// The polling interval under memory pressure, when clients can fill the remaining memory within a
 /// second or two.
-const LOOK_AT_MEMORY_EVERY: Duration = Duration::from_millis(100);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of consecutive samples over which the growth of memory usage is measured.
 const GROWTH_SAMPLES: usize = 10;
@@ -58,10 +58,10 @@ const GROWTH_MARGIN: u64 = 4;
 
 /// The length of each member's time slot for restarting etcd. The slots keep members from
 /// restarting at the same time.
-const TURN: Duration = Duration::from_secs(4);
+const RESTART_SLOT: Duration = Duration::from_secs(4);
 
 /// The memory in bytes that the executor and an etcd without data need.
-const BESIDE_THE_LOG: u64 = 64 << 20;
+const BASE_MEMORY_BYTES: u64 = 64 << 20;
 
 /// Refuses to start etcd if reading its WAL would exceed the container's memory limit. This can
 /// happen if the WAL was written under a higher limit, or without any limit.
@@ -69,13 +69,13 @@ pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
     let Some(memory) = ContainerLimits::read().memory else {
         return Ok(());
     };
-    let fits = memory.saturating_sub(BESIDE_THE_LOG).max(memory / 2);
+    let fits = memory.saturating_sub(BASE_MEMORY_BYTES).max(memory / 2);
     // If the WAL cannot be read, let etcd start, since its own error describes the problem best.
     let Ok(Some(bytes)) = wal::bytes_read_at_start(data, fits) else {
         return Ok(());
     };
     // Double the size, because etcd holds a second copy of an entry while it applies the entry.
-    let needed_mb = ((2 * bytes + BESIDE_THE_LOG) >> 20).next_multiple_of(128);
+    let needed_mb = ((2 * bytes + BASE_MEMORY_BYTES) >> 20).next_multiple_of(128);
     Err(Refusal::TooLittleMemory { needed_mb })
 }
 
@@ -86,13 +86,13 @@ pub(crate) async fn fills_the_memory(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
-    let at_first = wal::bytes_ever_written(data);
+    let initially_written = wal::bytes_ever_written(data);
     loop {
-        let written = wal::bytes_ever_written(data).saturating_sub(at_first);
+        let written = wal::bytes_ever_written(data).saturating_sub(initially_written);
         let used = memory_in_use().unwrap_or_default();
         match Pressure::of(memory, used, written) {
-            Pressure::Low => tokio::time::sleep(LOOK_EVERY).await,
-            Pressure::High => tokio::time::sleep(LOOK_AT_MEMORY_EVERY).await,
+            Pressure::Low => tokio::time::sleep(POLL_INTERVAL).await,
+            Pressure::High => tokio::time::sleep(FAST_POLL_INTERVAL).await,
             Pressure::RunsOut => return,
         }
     }
@@ -104,7 +104,7 @@ pub(crate) async fn no_time_is_left(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
-    let at_first = wal::bytes_ever_written(data);
+    let initially_written = wal::bytes_ever_written(data);
     let mut samples = VecDeque::new();
     loop {
         let used = memory_in_use().unwrap_or_default();
@@ -114,16 +114,16 @@ pub(crate) async fn no_time_is_left(data: &Path) {
         samples.push_back(used);
         let lowest = samples.iter().copied().min().unwrap_or(used);
         if is_kill_imminent(memory, lowest, used) {
-            let written = wal::bytes_ever_written(data).saturating_sub(at_first);
+            let written = wal::bytes_ever_written(data).saturating_sub(initially_written);
             if Pressure::of(memory, used, written) == Pressure::RunsOut {
                 return;
             }
         }
         let is_high = used >= memory / 2;
         tokio::time::sleep(if is_high {
-            LOOK_AT_MEMORY_EVERY
+            FAST_POLL_INTERVAL
         } else {
-            LOOK_EVERY
+            POLL_INTERVAL
         })
         .await;
     }
@@ -146,9 +146,9 @@ enum Pressure {
 
 impl Pressure {
     fn of(memory: u64, used: u64, written: u64) -> Self {
-        if used < memory / 2 || written < memory / SHARE {
+        if used < memory / 2 || written < memory / LOG_MEMORY_DIVISOR {
             Pressure::Low
-        } else if used < memory / 100 * RUNS_OUT_AT_PERCENT {
+        } else if used < memory / 100 * EXHAUSTED_AT_PERCENT {
             Pressure::High
         } else {
             Pressure::RunsOut
@@ -163,7 +163,7 @@ pub(crate) struct KeptEntries {
     pub until_snapshot: u64,
     /// The number of entries that etcd keeps for slow followers. `None` if this etcd version has no
     /// flag for it, or if there is no memory limit.
-    pub for_others: Option<u64>,
+    pub catch_up_entries: Option<u64>,
 }
 
 impl KeptEntries {
@@ -181,14 +181,21 @@ impl KeptEntries {
         version: Option<EtcdVersion>,
         tuning: &Tuning,
     ) -> Self {
-        let largest = tuning.max_request_bytes.unwrap_or(LARGEST).max(LARGEST);
+        let largest = tuning
+            .max_request_bytes
+            .unwrap_or(DEFAULT_MAX_REQUEST_BYTES)
+            .max(DEFAULT_MAX_REQUEST_BYTES);
         let most = tuning.snapshot_count;
-        let fit = |size: u64| memory.map(|memory| (memory / SHARE / size).max(FEWEST));
-        let can_be_told = version.and_then(EtcdVersion::catch_up_flag).is_some();
-        let for_others = fit(bytes_per_entry.max(USUAL)).filter(|_| can_be_told);
+        let fit = |size: u64| {
+            memory.map(|memory| (memory / LOG_MEMORY_DIVISOR / size).max(MIN_ENTRIES))
+        };
+        let has_flag = version.and_then(EtcdVersion::catch_up_flag).is_some();
+        let catch_up_entries =
+            fit(bytes_per_entry.max(MIN_ASSUMED_ENTRY_BYTES)).filter(|_| has_flag);
         KeptEntries {
             until_snapshot: fit(largest).map_or(most, |fit| fit.min(most)),
-            for_others: for_others.map(|fit| fit.min(USUAL_FOR_OTHERS)),
+            catch_up_entries: catch_up_entries
+                .map(|fit| fit.min(DEFAULT_CATCH_UP_ENTRIES)),
         }
     }
 
@@ -199,8 +206,9 @@ impl KeptEntries {
         version: Option<EtcdVersion>,
     ) -> impl Iterator<Item = String> {
         let flag = version.and_then(EtcdVersion::catch_up_flag);
-        let told = flag.zip(self.for_others);
-        told.map(|(flag, count)| format!("--{flag}={count}"))
+        let setting = flag.zip(self.catch_up_entries);
+        setting
+            .map(|(flag, count)| format!("--{flag}={count}"))
             .into_iter()
     }
 
@@ -213,9 +221,9 @@ impl KeptEntries {
         tuning: &Tuning,
     ) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = KeptEntries::of(data, version, tuning);
-            if now.for_others < self.for_others.map(|count| count / 3 * 2) {
+            if now.catch_up_entries < self.catch_up_entries.map(|count| count / 3 * 2) {
                 return;
             }
         }
@@ -223,17 +231,17 @@ impl KeptEntries {
 }
 
 /// Waits until this member's next time slot for a restart begins. The slots rotate by the wall
-/// clock among the `members`, and `place` is this member's index among them.
-pub(crate) async fn turn_of(place: usize, members: usize) {
+/// clock among the `members`, and `index` is this member's position among them.
+pub(crate) async fn turn_of(index: usize, members: usize) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let members = u32::try_from(members.max(1)).unwrap_or(1);
-    let place = u32::try_from(place).unwrap_or(0);
-    let round = TURN * members;
+    let index = u32::try_from(index).unwrap_or(0);
+    let round = RESTART_SLOT * members;
     let now = Duration::from_millis(
         u64::try_from(since.unwrap_or_default().as_millis() % round.as_millis())
             .unwrap_or_default(),
     );
-    let begins = TURN * place;
+    let begins = RESTART_SLOT * index;
     let wait = match begins.checked_sub(now) {
         Some(wait) => wait,
         None => round - now + begins,

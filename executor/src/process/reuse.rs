@@ -19,7 +19,7 @@ const HASH_AFTER: Duration = Duration::from_secs(3);
 
 /// The free disk space above which the agent can be expected to keep this sandbox. By default, an
 /// agent deletes the sandboxes of finished tasks at once when less than 10% of its disk is free.
-const KEPT_WITH_FREE_PERCENT: u64 = 15;
+const MIN_FREE_DISK_PERCENT: u64 = 15;
 
 /// A file's inode, mode and mtime, for detecting changes, or `None` if it is missing. The ctime is
 /// unsuitable, because each new hard link changes it.
@@ -101,7 +101,7 @@ impl Inventory {
         sandbox: &Path,
     ) -> Option<ReusableBinaries> {
         let disk = rustix::fs::statvfs(sandbox).ok()?;
-        if disk.f_bavail < disk.f_blocks / 100 * KEPT_WITH_FREE_PERCENT {
+        if disk.f_bavail < disk.f_blocks / 100 * MIN_FREE_DISK_PERCENT {
             return None;
         }
         self.delay = None;

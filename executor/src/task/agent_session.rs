@@ -29,7 +29,7 @@ pub(crate) fn start(
     }
     ExecutorSession::start_with_tls(
         environment,
-        authorities(sandbox),
+        trusted_cas(sandbox),
         &tls,
         hostname.is_some(),
     )
@@ -41,7 +41,7 @@ fn path(variable: &str) -> Option<PathBuf> {
 
 /// Returns the PEM-encoded CA certificates for verifying the agent, or `None` to use the system's
 /// CAs.
-fn authorities(sandbox: &Path) -> Option<Vec<u8>> {
+fn trusted_cas(sandbox: &Path) -> Option<Vec<u8>> {
     let mut files = path("LIBPROCESS_SSL_CA_FILE")
         .into_iter()
         .chain([sandbox.join(DCOS_CA_FILE)]);

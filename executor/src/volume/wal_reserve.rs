@@ -20,23 +20,23 @@ fn spare_files(data: &Path) -> [PathBuf; 2] {
 /// Reserves the space of etcd's spare WAL file with a hard link. Call this before stopping etcd.
 pub(crate) fn hold(data: &Path) {
     for spare in spare_files(data) {
-        report(files::hard_link(&spare, &data.join(RESERVE)));
+        log_failure(files::hard_link(&spare, &data.join(RESERVE)));
     }
 }
 
 pub(crate) fn release(data: &Path) {
-    report(files::remove_file(&data.join(RESERVE)));
+    log_failure(files::remove_file(&data.join(RESERVE)));
 }
 
 /// Deletes the spare WAL files in a data directory whose etcd has exited. etcd leaves such a file
 /// behind if it is killed, or if it cannot allocate the whole file.
 pub(crate) fn remove_spare_files(data: &Path) {
     for spare in spare_files(data) {
-        report(files::remove_file(&spare));
+        log_failure(files::remove_file(&spare));
     }
 }
 
-fn report(result: io::Result<()>) {
+fn log_failure(result: io::Result<()>) {
     if let Err(error) = result
         && !matches!(
             error.kind(),
