@@ -59,12 +59,12 @@ impl Broadcaster {
         {
             pending.key.seal_for(request)?
         } else {
-            let (key, begin, sealing) = StreamKey::generate(&request.path)?;
+            let (key, header, sealing) = StreamKey::generate(&request.path)?;
             let sealed_key = key.seal_for(request)?;
             let (subscribers, joining) = mpsc::unbounded_channel();
             spawn_detached(async move {
                 let subscribers = gather(subscriber, joining, expected).await;
-                forward(seal(archive, begin, sealing).boxed(), subscribers).await;
+                forward(seal(archive, header, sealing).boxed(), subscribers).await;
             });
             *pending = Some(Pending {
                 path: request.path.clone(),
@@ -130,11 +130,11 @@ async fn forward(
     }
 }
 
-/// Encrypts `data` with `sealing`. The output starts with `begin`, the header that was generated
+/// Encrypts `data` with `sealing`. The output starts with `header`, which was generated
 /// together with `sealing`.
 fn seal<Piece: AsRef<[u8]>>(
     data: BoxStream<'static, Result<Piece, StoreError>>,
-    begin: Vec<u8>,
+    header: Vec<u8>,
     sealing: Sealing,
 ) -> impl Stream<Item = io::Result<Bytes>> + use<Piece> {
     let pieces =
@@ -152,7 +152,7 @@ fn seal<Piece: AsRef<[u8]>>(
                 (data, sealing),
             )))
         });
-    stream::iter([Ok(begin.into())]).chain(pieces)
+    stream::iter([Ok(header.into())]).chain(pieces)
 }
 
 #[cfg(test)]
@@ -176,9 +176,9 @@ mod tests {
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&format!("http://scheduler/{secret}/file"));
             let (url, opening) = Opening::ask(&url).unwrap().unwrap();
-            let (begin, hidden) =
+            let (header, hidden) =
                 url["http://scheduler/".len()..].split_once('/').unwrap();
-            let request = key.read(begin, hidden).unwrap();
+            let request = key.read(header, hidden).unwrap();
             let archive = stream::repeat(Bytes::from(vec![byte]))
                 .take(PIECES)
                 .map(Ok)

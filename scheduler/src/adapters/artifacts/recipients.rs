@@ -9,10 +9,10 @@ use tokio::sync::watch;
 
 /// The number of tasks whose keys are remembered. It is several times the number of tasks in the
 /// largest service.
-const TASKS_KEPT: usize = 64;
+const MAX_TASKS: usize = 64;
 /// How long a download waits for its key to be announced, since it can arrive before the status
 /// update that carries the key.
-const ANNOUNCED_WITHIN: Duration = Duration::from_secs(25);
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The public keys that tasks have announced through Mesos, newest first.
 #[derive(Debug, Default)]
@@ -25,11 +25,11 @@ impl Recipients {
         self.0.send_modify(|known| {
             known.retain(|(id, _)| id.0 != task_id);
             known.push_front((TaskId(task_id.to_owned()), key.to_owned()));
-            known.truncate(TASKS_KEPT);
+            known.truncate(MAX_TASKS);
         });
     }
 
-    /// Whether one of `tasks` has announced this public key. Waits up to `ANNOUNCED_WITHIN` for the
+    /// Whether one of `tasks` has announced this public key. Waits up to `ANNOUNCEMENT_TIMEOUT` for the
     /// announcement.
     pub(crate) async fn admit(&self, tasks: &[TaskId], key: &str) -> bool {
         let mut known = self.0.subscribe();
@@ -38,7 +38,7 @@ impl Recipients {
                 .iter()
                 .any(|(id, announced)| tasks.contains(id) && announced == key)
         });
-        tokio::time::timeout(ANNOUNCED_WITHIN, admitted)
+        tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, admitted)
             .await
             .is_ok()
     }

@@ -35,7 +35,7 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A request is not tracked if it reads less than the member's memory limit divided by this number,
 /// since it cannot be what exhausts that memory.
-const HARMLESS_SHARE: u64 = 64;
+const HARMLESS_MEMORY_DIVISOR: u64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
@@ -64,7 +64,7 @@ pub(crate) enum Initiator {
 }
 
 impl Initiator {
-    fn overrides(self, failure: &Sent) -> bool {
+    fn overrides(self, failure: &SentRequest) -> bool {
         match self {
             Initiator::Scheduler => false,
             Initiator::Operator { asked_at } => failure.since < asked_at,
@@ -86,7 +86,7 @@ pub(crate) struct Suspended {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Sent {
+struct SentRequest {
     request: Request,
     pod: SlotName,
     url: String,
@@ -114,10 +114,10 @@ enum Stage {
 }
 
 struct Shared {
-    sent: Mutex<Vec<Sent>>,
+    sent: Mutex<Vec<SentRequest>>,
     /// The last known start time of each member's etcd process, by the member's URL.
     last_started_ms: Mutex<BTreeMap<String, u64>>,
-    entry: Entry<Vec<Sent>>,
+    entry: Entry<Vec<SentRequest>>,
     published: PublishedReceiver,
     tls: MemberTls,
     clock: Clock,
@@ -140,7 +140,7 @@ impl Breaker {
         tls: MemberTls,
         clock: Clock,
     ) -> Result<Self, StoreError> {
-        let (entry, mut sent) = Entry::<Vec<Sent>>::open(store, KEY)?;
+        let (entry, mut sent) = Entry::<Vec<SentRequest>>::open(store, KEY)?;
         for request in &mut sent {
             request.since = clock.to_monotonic(request.at_ms);
         }
@@ -169,12 +169,13 @@ impl Breaker {
             return Ok(Permit::default());
         };
         let published = shared.published.borrow().clone();
-        if bytes < memory_bytes(&published) / HARMLESS_SHARE {
+        if bytes < memory_bytes(&published) / HARMLESS_MEMORY_DIVISOR {
             return Ok(Permit::default());
         }
         shared.check_members().await;
-        let blocks =
-            |failure: &&Sent| failure.is_fatal(request) && !initiator.overrides(failure);
+        let blocks = |failure: &&SentRequest| {
+            failure.is_fatal(request) && !initiator.overrides(failure)
+        };
         if let Some(failure) = shared.sent().iter().find(blocks) {
             return Err(failure.suspension(&shared.clock));
         }
@@ -184,11 +185,12 @@ impl Breaker {
             .slots()
             .get(pod)
             .and_then(|slot| slot.running());
-        let (Some(launch), Some(started_ms)) = (launch, shared.started_by_ms(url).await)
+        let (Some(launch), Some(started_ms)) =
+            (launch, shared.latest_start_ms(url).await)
         else {
             return Ok(Permit::default());
         };
-        shared.sent().push(Sent {
+        shared.sent().push(SentRequest {
             request,
             pod,
             url: url.to_owned(),
@@ -221,7 +223,7 @@ impl Breaker {
     /// Ends all suspensions, at an operator's request.
     pub(crate) fn reset(&self) {
         if let Some(shared) = &self.0 {
-            shared.sent().retain(Sent::is_running);
+            shared.sent().retain(SentRequest::is_running);
         }
     }
 
@@ -245,7 +247,7 @@ impl Breaker {
     }
 }
 
-impl Sent {
+impl SentRequest {
     fn is_running(&self) -> bool {
         matches!(self.stage, Stage::Running(_))
     }
@@ -268,7 +270,7 @@ impl Sent {
 }
 
 impl Shared {
-    fn sent(&self) -> MutexGuard<'_, Vec<Sent>> {
+    fn sent(&self) -> MutexGuard<'_, Vec<SentRequest>> {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -281,7 +283,7 @@ impl Shared {
     ///
     /// A member that is merely slow to answer is the most likely to be killed, so its last known
     /// start time, or else the current time, is used.
-    async fn started_by_ms(&self, url: &str) -> Option<u64> {
+    async fn latest_start_ms(&self, url: &str) -> Option<u64> {
         let (asked, asked_ms) = (Instant::now(), self.clock.now().0);
         let answer = self.started_ms(url).await;
         let mut known = self

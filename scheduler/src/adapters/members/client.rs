@@ -37,7 +37,7 @@ use crate::state::published::{Published, PublishedReceiver};
 
 /// The timeouts of probes. The planner treats a member that does not answer within them as down,
 /// and the next round of probes tries again.
-const QUICK: CallLimits = CallLimits {
+const PROBE_LIMITS: CallLimits = CallLimits {
     connect: Duration::from_secs(1),
     local: Duration::from_secs(2),
     quorum: Duration::from_secs(3),
@@ -115,7 +115,7 @@ impl Client {
     /// Creates a connection with the short timeouts of a probe. It connects lazily, on its first
     /// request.
     pub(crate) async fn connect(&self, url: &str) -> Result<Connection, EtcdError> {
-        self.connect_with(url, QUICK).await
+        self.connect_with(url, PROBE_LIMITS).await
     }
 
     pub(crate) async fn connect_with(
@@ -135,8 +135,9 @@ impl Client {
         trusted: &[u8],
         identity: Option<&ClientIdentity>,
     ) -> Result<Connection, EtcdError> {
-        Ok(self
-            .bind(MemberClient::connect_trusting(url, trusted, identity, QUICK).await?))
+        Ok(self.bind(
+            MemberClient::connect_trusting(url, trusted, identity, PROBE_LIMITS).await?,
+        ))
     }
 
     fn bind(&self, etcd: MemberClient) -> Connection {

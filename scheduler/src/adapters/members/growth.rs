@@ -26,7 +26,7 @@ pub(super) enum Purpose {
 
 /// Why a snapshot has to be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Overgrown {
+pub(super) enum GrowthLimitError {
     #[error(
         "writes meanwhile grew the database close to the quota. Try again when clients write less, or raise etcd.quota"
     )]
@@ -55,7 +55,7 @@ impl Limits {
     /// Once NOSPACE is raised, staying below the quota protects nothing. Deletions and lease expiry
     /// still grow the file (etcd: `applierV3Capped`), and they must not cancel the compaction that
     /// makes writes possible again. In that case, only the free disk space limits the growth.
-    fn check(&self, size: u64, has_alarm: bool) -> Result<(), Overgrown> {
+    fn check(&self, size: u64, has_alarm: bool) -> Result<(), GrowthLimitError> {
         let growth = size.saturating_sub(self.initial_size);
         if growth <= TOLERATED_BYTES {
             return Ok(());
@@ -64,7 +64,7 @@ impl Limits {
             Purpose::Compaction if has_alarm => {
                 return match self.free_disk {
                     Some(free) if growth + WAL_RESERVE_BYTES > free => {
-                        Err(Overgrown::Disk)
+                        Err(GrowthLimitError::Disk)
                     }
                     _ => Ok(()),
                 };
@@ -73,7 +73,7 @@ impl Limits {
             Purpose::Copy => 90,
         };
         if size > self.quota / 100 * percent {
-            return Err(Overgrown::Quota);
+            return Err(GrowthLimitError::Quota);
         }
         Ok(())
     }
@@ -85,7 +85,7 @@ pub(super) async fn watch(
     snapshot: &Connection,
     initial_size: u64,
     purpose: Purpose,
-) -> Overgrown {
+) -> GrowthLimitError {
     let limits = Limits {
         purpose,
         initial_size,
@@ -120,7 +120,7 @@ mod tests {
         from: u64,
         to: u64,
         has_alarm: bool,
-    ) -> Result<(), Overgrown> {
+    ) -> Result<(), GrowthLimitError> {
         let limits = Limits {
             purpose,
             initial_size: from << 20,
@@ -141,11 +141,16 @@ mod tests {
     fn at_nospace_only_the_disk_ends_the_snapshot_of_a_compaction() {
         for (purpose, to, has_alarm, expected) in [
             (Purpose::Compaction, 98, false, Ok(())),
-            (Purpose::Compaction, 110, false, Err(Overgrown::Quota)),
+            (
+                Purpose::Compaction,
+                110,
+                false,
+                Err(GrowthLimitError::Quota),
+            ),
             (Purpose::Compaction, 110, true, Ok(())),
             (Purpose::Compaction, 270, true, Ok(())),
-            (Purpose::Compaction, 280, true, Err(Overgrown::Disk)),
-            (Purpose::Copy, 110, true, Err(Overgrown::Quota)),
+            (Purpose::Compaction, 280, true, Err(GrowthLimitError::Disk)),
+            (Purpose::Copy, 110, true, Err(GrowthLimitError::Quota)),
         ] {
             assert_eq!(
                 check(purpose, 95, to, has_alarm),

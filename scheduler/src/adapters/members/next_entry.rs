@@ -2,7 +2,7 @@
 //!
 //! A member that was away for a long time receives a snapshot from the leader. etcd counts that
 //! snapshot as applied only when the next entry is committed (seen in 3.5.36, 3.6.17 and 3.7.4). If
-//! the member was behind by more than [`REFUSES_BEYOND`] entries, it refuses writes until then, and
+//! the member was behind by more than [`MAX_UNAPPLIED_ENTRIES`] entries, it refuses writes until then, and
 //! a member that has just started does not even open its client port. In a cluster without other
 //! writes, this would never end.
 
@@ -14,10 +14,10 @@ use etcd_planner::model::observed::Probe;
 use tokio::time::Instant;
 
 /// etcd refuses writes while more than this many entries are committed but not yet applied.
-const REFUSES_BEYOND: u64 = 5_000;
+const MAX_UNAPPLIED_ENTRIES: u64 = 5_000;
 
 /// How often an entry is committed while a member may be waiting for one.
-const EVERY: Duration = Duration::from_secs(5);
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks which members may be blocked until the next Raft entry is committed.
 #[derive(Default)]
@@ -29,7 +29,8 @@ pub(super) struct NextEntry {
 impl NextEntry {
     pub(super) fn note(&mut self, pod: SlotName, probe: &Probe) {
         let may_wait = probe.answer.as_ref().map_or(true, |answer| {
-            answer.raft_index.saturating_sub(answer.raft_applied_index) > REFUSES_BEYOND
+            answer.raft_index.saturating_sub(answer.raft_applied_index)
+                > MAX_UNAPPLIED_ENTRIES
         });
         self.may_wait.insert(pod, may_wait);
     }
@@ -40,8 +41,10 @@ impl NextEntry {
         let is_awaited = running
             .iter()
             .any(|(pod, _)| self.may_wait.get(pod).is_some_and(|it| *it));
-        let is_due =
-            is_awaited && self.asked.is_none_or(|asked| asked.elapsed() >= EVERY);
+        let is_due = is_awaited
+            && self
+                .asked
+                .is_none_or(|asked| asked.elapsed() >= COMMIT_INTERVAL);
         if is_due {
             self.asked = Some(Instant::now());
         }
@@ -61,7 +64,7 @@ mod tests {
         let mut silent = well.clone();
         silent.answer = Err("connection refused".into());
         let mut behind = well.clone();
-        behind.answer.as_mut().unwrap().raft_index += REFUSES_BEYOND + 100;
+        behind.answer.as_mut().unwrap().raft_index += MAX_UNAPPLIED_ENTRIES + 100;
 
         let running = [(SlotName::of(0), String::new())];
         let is_due = |probe: &Probe, running| {

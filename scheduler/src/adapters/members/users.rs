@@ -14,8 +14,8 @@ use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 impl Client {
-    /// Returns all users except `root`, each with whether it has unrestricted access. Returns
-    /// `None` if no member is healthy or the request fails.
+    /// Returns all users except `root`, each with whether any of its roles grants a permission.
+    /// Returns `None` if no member is healthy or the request fails.
     pub(crate) async fn users(
         &self,
         published: &Published,
@@ -42,14 +42,14 @@ pub(crate) async fn watch_password(
     let mut changes = credential_file::Changes::subscribe();
     while !facts.is_closed() {
         let now = published.borrow().clone();
-        let place = now.target.root_password.as_deref();
-        let place = place.filter(|_| now.state.is_authentication_enabled());
-        let known_of = |it: &str| known.as_ref().is_some_and(|(place, _)| place == it);
+        let source = now.target.root_password.as_deref();
+        let source = source.filter(|_| now.state.is_authentication_enabled());
+        let known_of = |it: &str| known.as_ref().is_some_and(|(source, _)| source == it);
         let mut has_changed = false;
-        if let Some(place) = place.filter(|it| it.starts_with('/') || !known_of(it))
-            && let Ok(password) = secrets.root_password_to_set(Some(place)).await
+        if let Some(source) = source.filter(|it| it.starts_with('/') || !known_of(it))
+            && let Ok(password) = secrets.root_password_to_set(Some(source)).await
         {
-            let read = password.map(|password| (place.to_owned(), password));
+            let read = password.map(|password| (source.to_owned(), password));
             if read != known {
                 has_changed = known.is_some();
                 is_pending = true;
@@ -64,7 +64,7 @@ pub(crate) async fn watch_password(
             let _ = facts.send_event(Event::RootPasswordRead).await;
         }
         let at = clock::monotonic_time();
-        let password = known.as_ref().filter(|(known, _)| place == Some(known));
+        let password = known.as_ref().filter(|(known, _)| source == Some(known));
         if let Some(state) = reader
             .read(
                 &client,

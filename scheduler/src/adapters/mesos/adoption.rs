@@ -34,7 +34,7 @@ use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
 
 /// How soon the search is repeated, since members and masters may come back at any time.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Searches Mesos for an earlier service of the same name, in order to adopt it.
 pub(crate) struct Looker {
@@ -64,14 +64,14 @@ pub(crate) enum LostState {
 }
 
 /// The result of one search for an earlier service.
-enum Look {
+enum SearchResult {
     NoService,
     Service(Box<PersistedState>),
     NotYet(NotAdopted),
 }
 
 /// Why the search for an earlier service could not be carried out.
-enum NoLook {
+enum SearchError {
     NoAnswer(OperatorError),
     NoWitness(NoWitness),
     /// The master hides this kind of object, such as "tasks" or "roles", from the scheduler's
@@ -79,9 +79,9 @@ enum NoLook {
     Hidden(&'static str),
 }
 
-impl From<OperatorError> for NoLook {
+impl From<OperatorError> for SearchError {
     fn from(error: OperatorError) -> Self {
-        NoLook::NoAnswer(error)
+        SearchError::NoAnswer(error)
     }
 }
 
@@ -113,7 +113,8 @@ impl Looker {
                         .await
                         .map_err(|_| NoStart::LoopEnded)?;
                 }
-                if let Ok(Err(_)) = tokio::time::timeout(LOOK_AGAIN, lost.changed()).await
+                if let Ok(Err(_)) =
+                    tokio::time::timeout(RETRY_INTERVAL, lost.changed()).await
                 {
                     return Err(NoStart::LoopEnded);
                 }
@@ -126,41 +127,41 @@ impl Looker {
                     .await
                     .map_err(|_| NoStart::LoopEnded)?;
             }
-            let event = match self.look(&now, &state, members).await {
+            let event = match self.search(&now, &state, members).await {
                 _ if lost.has_changed().is_ok_and(|has_changed| has_changed) => continue,
-                Ok(Look::NoService) => return Ok(now.state.clone()),
-                Ok(Look::Service(persisted)) => {
+                Ok(SearchResult::NoService) => return Ok(now.state.clone()),
+                Ok(SearchResult::Service(persisted)) => {
                     info!("found a running service without its persisted state");
                     Event::Adopted(persisted)
                 }
                 // The operator has asked for a new cluster with `service.new_cluster`, so the
                 // search need not be conclusive.
-                Ok(Look::NotYet(_)) | Err(NoLook::Hidden(_))
+                Ok(SearchResult::NotYet(_)) | Err(SearchError::Hidden(_))
                     if now.target.new_cluster =>
                 {
                     return Ok(now.state.clone());
                 }
-                Ok(Look::NotYet(why)) => Event::NotAdopted(why),
-                Err(NoLook::Hidden(what)) => {
+                Ok(SearchResult::NotYet(why)) => Event::NotAdopted(why),
+                Err(SearchError::Hidden(what)) => {
                     let principal = self.witness.principal().to_owned();
                     Event::NotAdopted(NotAdopted::Hidden { what, principal })
                 }
                 // If the master denies the query, start anyway. Only offers can then reveal what an
                 // earlier service has left behind.
-                Err(NoLook::NoAnswer(error)) if error.is_forbidden() => {
+                Err(SearchError::NoAnswer(error)) if error.is_forbidden() => {
                     warn!(
                         %error,
                         "the master does not say whether the service runs already"
                     );
                     return Ok(now.state.clone());
                 }
-                Err(NoLook::NoWitness(NoWitness::Refused(error))) => {
+                Err(SearchError::NoWitness(NoWitness::Refused(error))) => {
                     return Err(NoStart::Refused(error));
                 }
-                Err(NoLook::NoWitness(NoWitness::NotYet(why))) => {
+                Err(SearchError::NoWitness(NoWitness::NotYet(why))) => {
                     Event::Disconnected { why }
                 }
-                Err(NoLook::NoAnswer(error)) => {
+                Err(SearchError::NoAnswer(error)) => {
                     let why = error.to_string();
                     Event::Disconnected { why }
                 }
@@ -168,7 +169,7 @@ impl Looker {
             let sent = self.facts.send_event(event).await;
             sent.map_err(|_| NoStart::LoopEnded)?;
             let is_stored = self.published.wait_for(|it| it.state.has_begun());
-            if let Ok(Err(_)) = tokio::time::timeout(LOOK_AGAIN, is_stored).await {
+            if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, is_stored).await {
                 return Err(NoStart::LoopEnded);
             }
         }
@@ -176,32 +177,32 @@ impl Looker {
 
     /// Returns all frameworks, after verifying that the master hides neither the service's roles
     /// nor the witness framework.
-    async fn frameworks(&mut self) -> Result<Vec<Framework>, NoLook> {
-        let witness = self.witness.id().await.map_err(NoLook::NoWitness)?;
+    async fn frameworks(&mut self) -> Result<Vec<Framework>, SearchError> {
+        let witness = self.witness.id().await.map_err(SearchError::NoWitness)?;
         let witness = Some(v1::FrameworkId { value: witness });
         let roles = self.master.roles_page().await;
         if let Ok(page) = &roles
             && hidden::are_roles_hidden(page, self.witness.roles())
         {
-            return Err(NoLook::Hidden("roles"));
+            return Err(SearchError::Hidden("roles"));
         }
         let frameworks = self.master.get_frameworks().await?.frameworks;
         if !frameworks.iter().any(|it| it.framework_info.id == witness) {
-            return Err(NoLook::Hidden("frameworks"));
+            return Err(SearchError::Hidden("frameworks"));
         }
         match roles {
-            Err(refusal) if refusal.is_forbidden() => Err(NoLook::Hidden("roles")),
+            Err(refusal) if refusal.is_forbidden() => Err(SearchError::Hidden("roles")),
             Err(error) => Err(error.into()),
             Ok(_) => Ok(frameworks),
         }
     }
 
-    async fn look(
+    async fn search(
         &mut self,
         now: &Published,
         lost: &LostState,
         members: &Client,
-    ) -> Result<Look, NoLook> {
+    ) -> Result<SearchResult, SearchError> {
         let own = now.state.framework_id();
         let own = own.map(|id| v1::FrameworkId {
             value: id.0.clone(),
@@ -224,11 +225,11 @@ impl Looker {
             );
             // This fails only if the event loop has ended.
             let _ = self.facts.send_event(Event::Disconnected { why }).await;
-            return Ok(Look::NotYet(NotAdopted::HasScheduler(id)));
+            return Ok(SearchResult::NotYet(NotAdopted::HasScheduler(id)));
         }
         let all = self.master.get_tasks().await?;
         if hidden::are_tasks_hidden(&frameworks, &all) {
-            return Err(NoLook::Hidden("tasks"));
+            return Err(SearchError::Hidden("tasks"));
         }
         let mut tasks = all.tasks;
         tasks.extend(all.unreachable_tasks);
@@ -250,17 +251,19 @@ impl Looker {
         let mut running = infos.filter(|info| tasks.iter().any(|task| of(task, info)));
         let framework = match (running.next(), running.next()) {
             (None, _) if !away.is_empty() => {
-                return Ok(Look::NotYet(NotAdopted::AgentsAway(away.join(", "))));
+                return Ok(SearchResult::NotYet(NotAdopted::AgentsAway(
+                    away.join(", "),
+                )));
             }
             (None, _) if now.target.new_cluster => {
-                self.free_what_was_shown(&now.state).await?;
-                return Ok(Look::NoService);
+                self.release_reported_leftovers(&now.state).await?;
+                return Ok(SearchResult::NoService);
             }
             (None, _) => &without_tasks,
             (Some(one), None) => one,
             (Some(one), Some(other)) => {
                 let ids = format!("{}, {}", id(one), id(other));
-                return Ok(Look::NotYet(NotAdopted::SeveralFrameworks(ids)));
+                return Ok(SearchResult::NotYet(NotAdopted::SeveralFrameworks(ids)));
             }
         };
         let tasks: Vec<v1::Task> = tasks
@@ -270,7 +273,7 @@ impl Looker {
             .collect();
         let executors = self.master.get_executors().await?;
         if hidden::are_executors_hidden(&tasks, &executors) {
-            return Err(NoLook::Hidden("executors"));
+            return Err(SearchError::Hidden("executors"));
         }
         let executors = executors.executors.into_iter();
         let executors: Vec<v1::ExecutorInfo> = executors
@@ -283,24 +286,26 @@ impl Looker {
             tasks: &tasks,
             executors: &executors,
         };
-        Ok(match self.take_over(&known, now, lost, members).await {
-            Ok(None) => Look::NoService,
-            // A member whose reservation was not found may still be running on an agent that has
-            // not re-registered.
-            Ok(Some(state))
-                if !away.is_empty()
-                    && state.slots().values().any(|it| it.placement().is_none()) =>
-            {
-                Look::NotYet(NotAdopted::AgentsAway(away.join(", ")))
-            }
-            Ok(Some(state)) => Look::Service(Box::new(state)),
-            Err(why) => Look::NotYet(why),
-        })
+        Ok(
+            match self.build_adopted_state(&known, now, lost, members).await {
+                Ok(None) => SearchResult::NoService,
+                // A member whose reservation was not found may still be running on an agent that has
+                // not re-registered.
+                Ok(Some(state))
+                    if !away.is_empty()
+                        && state.slots().values().any(|it| it.placement().is_none()) =>
+                {
+                    SearchResult::NotYet(NotAdopted::AgentsAway(away.join(", ")))
+                }
+                Ok(Some(state)) => SearchResult::Service(Box::new(state)),
+                Err(why) => SearchResult::NotYet(why),
+            },
+        )
     }
 
     /// Releases the reservations that an earlier service has left behind, but only those that had
     /// been shown to the operator when a new cluster was requested.
-    async fn free_what_was_shown(
+    async fn release_reported_leftovers(
         &self,
         state: &PersistedState,
     ) -> Result<(), OperatorError> {
@@ -319,7 +324,7 @@ impl Looker {
 
     /// Builds the persisted state of the adopted service from the master's data and the members'
     /// answers. Returns `None` if the service has no reservations.
-    async fn take_over(
+    async fn build_adopted_state(
         &self,
         known: &Known<'_>,
         now: &Published,

@@ -4,7 +4,7 @@ use crate::release_1_7_0::State;
 #[test]
 fn a_request_of_1_7_0_counts_as_interrupted() {
     let state = State::with("entries/member-requests.running.json");
-    let sent = Entry::<Vec<Sent>>::read(&state.open(), KEY).unwrap();
+    let sent = Entry::<Vec<SentRequest>>::read(&state.open(), KEY).unwrap();
     let [sent] = &sent[..] else {
         panic!("{sent:?}");
     };
@@ -23,6 +23,6 @@ fn a_request_of_1_7_0_counts_as_interrupted() {
 #[test]
 fn no_request_is_left_when_1_7_0_is_idle() {
     let state = State::with("entries/member-requests.json");
-    let sent = Entry::<Vec<Sent>>::read(&state.open(), KEY).unwrap();
+    let sent = Entry::<Vec<SentRequest>>::read(&state.open(), KEY).unwrap();
     assert!(sent.is_empty(), "{sent:?}");
 }

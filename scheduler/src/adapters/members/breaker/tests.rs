@@ -14,7 +14,7 @@ const LARGE: u64 = 1 << 30;
 const FORMAT_1: &str = r#"{"format": 1, "value": [{"request": "snapshot", "pod": 1, "url": "URL", "started_ms": 5, "at_ms": TIME}]}"#;
 
 /// The test fixture: a state store, and a fake `/metrics` endpoint of a member.
-struct Site {
+struct Fixture {
     store: Arc<Store>,
     published: watch::Sender<Arc<Published>>,
     url: String,
@@ -23,12 +23,12 @@ struct Site {
     _directory: TempDir,
 }
 
-impl Site {
+impl Fixture {
     async fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let starts = Arc::new(AtomicU64::new(1));
-        let site = Site {
+        let fixture = Fixture {
             store: Arc::new(Store::open(directory.path()).unwrap()),
             published: watch::Sender::new(Arc::new(samples::published(
                 &samples::healthy_model(),
@@ -38,7 +38,7 @@ impl Site {
             delays_next_page: Arc::default(),
             _directory: directory,
         };
-        let delays = Arc::clone(&site.delays_next_page);
+        let delays = Arc::clone(&fixture.delays_next_page);
         let page = move || async move {
             if delays.swap(false, Ordering::Relaxed) {
                 std::future::pending::<()>().await;
@@ -46,7 +46,7 @@ impl Site {
             format!("process_start_time_seconds {starts:?}\n")
         };
         tokio::spawn(axum::serve(listener, Router::new().fallback(page)).into_future());
-        site
+        fixture
     }
 
     fn scheduler(&self) -> Breaker {
@@ -78,15 +78,15 @@ impl Site {
 
 #[tokio::test]
 async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
-    let site = Site::new().await;
-    let first = site.scheduler();
-    let permit = site.snapshot(&first, 1).await.unwrap();
-    let next = site.scheduler();
-    site.restart_member();
+    let fixture = Fixture::new().await;
+    let first = fixture.scheduler();
+    let permit = fixture.snapshot(&first, 1).await.unwrap();
+    let next = fixture.scheduler();
+    fixture.restart_member();
     drop(permit);
     for breaker in [first, next] {
         assert_eq!(
-            site.snapshot(&breaker, 2).await.err().unwrap().pod,
+            fixture.snapshot(&breaker, 2).await.err().unwrap().pod,
             SlotName::of(1)
         );
         for (request, bytes) in [(Request::Hash, LARGE), (Request::Snapshot, 1 << 20)] {
@@ -95,7 +95,7 @@ async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
                     .admit(
                         request,
                         SlotName::of(2),
-                        &site.url,
+                        &fixture.url,
                         bytes,
                         Initiator::Scheduler
                     )
@@ -104,20 +104,25 @@ async fn a_fatal_request_is_not_repeated_by_this_scheduler_or_the_next() {
             );
         }
         breaker.reset();
-        assert!(site.snapshot(&breaker, 2).await.is_ok());
+        assert!(fixture.snapshot(&breaker, 2).await.is_ok());
     }
 }
 
 #[tokio::test]
 async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing() {
-    let site = Site::new().await;
-    let breaker = site.scheduler();
-    drop(site.snapshot(&breaker, 1).await.unwrap());
-    site.snapshot(&breaker, 1).await.unwrap().succeeded().await;
-    site.restart_member();
-    let breaker = site.scheduler();
-    let permit = site.snapshot(&breaker, 1).await.unwrap();
-    site.published.send_modify(|published| {
+    let fixture = Fixture::new().await;
+    let breaker = fixture.scheduler();
+    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    fixture
+        .snapshot(&breaker, 1)
+        .await
+        .unwrap()
+        .succeeded()
+        .await;
+    fixture.restart_member();
+    let breaker = fixture.scheduler();
+    let permit = fixture.snapshot(&breaker, 1).await.unwrap();
+    fixture.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
             .edit_slots()
@@ -125,17 +130,17 @@ async fn a_cancelled_request_a_later_restart_and_a_planned_stop_suspend_nothing(
             .unwrap();
         slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::Roll);
     });
-    site.restart_member();
+    fixture.restart_member();
     drop(permit);
-    assert!(site.snapshot(&breaker, 2).await.is_ok());
+    assert!(fixture.snapshot(&breaker, 2).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
-    let site = Site::new().await;
-    let breaker = site.scheduler();
-    drop(site.snapshot(&breaker, 1).await.unwrap());
-    site.published.send_modify(|published| {
+    let fixture = Fixture::new().await;
+    let breaker = fixture.scheduler();
+    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    fixture.published.send_modify(|published| {
         let slot = Arc::make_mut(published)
             .state
             .edit_slots()
@@ -143,38 +148,43 @@ async fn a_planned_stop_just_after_a_failed_request_suspends_nothing() {
             .unwrap();
         slot.edit_launch().as_mut().unwrap().stop_asked = Some(StopCause::AbandonedBirth);
     });
-    site.restart_member();
-    assert!(site.snapshot(&breaker, 2).await.is_ok());
+    fixture.restart_member();
+    assert!(fixture.snapshot(&breaker, 2).await.is_ok());
 }
 
 #[tokio::test]
 async fn a_request_to_a_slow_member_is_tracked() {
-    let site = Site::new().await;
-    let breaker = site.scheduler();
-    site.delays_next_page.store(true, Ordering::Relaxed);
-    drop(site.snapshot(&breaker, 1).await.unwrap());
-    site.snapshot(&breaker, 1).await.unwrap().succeeded().await;
+    let fixture = Fixture::new().await;
+    let breaker = fixture.scheduler();
+    fixture.delays_next_page.store(true, Ordering::Relaxed);
+    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    fixture
+        .snapshot(&breaker, 1)
+        .await
+        .unwrap()
+        .succeeded()
+        .await;
 
-    site.delays_next_page.store(true, Ordering::Relaxed);
-    let permit = site.snapshot(&breaker, 1).await.unwrap();
-    site.restart_member();
+    fixture.delays_next_page.store(true, Ordering::Relaxed);
+    let permit = fixture.snapshot(&breaker, 1).await.unwrap();
+    fixture.restart_member();
     drop(permit);
-    assert!(site.snapshot(&breaker, 2).await.is_err());
+    assert!(fixture.snapshot(&breaker, 2).await.is_err());
 }
 
 #[tokio::test]
 async fn a_suspension_of_format_1_lasts_an_hour() {
-    let site = Site::new().await;
+    let fixture = Fixture::new().await;
     for (minutes, is_suspended) in [(55, true), (61, false)] {
         let at_ms = clock::now().0 - minutes * 60_000;
-        site.store.put_sample(
+        fixture.store.put_sample(
             KEY,
             &FORMAT_1
-                .replace("URL", &site.url)
+                .replace("URL", &fixture.url)
                 .replace("TIME", &at_ms.to_string()),
         );
         assert_eq!(
-            site.snapshot(&site.scheduler(), 2).await.is_err(),
+            fixture.snapshot(&fixture.scheduler(), 2).await.is_err(),
             is_suspended
         );
     }
@@ -182,16 +192,16 @@ async fn a_suspension_of_format_1_lasts_an_hour() {
 
 #[tokio::test]
 async fn an_operators_repair_gets_one_attempt_on_one_member() {
-    let site = Site::new().await;
-    let breaker = site.scheduler();
-    drop(site.snapshot(&breaker, 1).await.unwrap());
-    site.restart_member();
+    let fixture = Fixture::new().await;
+    let breaker = fixture.scheduler();
+    drop(fixture.snapshot(&breaker, 1).await.unwrap());
+    fixture.restart_member();
     let repair = async |breaker: &Breaker, operator| {
         breaker
             .admit(
                 Request::Snapshot,
                 SlotName::of(2),
-                &site.url,
+                &fixture.url,
                 LARGE,
                 operator,
             )
@@ -208,10 +218,10 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
 
     let first = command().await;
     let attempt = repair(&breaker, first).await.unwrap();
-    assert!(site.snapshot(&breaker, 0).await.is_err());
+    assert!(fixture.snapshot(&breaker, 0).await.is_err());
     drop(attempt);
-    site.restart_member();
-    for breaker in [&breaker, &site.scheduler()] {
+    fixture.restart_member();
+    for breaker in [&breaker, &fixture.scheduler()] {
         assert_eq!(
             repair(breaker, first).await.err().unwrap().pod,
             SlotName::of(2)
@@ -225,15 +235,15 @@ async fn an_operators_repair_gets_one_attempt_on_one_member() {
 
 #[tokio::test]
 async fn a_dry_run_that_has_cost_a_member_is_not_repeated() {
-    let site = Site::new().await;
-    let breaker = site.scheduler();
-    drop(site.snapshot(&breaker, 1).await.unwrap());
+    let fixture = Fixture::new().await;
+    let breaker = fixture.scheduler();
+    drop(fixture.snapshot(&breaker, 1).await.unwrap());
     for is_admitted in [true, false] {
-        site.restart_member();
+        fixture.restart_member();
         let dry_run = breaker.admit(
             Request::Snapshot,
             SlotName::of(2),
-            &site.url,
+            &fixture.url,
             LARGE,
             Initiator::DryRun,
         );

@@ -24,7 +24,7 @@ impl Etcd {
 
 /// The test fixture: a service whose member is reached through a TCP relay. Changing `target_port`
 /// redirects the relay, and closes all of its connections.
-struct Site {
+struct Fixture {
     etcd: Etcd,
     url: String,
     target_port: watch::Sender<u16>,
@@ -34,7 +34,7 @@ struct Site {
     client: Client,
 }
 
-impl Site {
+impl Fixture {
     async fn new() -> Self {
         let etcd = Etcd::start("ours").await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -62,7 +62,7 @@ impl Site {
             Fence(Some(lock.clone())),
             Breaker::default(),
         );
-        Site {
+        Fixture {
             etcd,
             url: format!("http://{address}"),
             target_port,
@@ -112,29 +112,29 @@ async fn error_of<T: fmt::Debug>(
 
 #[tokio::test]
 async fn another_cluster_is_neither_believed_nor_changed() {
-    let (mut site, other) = tokio::join!(Site::new(), Etcd::start("other"));
-    let reading = site.connect().await;
-    let learning = Client::default().connect(&site.url).await.unwrap();
-    let writing = site.connect().await;
+    let (mut fixture, other) = tokio::join!(Fixture::new(), Etcd::start("other"));
+    let reading = fixture.connect().await;
+    let learning = Client::default().connect(&fixture.url).await.unwrap();
+    let writing = fixture.connect().await;
     reading.status().await.unwrap();
     learning.status().await.unwrap();
     writing.grant_lease(60).await.unwrap();
     let untouched = other.raft_index().await;
 
-    site.target_port.send_replace(other.port);
+    fixture.target_port.send_replace(other.port);
     for connection in [&reading, &learning] {
         let error = error_of(async || connection.members_as_this_one_knows().await).await;
         assert!(matches!(error, EtcdError::OtherCluster { .. }), "{error}");
     }
     let found = ClusterId(other.client.status().await.unwrap().cluster_id);
-    let observation = site.observations.try_recv().unwrap();
+    let observation = fixture.observations.try_recv().unwrap();
     assert!(
         matches!(&observation, Fact::Observation(_, Observation::Probe(POD, Ok(answer))) if answer.cluster_id == found),
         "{observation:?}"
     );
     let error = error_of(async || writing.grant_lease(60).await).await;
     assert!(matches!(error, EtcdError::Unreachable { .. }), "{error}");
-    let new = site.connect().await;
+    let new = fixture.connect().await;
     for error in [
         new.grant_lease(60).await.unwrap_err(),
         new.snapshot().await.map(drop).unwrap_err(),
@@ -146,15 +146,15 @@ async fn another_cluster_is_neither_believed_nor_changed() {
 
 #[tokio::test]
 async fn without_the_lock_every_read_works_and_nothing_is_committed() {
-    let site = Site::new().await;
-    let member = site.connect().await;
-    let before = site.etcd.raft_index().await;
+    let fixture = Fixture::new().await;
+    let member = fixture.connect().await;
+    let before = fixture.etcd.raft_index().await;
     member.alarms().await.unwrap();
     member.auth_status().await.unwrap();
     member.users().await.unwrap();
-    assert_eq!(site.etcd.raft_index().await, before + 3);
+    assert_eq!(fixture.etcd.raft_index().await, before + 3);
 
-    site.lock.lose();
+    fixture.lock.lose();
     let revision = member.linearizable_read().await.unwrap();
     member.members().await.unwrap();
     member.check_retained(revision).await.unwrap();
@@ -169,7 +169,7 @@ async fn without_the_lock_every_read_works_and_nothing_is_committed() {
     member.content(revision).await.unwrap();
     member.snapshot().await.map(drop).unwrap();
     let checked =
-        crate::adapters::members::client_check::run(&site.client, &site.url).await;
+        crate::adapters::members::client_check::run(&fixture.client, &fixture.url).await;
     assert_eq!(checked, Ok(Some(revision)));
     for refused in [
         member.users().await.map(drop),
@@ -182,35 +182,35 @@ async fn without_the_lock_every_read_works_and_nothing_is_committed() {
             "{refused:?}"
         );
     }
-    assert_eq!(site.etcd.raft_index().await, before + 3);
+    assert_eq!(fixture.etcd.raft_index().await, before + 3);
 }
 
 #[tokio::test]
 async fn the_checks_commit_nothing_where_that_is_unsafe_and_members_still_change() {
-    let site = Site::new().await;
-    let member = site.connect().await;
-    let before = site.etcd.raft_index().await;
+    let fixture = Fixture::new().await;
+    let member = fixture.connect().await;
+    let before = fixture.etcd.raft_index().await;
     for version in [EtcdVersion::parse("3.5.4"), None] {
-        site.published.send_modify(|published| {
+        fixture.published.send_modify(|published| {
             Arc::make_mut(published).target.program.version = version
         });
         assert!(
-            crate::adapters::members::client_check::run(&site.client, &site.url)
+            crate::adapters::members::client_check::run(&fixture.client, &fixture.url)
                 .await
                 .is_ok()
         );
         assert!(!member.authentication().await.unwrap().is_enabled);
-        assert_eq!(site.etcd.raft_index().await, before);
+        assert_eq!(fixture.etcd.raft_index().await, before);
     }
     member.add_learner("http://127.0.0.1:1").await.unwrap();
 }
 
 #[tokio::test]
 async fn root_does_not_log_in_where_that_can_crash_a_member() {
-    let site = Site::new().await;
-    let member = site.connect().await;
+    let fixture = Fixture::new().await;
+    let member = fixture.connect().await;
     for (version, is_sent) in [("3.4.3", false), ("3.4.4", true)] {
-        site.published.send_modify(|published| {
+        fixture.published.send_modify(|published| {
             Arc::make_mut(published).target.program.version = EtcdVersion::parse(version);
         });
         assert_eq!(

@@ -15,18 +15,18 @@ use super::Connection;
 use super::requests::V2_PUT;
 use crate::adapters::members::tls::MemberTls;
 
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(3);
-const STATUS_WITHIN: Duration = Duration::from_millis(500);
-const V2_PUT_WITHIN: Duration = Duration::from_secs(8);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+const V2_PUT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Builds an HTTP client for a member's URL. Returns `None` if the scheduler's certificate cannot
 /// be used.
 async fn http_client(
     tls: &MemberTls,
     url: &str,
-    within: Duration,
+    time_limit: Duration,
 ) -> Option<reqwest::Client> {
-    let client = etcd_resolver::http_client().no_proxy().timeout(within);
+    let client = etcd_resolver::http_client().no_proxy().timeout(time_limit);
     let client = match tls.for_url(url) {
         Some(files) => {
             client.tls_backend_preconfigured(trust::client_config(files).await?)
@@ -43,9 +43,9 @@ async fn http_client(
 pub(crate) async fn metrics(
     tls: &MemberTls,
     url: &str,
-    within: Duration,
+    time_limit: Duration,
 ) -> Option<String> {
-    let request = http_client(tls, url, within)
+    let request = http_client(tls, url, time_limit)
         .await?
         .get(format!("{url}/metrics"));
     let answer = request.send().await.ok()?.error_for_status().ok()?;
@@ -68,7 +68,7 @@ pub(crate) async fn certificate_of(
         let certificate = connection.peer_certificates()?.first()?;
         Some(certificate.clone().into_owned())
     };
-    timeout(HANDSHAKE_WITHIN, handshake).await.ok()?
+    timeout(HANDSHAKE_TIMEOUT, handshake).await.ok()?
 }
 
 impl Connection {
@@ -85,7 +85,7 @@ impl Connection {
         if !detail.contains("h2 protocol error") {
             return None;
         }
-        let http = http_client(&self.client.tls, self.url(), STATUS_WITHIN).await?;
+        let http = http_client(&self.client.tls, self.url(), STATUS_TIMEOUT).await?;
         let response = http
             .get(format!("{}/version", self.url()))
             .send()
@@ -103,7 +103,7 @@ impl Connection {
         };
         let http_failed =
             |error: reqwest::Error| failed(&error.without_url().to_string());
-        let http = http_client(&self.client.tls, self.url(), V2_PUT_WITHIN).await;
+        let http = http_client(&self.client.tls, self.url(), V2_PUT_TIMEOUT).await;
         let http =
             http.ok_or_else(|| failed("the scheduler's certificate cannot be used"))?;
         for node in nodes {
