@@ -111,7 +111,7 @@ pub(crate) enum Rule {
 pub(crate) enum Enforcement {
     Refuse,
     Warn,
-    Spare,
+    Skip,
 }
 
 impl Rule {
@@ -134,10 +134,10 @@ impl Rule {
 
     /// Returns how this rule is enforced for a kind of proposal, as in the table in this module's
     /// documentation. The default is to refuse, so a new kind of proposal is exempt from no rule.
-    pub(crate) fn enforcement(self, way: Way) -> Enforcement {
-        use Enforcement::{Refuse, Spare, Warn};
+    pub(crate) fn enforcement(self, kind: Way) -> Enforcement {
+        use Enforcement::{Refuse, Skip, Warn};
         use Way::{FirstStart, Removal, Restart, RestoredState, Rollback, Start};
-        match (self, way) {
+        match (self, kind) {
             (_, Removal)
             | (Rule::Protection, FirstStart | Restart)
             | (Rule::Transition, FirstStart | Restart | RestoredState)
@@ -151,21 +151,21 @@ impl Rule {
             | (
                 Rule::Secrets | Rule::BackupStore,
                 FirstStart | Start | Restart | Rollback | RestoredState,
-            ) => Spare,
+            ) => Skip,
             (Rule::Combination | Rule::Hazard | Rule::Bypass, RestoredState)
             | (Rule::Bypass, FirstStart | Rollback) => Warn,
             _ => Refuse,
         }
     }
 
-    fn refuses(self, way: Way, facts: &Facts<'_>) -> bool {
+    fn refuses(self, kind: Way, facts: &Facts<'_>) -> bool {
         let is_lenient = self == Rule::Bypass
             && (facts.platform == Platform::LocalDcos || !facts.state.has_begun());
-        self.enforcement(way) == Enforcement::Refuse && !is_lenient
+        self.enforcement(kind) == Enforcement::Refuse && !is_lenient
     }
 
-    pub(crate) fn applies_to(self, way: Way) -> bool {
-        self.enforcement(way) != Enforcement::Spare
+    pub(crate) fn applies_to(self, kind: Way) -> bool {
+        self.enforcement(kind) != Enforcement::Skip
     }
 
     fn violations(
@@ -254,7 +254,7 @@ impl Proposal {
     /// On DC/OS, a rollback arrives as a merge and then as a start. So for the rules about access
     /// options, a merge or start counts as a rollback if it returns those options to their values
     /// from before the update.
-    fn way_for(&self, rule: Rule) -> Way {
+    fn kind_for(&self, rule: Rule) -> Way {
         let restores_access = self.before_update.as_ref().is_some_and(|before| {
             etcd_config::changes(before, &self.requested)
                 .iter()
@@ -395,8 +395,8 @@ pub(crate) fn validate(
     let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
     let mut tolerated = Vec::new();
     for rule in Rule::ALL {
-        let way = proposal.way_for(rule);
-        if !rule.applies_to(way) {
+        let kind = proposal.kind_for(rule);
+        if !rule.applies_to(kind) {
             continue;
         }
         let mut violations = rule.violations(current, proposal, facts);
@@ -411,7 +411,7 @@ pub(crate) fn validate(
             });
         }
         for violation in violations {
-            if rule.refuses(way, facts) {
+            if rule.refuses(kind, facts) {
                 refusals.push((rule, violation));
             } else {
                 tolerated.push(Warning {

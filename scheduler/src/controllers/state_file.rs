@@ -83,7 +83,7 @@ impl StateFileWatcher {
         if self.store.zookeeper().is_some() {
             return None;
         }
-        let lost_key = self.follow_key();
+        let lost_key = self.deleted_key_descriptor();
         let (path, descriptor) = self.store.unlinked_file()?;
         let pid = std::process::id();
         let mut command = lost_key
@@ -103,7 +103,7 @@ impl StateFileWatcher {
 
     /// Keeps the current file of the CA encryption key open. Returns the descriptor of the open
     /// file if the file has been deleted.
-    fn follow_key(&self) -> Option<RawFd> {
+    fn deleted_key_descriptor(&self) -> Option<RawFd> {
         let mut key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
         match File::open(&self.key_path) {
             Ok(file) => {

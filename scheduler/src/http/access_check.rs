@@ -30,54 +30,56 @@ pub(crate) async fn check(
     let route = request.extensions().get::<MatchedPath>();
     let route = route.map(MatchedPath::as_str);
     let needed = needed_scope(request.method(), route);
-    let is_page = route.is_some_and(web_ui::has);
+    let is_web_ui = route.is_some_and(web_ui::has);
     let is_change = !matches!(*request.method(), Method::GET | Method::HEAD);
     // The path and headers are cloned, because a `Request` is not `Sync` and so cannot be borrowed
     // while Admin Router is queried.
     let (path, headers) = (request.uri().path().to_owned(), request.headers().clone());
     let token = given_token(&headers).map(str::to_owned);
-    let token = token.or_else(|| web_ui::token(&headers).filter(|_| is_page));
-    let shown = request.extensions().get::<Shown>().cloned();
+    let token = token.or_else(|| web_ui::token(&headers).filter(|_| is_web_ui));
+    let certified_client = request.extensions().get::<Shown>().cloned();
     // If the API requires no authentication, a token does not identify the caller.
-    let is_known =
-        !matches!(*access, Access::Open) && (shown.is_some() || token.is_some());
-    let revocable = token
+    let is_authenticated = !matches!(*access, Access::Open)
+        && (certified_client.is_some() || token.is_some());
+    let revocable_token = token
         .clone()
-        .filter(|_| shown.is_none() && access.token_file().is_some());
-    let judged = match shown {
+        .filter(|_| certified_client.is_none() && access.token_file().is_some());
+    let authorized = match certified_client {
         _ if needed != Scope::Public && headers.contains_key(PROBE_HEADER) => {
             Err(Refusal::NoSuchPath(path.clone()))
         }
         // Rejects cross-site request forgery: Admin Router adds the logged-in user's token even to
         // requests that other sites trigger.
-        _ if is_change && is_of_other_site(&headers) => Err(Refusal::OtherSite),
-        _ if !is_page && is_of_web_page(needed, &headers) => Err(Refusal::WebPage),
+        _ if is_change && is_cross_origin(&headers) => Err(Refusal::OtherSite),
+        _ if !is_web_ui && is_browser_command(needed, &headers) => Err(Refusal::WebPage),
         Some(Shown(actor)) => {
             let scope = scope_of_certificate(&actor.to_string());
             judge_scope(scope, needed).map(|()| (actor, scope))
         }
         None => access.judge(needed, &path, token.as_deref()).await,
     };
-    let judged = judged.and_then(|(actor, mut scope)| {
-        if is_page && !is_known {
+    let authorized = authorized.and_then(|(actor, mut scope)| {
+        if is_web_ui && !is_authenticated {
             scope = scope.min(Scope::Read);
         }
-        if is_page {
-            judge_page(scope, needed, is_change, &headers)?;
+        if is_web_ui {
+            authorize_web_ui(scope, needed, is_change, &headers)?;
         }
         Ok((actor, scope))
     });
-    match judged {
+    match authorized {
         Ok((actor, scope)) => {
             request.extensions_mut().insert(actor);
             request.extensions_mut().insert(scope);
             let response = next.run(request).await;
-            match revocable.filter(|_| is_event_stream(&response)) {
-                Some(token) => end_with(response, revoked(access, needed, token)),
+            match revocable_token.filter(|_| is_event_stream(&response)) {
+                Some(token) => {
+                    end_with(response, wait_until_revoked(access, needed, token))
+                }
                 None => response,
             }
         }
-        Err(refusal) if is_page => {
+        Err(refusal) if is_web_ui => {
             let location = web_ui::Location::of(request.method(), request.uri());
             web_ui::refused_at(&location, &refusal.to_string(), refuse(refusal, &path))
         }
@@ -99,7 +101,7 @@ fn end_with(
     response.map(|body| Body::from_stream(body.into_data_stream().take_until(end)))
 }
 
-async fn revoked(access: Arc<Access>, needed: Scope, token: String) {
+async fn wait_until_revoked(access: Arc<Access>, needed: Scope, token: String) {
     let mut changes = credential_file::Changes::subscribe();
     while access.judge(needed, "", Some(&token)).await.is_ok() {
         changes.next_or_retry().await;
@@ -122,7 +124,7 @@ fn refuse(refusal: Refusal, path: &str) -> Response {
 
 /// Authorizes a request to the web UI. The UI accepts commands only from authenticated users and
 /// only from its own pages, because otherwise a page of another site could send them.
-fn judge_page(
+fn authorize_web_ui(
     scope: Scope,
     needed: Scope,
     is_change: bool,
@@ -131,7 +133,7 @@ fn judge_page(
     if needed > scope {
         return Err(Refusal::WebPage);
     }
-    match is_change && !is_own(headers) {
+    match is_change && !is_same_origin(headers) {
         true => Err(Refusal::OtherSite),
         false => Ok(()),
     }
@@ -140,31 +142,31 @@ fn judge_page(
 /// Whether a web page of another origin, including another subdomain or port of the same site, has
 /// sent the request. Browsers send `Origin` with every request that changes something, and over
 /// plain HTTP they send no `Sec-Fetch-Site`. Other clients send neither header.
-fn is_of_other_site(headers: &HeaderMap) -> bool {
+fn is_cross_origin(headers: &HeaderMap) -> bool {
     web_ui::is_foreign(headers)
-        || (headers.contains_key(header::ORIGIN) && !is_own(headers))
+        || (headers.contains_key(header::ORIGIN) && !is_same_origin(headers))
 }
 
 /// Whether the request comes from a web page with the scheduler's own origin. Admin Router passes
 /// `Host` on unchanged. Proxies that rewrite it keep the original in `X-Forwarded-Host`, which a
 /// web page cannot set.
-fn is_own(headers: &HeaderMap) -> bool {
-    let asked = headers.get("x-forwarded-host").and_then(|hosts| {
+fn is_same_origin(headers: &HeaderMap) -> bool {
+    let forwarded_host = headers.get("x-forwarded-host").and_then(|hosts| {
         let first = hosts.to_str().ok()?.split(',').next()?;
         HeaderValue::from_str(first.trim()).ok()
     });
-    let Some(asked) = asked else {
+    let Some(forwarded_host) = forwarded_host else {
         return web_ui::is_own(headers);
     };
     let mut headers = headers.clone();
-    headers.insert(header::HOST, asked);
+    headers.insert(header::HOST, forwarded_host);
     web_ui::is_own(&headers)
 }
 
 /// Whether a web page in an operator's browser has sent a command without a token. The browser may
 /// add the operator's client certificate automatically, but never a token. Browsers send `Origin`
 /// with such requests, whereas the CLI and curl do not.
-fn is_of_web_page(needed: Scope, headers: &HeaderMap) -> bool {
+fn is_browser_command(needed: Scope, headers: &HeaderMap) -> bool {
     headers.contains_key(header::ORIGIN)
         && !headers.contains_key(header::AUTHORIZATION)
         && needed > Scope::Read
@@ -263,13 +265,13 @@ mod tests {
     #[test]
     fn web_pages_send_no_commands() {
         let mut headers = HeaderMap::new();
-        assert!(!is_of_web_page(Scope::Operate, &headers));
+        assert!(!is_browser_command(Scope::Operate, &headers));
         headers.insert(header::ORIGIN, HeaderValue::from_static("http://x.example"));
-        assert!(is_of_web_page(Scope::Operate, &headers));
-        assert!(!is_of_web_page(Scope::Read, &headers));
+        assert!(is_browser_command(Scope::Operate, &headers));
+        assert!(!is_browser_command(Scope::Read, &headers));
         // A request with a token is allowed, because only a web page that knows the token can send
         // it.
         headers.insert(header::AUTHORIZATION, HeaderValue::from_static("token=x"));
-        assert!(!is_of_web_page(Scope::Operate, &headers));
+        assert!(!is_browser_command(Scope::Operate, &headers));
     }
 }

@@ -284,11 +284,11 @@ mod tests {
         )
     }
 
-    fn told(refusals: &[Refusal]) -> String {
-        let told: Vec<String> = refusals.iter().map(Refusal::to_string).collect();
-        match told.is_empty() {
+    fn refusal_text(refusals: &[Refusal]) -> String {
+        let lines: Vec<String> = refusals.iter().map(Refusal::to_string).collect();
+        match lines.is_empty() {
             true => "taken".to_owned(),
-            false => told.join("\n"),
+            false => lines.join("\n"),
         }
     }
 
@@ -299,7 +299,7 @@ mod tests {
             let mut options = samples::options();
             options.node.count = members.try_into().unwrap();
             options.etcd.enable_v2 = v2;
-            let found = told(&validate_start(&served(version), None, &options));
+            let found = refusal_text(&validate_start(&served(version), None, &options));
             assert!(found.contains(expected), "{version:?}: {found}");
         }
         check(Some("3.5.30"), 3, true, "taken");
@@ -333,7 +333,7 @@ mod tests {
         fn check(version: &str, expected: &str) {
             let mut served = served(Some(version));
             served.programs.checksums.remove(RESTORE_TOOL);
-            let found = told(&validate_start(&served, None, &samples::options()));
+            let found = refusal_text(&validate_start(&served, None, &samples::options()));
             assert!(found.contains(expected), "{version}: {found}");
         }
         check("3.4.23", "taken");
@@ -344,7 +344,7 @@ mod tests {
         let mut archive = served(Some("3.6.14"));
         archive.programs.checksums.clear();
         assert_eq!(
-            told(&validate_start(&archive, None, &samples::options())),
+            refusal_text(&validate_start(&archive, None, &samples::options())),
             "taken"
         );
     }
@@ -362,7 +362,7 @@ mod tests {
             let options = samples::options();
             let refusals =
                 validate_start(&served(wanted), Some((present, &state)), &options);
-            let found = told(&refusals);
+            let found = refusal_text(&refusals);
             assert!(found.contains(expected), "{running:?} {wanted:?}: {found}");
         }
         let old = ["3.4.23"; 3];

@@ -30,7 +30,7 @@ fn targets() -> [TargetId; 4] {
     .map(|id| TargetId(id.to_owned()))
 }
 
-fn record(name: &str) -> PersistedState {
+fn persisted_state(name: &str) -> PersistedState {
     let state = State::with(name);
     let stored = state.open().load().unwrap();
     stored.unwrap().state
@@ -58,14 +58,14 @@ fn the_state_file_opens_as_it_is_and_takes_the_next_write() {
     let store = state.open();
     let stored = store.load().unwrap().unwrap();
     assert_eq!(stored.version, 72);
-    assert_eq!(stored.state, record("entries/current.json"));
+    assert_eq!(stored.state, persisted_state("entries/current.json"));
     store.save(&stored.state, stored.version).unwrap();
     assert_eq!(store.load().unwrap().unwrap().state, stored.state);
 }
 
 #[test]
 fn an_idle_service() {
-    let state = record("entries/current.json");
+    let state = persisted_state("entries/current.json");
     assert_eq!(state.framework_id().unwrap().0, FRAMEWORK);
     assert_eq!(state.target(), &targets()[3]);
     assert!(state.cluster().is_formed() && state.is_authentication_enabled());
@@ -87,7 +87,7 @@ fn an_idle_service() {
 
 #[test]
 fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
-    let state = record("entries/current.json");
+    let state = persisted_state("entries/current.json");
     let [replaced, second, first] = state.left_volumes() else {
         panic!("{:?}", state.left_volumes());
     };
@@ -108,7 +108,7 @@ fn the_volumes_of_a_replaced_host_and_of_a_scale_in() {
 
 #[test]
 fn a_replacement_in_format_2() {
-    let state = record("entries/current.replacing.json");
+    let state = persisted_state("entries/current.replacing.json");
     let replacement = |pod| state.slots().get(SlotName::of(pod)).unwrap().replacement();
     let Replacement::MethodChosen(ReplaceMethod::LeaveFirst, Some(replace)) =
         replacement(0)
@@ -124,7 +124,7 @@ fn a_replacement_in_format_2() {
 
 #[test]
 fn a_restored_cluster_that_forms_in_format_3() {
-    let state = record("entries/current.forming.json");
+    let state = persisted_state("entries/current.forming.json");
     assert_eq!(state.cluster().phase(), MembersPhase::Forming);
     let cluster = state.cluster().incarnation().unwrap();
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
@@ -135,7 +135,7 @@ fn a_restored_cluster_that_forms_in_format_3() {
 
 #[test]
 fn a_staged_restore_in_format_4() {
-    let state = record("entries/current.staging.json");
+    let state = persisted_state("entries/current.staging.json");
     assert!(state.cluster().is_formed());
     assert_eq!(cluster_id(&state), FIRST_CLUSTER);
     let staging = state.staging().cloned().unwrap();
@@ -158,7 +158,7 @@ fn a_staged_restore_in_format_4() {
 
 #[test]
 fn replaced_data_that_is_in_no_backup_in_format_4() {
-    let state = record("entries/current.saving.json");
+    let state = persisted_state("entries/current.saving.json");
     assert_eq!(cluster_id(&state), RESTORED_CLUSTER);
     let [data] = state.replaced() else {
         panic!("{:?}", state.replaced());
@@ -299,7 +299,7 @@ fn the_key_opens_both_entries_of_the_cas() {
     assert_eq!(by_key, [first]);
 
     let cas = sealed::open(&by_key[0], &key).unwrap();
-    let number = record("entries/current.json").authority().number;
+    let number = persisted_state("entries/current.json").authority().number;
     for ca in &cas[&number] {
         let private_key = rcgen::KeyPair::from_pem(&ca.key).unwrap();
         let der = pem::parse(&ca.certificate).unwrap();

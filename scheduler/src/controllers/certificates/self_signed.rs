@@ -19,7 +19,7 @@ use crate::state::published::Published;
 
 /// How many TLS handshakes with a healthy member are attempted before a request for the certificate
 /// bundle fails. All attempts together fit into the CLI's timeout.
-const ATTEMPTS: usize = 3;
+const HANDSHAKE_ATTEMPTS: usize = 3;
 
 impl Certificates {
     /// Makes sure that the bundle from [`Self::for_clients`] has the self-signed certificate of
@@ -30,16 +30,16 @@ impl Certificates {
     /// Fails if a healthy member presents no certificate, or if no certificate is known at all.
     pub(crate) async fn complete_self_signed(
         &self,
-        now: &Published,
+        published: &Published,
     ) -> Result<(), CertificateError> {
         if self.signer != Signer::Members {
             return Ok(());
         }
         let mut missing = Vec::<SlotName>::new();
-        for _ in 0..ATTEMPTS {
-            self.trust_members(now).await;
-            missing = self.untrusted(now).map(|ports| ports.pod).collect();
-            missing.retain(|pod| now.status.health.healthy.contains(pod));
+        for _ in 0..HANDSHAKE_ATTEMPTS {
+            self.trust_members(published).await;
+            missing = self.untrusted(published).map(|ports| ports.pod).collect();
+            missing.retain(|pod| published.status.health.healthy.contains(pod));
             if missing.is_empty() {
                 break;
             }
@@ -47,7 +47,7 @@ impl Certificates {
         match missing.first() {
             Some(pod) => Err(CertificateError::NotPresented(*pod)),
             None if !self.opened().self_signed.is_empty() => Ok(()),
-            None if are_needed(&now.target, &now.state) => {
+            None if are_needed(&published.target, &published.state) => {
                 Err(CertificateError::NonePresented)
             }
             None => Err(CertificateError::NoAuthority),
@@ -56,8 +56,8 @@ impl Certificates {
 
     /// Fetches and trusts the self-signed certificates of the running members whose certificate is
     /// not known yet.
-    pub(super) async fn trust_members(&self, now: &Published) {
-        let fetches: JoinSet<_> = self.untrusted(now).map(fetch).collect();
+    pub(super) async fn trust_members(&self, published: &Published) {
+        let fetches: JoinSet<_> = self.untrusted(published).map(fetch).collect();
         let found: Vec<_> = fetches.join_all().await.into_iter().flatten().collect();
         if !found.is_empty()
             && let Err(error) = self.trust(found)
@@ -68,8 +68,8 @@ impl Certificates {
 
     /// Returns the running members for which no certificate has been fetched since their current
     /// executor started.
-    fn untrusted(&self, now: &Published) -> impl Iterator<Item = Ports> {
-        members(now).filter(|ports| {
+    fn untrusted(&self, published: &Published) -> impl Iterator<Item = Ports> {
+        members(published).filter(|ports| {
             let opened = self.opened();
             let known = opened.self_signed.get(&ports.pod);
             known.is_none_or(|(executor, _)| *executor != ports.executor)

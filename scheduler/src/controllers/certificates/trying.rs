@@ -27,30 +27,33 @@ use super::{CertificateError, Certificates, authorities};
 pub(super) struct Tried {
     /// The inputs of the last check: the CA numbers and the members' addresses. `None` before the
     /// first check.
-    of: Option<(Authority, Vec<String>)>,
+    inputs: Option<(Authority, Vec<String>)>,
     /// Why members could not use new certificates, or `None` if they could.
     pub(super) why: Option<String>,
 }
 
 impl Tried {
     /// Repeats the check if the CAs or the members' addresses have changed, or if the last check
-    /// failed and a periodic check is due (`is_time`).
+    /// failed and a periodic check is due (`is_retry_due`).
     pub(super) async fn keep_up(
         &mut self,
         certificates: &Certificates,
         state: &PersistedState,
-        is_time: bool,
+        is_retry_due: bool,
     ) {
-        let places = state.slots().values().filter_map(|pod| pod.placement());
-        let mut reached_at: Vec<String> = places.map(|it| it.address.clone()).collect();
+        let placements = state.slots().values().filter_map(|pod| pod.placement());
+        let mut reached_at: Vec<String> =
+            placements.map(|it| it.address.clone()).collect();
         // Includes a DNS name, because a CA can have name constraints. Every member's certificate
         // has the name `localhost`.
         reached_at.push("localhost".to_owned());
-        let of = Some((state.authority().clone(), reached_at.clone()));
-        if of != self.of || (is_time && self.why.is_some()) {
-            let tried = certificates.try_for(state, reached_at).await;
+        let inputs = Some((state.authority().clone(), reached_at.clone()));
+        if inputs != self.inputs || (is_retry_due && self.why.is_some()) {
+            let tried = certificates
+                .issue_test_certificates(state, reached_at)
+                .await;
             self.why = tried.err().map(|why| why.to_string());
-            self.of = of;
+            self.inputs = inputs;
         }
     }
 }
@@ -58,7 +61,7 @@ impl Tried {
 impl Certificates {
     /// Issues and verifies member certificates for the addresses `reached_at`, and then discards
     /// them.
-    async fn try_for(
+    async fn issue_test_certificates(
         &self,
         state: &PersistedState,
         reached_at: Vec<String>,
@@ -90,18 +93,18 @@ impl Certificates {
 /// # Errors
 ///
 /// Fails with the reason if one of the certificates would be rejected.
-pub(super) fn check(made: &ForMember) -> Result<(), CertificateError> {
-    let of_clients = &made.client_authority;
-    let of_server = made.server_authority.as_ref().unwrap_or(of_clients);
-    as_server(&made.server, of_server)
-        .and_then(|()| as_server(&made.peer, &made.peer_authority))
-        .and_then(|()| as_client(&made.peer, &made.peer_authority))
-        .and_then(|()| as_client(&made.client, of_clients))
+pub(super) fn check(issued: &ForMember) -> Result<(), CertificateError> {
+    let client_ca = &issued.client_authority;
+    let server_ca = issued.server_authority.as_ref().unwrap_or(client_ca);
+    verify_as_server(&issued.server, server_ca)
+        .and_then(|()| verify_as_server(&issued.peer, &issued.peer_authority))
+        .and_then(|()| verify_as_client(&issued.peer, &issued.peer_authority))
+        .and_then(|()| verify_as_client(&issued.client, client_ca))
         .map_err(|why| CertificateError::Refused(why.to_string()))
 }
 
-fn as_server(shown: &str, trusted: &str) -> Result<(), Error> {
-    let (own, others) = chain(shown)?;
+fn verify_as_server(presented: &str, trusted: &str) -> Result<(), Error> {
+    let (own, others) = chain(presented)?;
     verify_server_cert_signed_by_trust_anchor(
         &ParsedCertificate::try_from(&own)?,
         &roots(trusted),
@@ -111,8 +114,8 @@ fn as_server(shown: &str, trusted: &str) -> Result<(), Error> {
     )
 }
 
-fn as_client(shown: &str, trusted: &str) -> Result<(), Error> {
-    let (own, others) = chain(shown)?;
+fn verify_as_client(presented: &str, trusted: &str) -> Result<(), Error> {
+    let (own, others) = chain(presented)?;
     let (roots, provider) = (Arc::new(roots(trusted)), Arc::new(default_provider()));
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
     let verifier = verifier.map_err(|why| Error::General(why.to_string()))?;

@@ -41,7 +41,7 @@ fn executor_source(options: &Options) -> Result<ExecutorSource, Unusable> {
                 uri: uri.clone(),
                 sha256: checksum("scheduler.executor_sha256", sha256)?,
             },
-            _ => ExecutorSource::File(executor_beside_us(options)?),
+            _ => ExecutorSource::File(executor_path(options)?),
         },
     )
 }
@@ -53,7 +53,7 @@ pub(super) fn checksum(option: &'static str, text: &str) -> Result<Sha256, Unusa
 
 /// Returns the path of the executor binary. Unless `scheduler.executor` is set, that is in the
 /// scheduler's own directory, where a package or `cargo build` puts it.
-fn executor_beside_us(options: &Options) -> Result<PathBuf, Unusable> {
+fn executor_path(options: &Options) -> Result<PathBuf, Unusable> {
     if let Some(executor) = &options.scheduler.executor {
         return Ok(executor.clone());
     }
@@ -78,7 +78,7 @@ pub(crate) async fn open(
         &options.scheduler.state_dir,
     )?;
     let steps = artifacts.add_etcds(&sources(&selection.steps), false)?;
-    let etcd = etcd_to_ask(&selection).and(artifacts.served_etcd());
+    let etcd = local_etcd_binary(&selection).and(artifacts.served_etcd());
     let binaries = describe(selection, artifacts.served().clone(), steps, etcd).await;
     Ok((artifacts, binaries))
 }
@@ -97,7 +97,7 @@ pub(crate) async fn at_source(
         .or_else(|| missing_copy(options, &selection.release));
     let programs = Artifacts::preview(&executor, &selection.release.source)?;
     let steps = Artifacts::preview_etcds(&sources(&selection.steps))?;
-    let etcd = etcd_to_ask(&selection);
+    let etcd = local_etcd_binary(&selection);
     Ok(describe(selection, programs, steps, etcd).await)
 }
 
@@ -165,7 +165,7 @@ async fn read_etcds(
         .map_err(|error| error.to_string())?
         .map_err(|error| error.to_string())?;
     let programs = steps.pop().ok_or("no etcd was read")?;
-    let etcd = etcd_to_ask(&selection);
+    let etcd = local_etcd_binary(&selection);
     Ok(describe(selection, programs, steps, etcd).await)
 }
 
@@ -199,7 +199,7 @@ fn missing_copy(options: &Options, release: &Release) -> Option<Refusal> {
     })
 }
 
-fn etcd_to_ask(selection: &Selection) -> Option<PathBuf> {
+fn local_etcd_binary(selection: &Selection) -> Option<PathBuf> {
     match &selection.release.source {
         EtcdSource::Directory(directory) => Some(directory.join(ETCD_FILES[0])),
         EtcdSource::Archive(_) | EtcdSource::Stored(_) => None,
@@ -215,7 +215,7 @@ async fn describe(
     mut steps: Vec<Programs>,
     etcd: Option<PathBuf>,
 ) -> Binaries {
-    let answer = match etcd {
+    let reported = match etcd {
         Some(etcd) => match program::version_of(&etcd).await {
             Ok(Some(version)) => Some(Ok(version)),
             Ok(None) => Some(Err("it names no version".to_owned())),
@@ -230,25 +230,25 @@ async fn describe(
         etcd_steps: steps,
         etcd_choice: selection.choice,
         unreadable: selection.refusal,
-        ..with_version(programs, answer, selection.release.version)
+        ..with_version(programs, reported, selection.release.version)
     }
 }
 
-/// Sets the etcd version of `programs`. The version that the binary reports (`answer`) takes
-/// precedence over the version from the options (`named`), and a mismatch is recorded.
+/// Sets the etcd version of `programs`. The version that the binary has `reported` takes
+/// precedence over the version from the options (`configured`), and a mismatch is recorded.
 fn with_version(
     programs: Programs,
-    answer: Option<Result<EtcdVersion, String>>,
-    named: Option<EtcdVersion>,
+    reported: Option<Result<EtcdVersion, String>>,
+    configured: Option<EtcdVersion>,
 ) -> Binaries {
     let mut binaries = Binaries::from(programs);
-    binaries.programs.version = match answer {
+    binaries.programs.version = match reported {
         Some(Ok(found)) => {
-            if let Some(named) = named
-                && named != found
+            if let Some(configured) = configured
+                && configured != found
             {
                 binaries.version_mismatch = Some(format!(
-                    "scheduler.etcd_dir contains etcd {found}, not {named}. Change \
+                    "scheduler.etcd_dir contains etcd {found}, not {configured}. Change \
                      scheduler.etcd_dir, or leave etcd.version empty"
                 ));
             }
@@ -258,9 +258,9 @@ fn with_version(
         // cannot run.
         Some(Err(why)) => {
             warn!(why, "cannot find out the version of the etcd binary");
-            named
+            configured
         }
-        None => named,
+        None => configured,
     };
     if lacks_restore_tool(&binaries.programs) {
         warn!("no backup can be restored: {NO_RESTORE_TOOL}");
@@ -278,7 +278,7 @@ mod tests {
         #[track_caller]
         fn check(
             asked: Option<Result<&str, &str>>,
-            named: Option<&str>,
+            configured: Option<&str>,
             expected: (Option<&str>, bool),
         ) {
             let asked = asked.map(|asked| {
@@ -288,7 +288,7 @@ mod tests {
             let served = with_version(
                 samples::target().program,
                 asked,
-                named.and_then(EtcdVersion::parse),
+                configured.and_then(EtcdVersion::parse),
             );
             let version = served.programs.version.map(|it| it.to_string());
             let found = (version.as_deref(), served.version_mismatch.is_some());

@@ -12,7 +12,7 @@ use etcd_planner::waiting::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
 use crate::adapters::members::client::Client;
 use crate::state::published::Published;
 
-const UPDATE_LISTS: &str =
+const NEW_ENDPOINTS_ADVICE: &str =
     "Clients with a fixed list need the new output of `endpoints api`.";
 
 /// Returns one paragraph of text for each way in which these option changes affect etcd's clients.
@@ -26,17 +26,17 @@ pub(crate) async fn of(
     let mut impact = Vec::new();
     for change in changes
         .iter()
-        .filter(|change| reaches_members(change, target, published))
+        .filter(|change| affects_members(change, target, published))
     {
         let text = match (change.option, &change.to) {
-            ("etcd.auth_enabled", Value::Switch(true)) => {
-                Some(of_authentication(Box::pin(client.users(published)).await))
-            }
+            ("etcd.auth_enabled", Value::Switch(true)) => Some(authentication_impact(
+                Box::pin(client.users(published)).await,
+            )),
             ("etcd.tls_enabled", _) if change.from != Value::Unset => {
-                Some(of_tls(target, rollout))
+                Some(tls_impact(target, rollout))
             }
-            ("etcd.client_port", _) => of_client_port(target, published),
-            _ => of_change(change, published),
+            ("etcd.client_port", _) => client_port_impact(target, published),
+            _ => change_impact(change, published),
         };
         impact.extend(text.filter(|it| !impact.contains(it)));
     }
@@ -51,7 +51,7 @@ pub(crate) async fn of(
     });
     if !retired.is_empty() {
         impact.push(format!(
-            "These addresses may go away: {retired}. {UPDATE_LISTS}"
+            "These addresses may go away: {retired}. {NEW_ENDPOINTS_ADVICE}"
         ));
     }
     let gets_new_member = !rollout.added.is_empty()
@@ -62,7 +62,7 @@ pub(crate) async fn of(
     {
         impact.push(ENDS_PASSWORD_SESSIONS.to_owned());
     }
-    impact.extend(of_stops(rollout));
+    impact.extend(restart_impact(rollout));
     let stopped = rollout.members.iter().map(|member| &member.pod);
     if stopped
         .chain(&rollout.removed)
@@ -75,7 +75,7 @@ pub(crate) async fn of(
 
 /// Whether the change affects a member, that is, whether a member runs with a value other than the
 /// new one. A change that reverts an unfinished update may affect no member.
-fn reaches_members(change: &Change, target: &Target, published: &Published) -> bool {
+fn affects_members(change: &Change, target: &Target, published: &Published) -> bool {
     let new = &target.tuning;
     let differs = |config: &LaunchConfig| match change.option {
         "etcd.tls_enabled" => config.tls != target.tls,
@@ -95,7 +95,7 @@ fn reaches_members(change: &Change, target: &Target, published: &Published) -> b
         || published.state.launch_configs_in_use().any(differs)
 }
 
-fn of_tls(target: &Target, rollout: &Rollout) -> String {
+fn tls_impact(target: &Target, rollout: &Rollout) -> String {
     let (need, old_scheme) = if target.tls.has_certificates() {
         (
             "Clients need https and the output of `tls authority`; most need a restart for it.",
@@ -117,7 +117,7 @@ fn of_tls(target: &Target, rollout: &Rollout) -> String {
     }
 }
 
-fn of_client_port(target: &Target, published: &Published) -> Option<String> {
+fn client_port_impact(target: &Target, published: &Published) -> Option<String> {
     let retired = addresses(published, |pod| !has_client_port(published, pod, target));
     if retired.is_empty() {
         return None;
@@ -128,7 +128,7 @@ fn of_client_port(target: &Target, published: &Published) -> Option<String> {
         "These"
     };
     Some(format!(
-        "{which} addresses go away: {retired}. {UPDATE_LISTS}"
+        "{which} addresses go away: {retired}. {NEW_ENDPOINTS_ADVICE}"
     ))
 }
 
@@ -143,7 +143,7 @@ fn has_client_port(published: &Published, pod: SlotName, target: &Target) -> boo
         .is_some_and(|placement| placement.needs.client_port == target.needs.client_port)
 }
 
-fn of_stops(rollout: &Rollout) -> Option<String> {
+fn restart_impact(rollout: &Rollout) -> Option<String> {
     let stops = rollout
         .members
         .iter()
@@ -180,7 +180,7 @@ fn addresses(published: &Published, is_listed: impl Fn(SlotName) -> bool) -> Str
         .join(", ")
 }
 
-fn of_change(change: &Change, published: &Published) -> Option<String> {
+fn change_impact(change: &Change, published: &Published) -> Option<String> {
     use Value::{Switch, Whole};
     let addresses_from = |first: u64| {
         addresses(published, |pod| {
@@ -198,7 +198,7 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
             the certificate first.".to_owned(),
         ("etcd.tls_certificate" | "etcd.tls_ca_certificate", ..) => "Clients must trust the CA of the new certificate. Most read their CA file only at their \
             start, so restart them with it first.".to_owned(),
-        ("node.count", Whole(from), Whole(to)) if to < from && !addresses_from(*to).is_empty() => format!("These addresses go away: {}. {UPDATE_LISTS}{}", addresses_from(*to), shrink_obstacle(published, *to)),
+        ("node.count", Whole(from), Whole(to)) if to < from && !addresses_from(*to).is_empty() => format!("These addresses go away: {}. {NEW_ENDPOINTS_ADVICE}{}", addresses_from(*to), describe_scale_in_blockers(published, *to)),
         ("etcd.enable_v2", _, Switch(false)) => "Requests to /v2/keys fail.".to_owned(),
         ("etcd.max_request_bytes" | "etcd.max_txn_ops", Whole(from), Whole(to)) if to < from => format!("Requests above the new {} fail.", change.option),
         ("etcd.auto_compaction_period" | "etcd.auto_compaction_revisions", _, Whole(1..)) => "Reads and watches of compacted revisions fail. \
@@ -209,7 +209,7 @@ fn of_change(change: &Change, published: &Published) -> Option<String> {
 
 /// Returns sentences that name the unhealthy members that would delay a scale-in to `count`
 /// members. Returns an empty string if all remaining members are healthy.
-fn shrink_obstacle(published: &Published, count: u64) -> String {
+fn describe_scale_in_blockers(published: &Published, count: u64) -> String {
     let health = &published.status.health;
     let (mut down, mut unknown) = (Vec::new(), Vec::new());
     for pod in published.state.slots().names() {
@@ -242,7 +242,7 @@ fn shrink_obstacle(published: &Published, count: u64) -> String {
     text
 }
 
-fn of_authentication(users: Option<Vec<(String, bool)>>) -> String {
+fn authentication_impact(users: Option<Vec<(String, bool)>>) -> String {
     let names = |wanted: bool| {
         let users = users
             .iter()
@@ -329,7 +329,9 @@ mod tests {
             };
             let impact = |from, to| -> String {
                 let changes = etcd_config::changes(&options(from), &options(to));
-                let texts = changes.iter().map(|change| of_change(change, &published));
+                let texts = changes
+                    .iter()
+                    .map(|change| change_impact(change, &published));
                 texts.flatten().collect()
             };
             let opening = impact(true, false);
@@ -343,7 +345,7 @@ mod tests {
 
     /// Returns the client impact of changing from the options `old` back to the sample options,
     /// after `prepare` has modified the model.
-    async fn of_cancel(
+    async fn cancel_impact(
         old: &str,
         prepare: impl FnOnce(&mut etcd_planner::Model),
     ) -> String {
@@ -368,7 +370,7 @@ mod tests {
     #[tokio::test]
     async fn a_cancel_affects_only_the_members_that_the_update_has_reached() {
         let new_port = r#"{"etcd": {"client_port": 31379}}"#;
-        let impact = of_cancel(new_port, |model| {
+        let impact = cancel_impact(new_port, |model| {
             let slot = model.state.edit_slots().values_mut().next().unwrap();
             slot.edit_placement().needs.client_port = 31379;
         })
@@ -381,9 +383,9 @@ mod tests {
 
         let tls = r#"{"etcd": {"tls_enabled": true, "client_cert_auth": true}}"#;
         for old in [new_port, tls] {
-            assert_eq!(of_cancel(old, |_| {}).await, "");
+            assert_eq!(cancel_impact(old, |_| {}).await, "");
         }
-        let impact = of_cancel(tls, |model| {
+        let impact = cancel_impact(tls, |model| {
             for slot in model.state.edit_slots().values_mut() {
                 slot.edit_launch_config().as_mut().unwrap().tls =
                     etcd_launch::TlsStage::On;
@@ -401,8 +403,8 @@ mod tests {
     fn users_without_a_role_are_named() {
         let users = vec![("a".to_owned(), true), ("b".to_owned(), false)];
         assert!(
-            of_authentication(Some(users)).ends_with("no role with a permission: b.")
+            authentication_impact(Some(users)).ends_with("no role with a permission: b.")
         );
-        assert!(of_authentication(Some(Vec::new())).contains("WARNING"));
+        assert!(authentication_impact(Some(Vec::new())).contains("WARNING"));
     }
 }

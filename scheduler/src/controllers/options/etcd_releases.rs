@@ -186,7 +186,7 @@ impl EtcdHistory {
     fn steps_in_progress(
         &self,
         to: EtcdVersion,
-        carried: &Carried,
+        available: &AvailableReleases,
     ) -> Option<Vec<Release>> {
         let current = self.current.as_ref()?;
         let is_finished = self
@@ -204,7 +204,7 @@ impl EtcdHistory {
         let release = |step: &Programs| {
             let on_this_host = step
                 .version
-                .and_then(|version| carried.find(VersionPattern::Exact(version)));
+                .and_then(|version| available.find(VersionPattern::Exact(version)));
             on_this_host.unwrap_or_else(|| Release::stored(step))
         };
         Some(current.etcd_steps.iter().map(release).collect())
@@ -213,19 +213,19 @@ impl EtcdHistory {
 
 /// The etcd releases that are available in the DC/OS package or in `scheduler.etcd_dir`.
 #[derive(Debug, Default)]
-struct Carried {
+struct AvailableReleases {
     default: Option<Release>,
     others: Vec<Release>,
     is_package: bool,
 }
 
-impl Carried {
+impl AvailableReleases {
     fn in_package(package: &[PackageEtcd]) -> Self {
         let mut releases = package.iter().map(|etcd| Release {
             version: Some(etcd.version),
             source: EtcdSource::Archive(etcd.archive.clone()),
         });
-        Carried {
+        AvailableReleases {
             default: releases.next(),
             others: releases.collect(),
             is_package: true,
@@ -259,7 +259,7 @@ impl Carried {
             own.version = version_in(directory).await;
         }
         let default = (has_etcd(directory) || others.is_empty()).then_some(own);
-        Carried {
+        AvailableReleases {
             default,
             others,
             is_package: false,
@@ -313,11 +313,11 @@ pub(super) async fn select(
     history: &EtcdHistory,
 ) -> Result<Selection, Unusable> {
     let etcd = &options.etcd;
-    let carried = match (&options.scheduler.etcd_dir, &etcd.uri, &etcd.sha256) {
+    let available = match (&options.scheduler.etcd_dir, &etcd.uri, &etcd.sha256) {
         (Some(directory), ..) => {
             let has_preference =
                 etcd.version.is_some() || etcd.enable_v2 || has_v2_release(history);
-            Carried::in_directory(directory, has_preference).await
+            AvailableReleases::in_directory(directory, has_preference).await
         }
         (None, Some(uri), Some(sha256)) => {
             let archive = Archive {
@@ -331,9 +331,9 @@ pub(super) async fn select(
             }
             .into());
         }
-        (None, ..) => Carried::in_package(package),
+        (None, ..) => AvailableReleases::in_package(package),
     };
-    choose(options, &carried, history).ok_or_else(|| {
+    choose(options, &available, history).ok_or_else(|| {
         Unusable::new("scheduler.etcd_dir", NOT_SET, "agents fetch etcd from it")
     })
 }
@@ -341,19 +341,20 @@ pub(super) async fn select(
 /// Selects one of the available releases. Returns `None` if there are none.
 fn choose(
     options: &Options,
-    carried: &Carried,
+    available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Option<Selection> {
-    let any = carried.all().last()?.clone();
-    let default = || default_release(options, carried, history);
+    let any = available.all().last()?.clone();
+    let default = || default_release(options, available, history);
     let version = &options.etcd.version;
-    let selection = match (version, v2_release(options, carried, history)) {
-        (Some(text), _) if carried.is_package && was_ignored(text, history) => default()
-            .map(|release| Selection {
+    let selection = match (version, v2_release(options, available, history)) {
+        (Some(text), _) if available.is_package && was_ignored(text, history) => {
+            default().map(|release| Selection {
                 choice: EtcdChoice::IgnoredVersion(text.clone()),
                 ..release.into()
-            }),
-        (Some(text), _) => by_version(text, options, carried, history),
+            })
+        }
+        (Some(text), _) => by_version(text, options, available, history),
         (None, Some(release)) => Ok(Selection {
             choice: EtcdChoice::V2Release,
             ..release.into()
@@ -362,7 +363,7 @@ fn choose(
     };
     Some(selection.unwrap_or_else(|reason| {
         let to = version.clone().map_or(Value::Unset, Value::Text);
-        let reason = format!("{reason}. {}", carried.describe());
+        let reason = format!("{reason}. {}", available.describe());
         Selection {
             refusal: Some(Refusal {
                 option: "etcd.version",
@@ -383,13 +384,13 @@ fn choose(
 /// version it cannot query, so it fails rather than guess among several minor versions.
 fn default_release(
     options: &Options,
-    carried: &Carried,
+    available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Result<Release, String> {
-    if let Some(default) = &carried.default {
+    if let Some(default) = &available.default {
         return Ok(default.clone());
     }
-    let versions = carried.versions();
+    let versions = available.versions();
     let running = history.running_versions().into_iter().min();
     let stored = history
         .current
@@ -404,7 +405,7 @@ fn default_release(
         return Err("set it to the version that the service is to run".to_owned());
     };
     let minor = VersionPattern::Minor(version);
-    let found = carried
+    let found = available
         .find(minor)
         .or_else(|| history.find_in(options, minor));
     found.ok_or_else(|| {
@@ -433,14 +434,14 @@ fn was_ignored(text: &str, history: &EtcdHistory) -> bool {
 fn by_version(
     text: &str,
     options: &Options,
-    carried: &Carried,
+    available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Result<Selection, String> {
     let pattern = VersionPattern::parse(text).ok_or("this is no version of etcd")?;
-    let found = carried.find(pattern);
+    let found = available.find(pattern);
     // If the scheduler cannot run the default binary, it trusts the exact version that the operator
     // has set.
-    let unknown = match (&carried.default, pattern) {
+    let unknown = match (&available.default, pattern) {
         (Some(default), VersionPattern::Exact(version)) if default.version.is_none() => {
             Some(Release {
                 version: Some(version),
@@ -456,18 +457,21 @@ fn by_version(
     let Some(to) = release.version else {
         return Ok(release.into());
     };
-    if let Some(steps) = history.steps_in_progress(to, carried) {
+    if let Some(steps) = history.steps_in_progress(to, available) {
         return Ok(Selection {
             steps,
             ..release.into()
         });
     }
-    let versions =
-        upgrade_path::steps_before(&history.running_versions(), to, &carried.versions())
-            .map_err(|missing| missing.to_string())?;
+    let versions = upgrade_path::steps_before(
+        &history.running_versions(),
+        to,
+        &available.versions(),
+    )
+    .map_err(|missing| missing.to_string())?;
     let steps = versions
         .into_iter()
-        .filter_map(|version| carried.find(VersionPattern::Exact(version)));
+        .filter_map(|version| available.find(VersionPattern::Exact(version)));
     Ok(Selection {
         steps: steps.collect(),
         ..release.into()
@@ -488,15 +492,18 @@ fn has_v2_release(history: &EtcdHistory) -> bool {
 /// the binaries in `scheduler.etcd_dir` itself, or by naming another directory without 3.5.
 fn v2_release(
     options: &Options,
-    carried: &Carried,
+    available: &AvailableReleases,
     history: &EtcdHistory,
 ) -> Option<Release> {
-    let found = carried.find(WITH_V2_API);
+    let found = available.find(WITH_V2_API);
     if has_v2_release(history) {
         return found.or_else(|| history.find_in(options, WITH_V2_API));
     }
-    let default_version = carried.default.as_ref().and_then(|default| default.version);
-    let directory_has_v2 = !carried.is_package
+    let default_version = available
+        .default
+        .as_ref()
+        .and_then(|default| default.version);
+    let directory_has_v2 = !available.is_package
         && default_version.is_some_and(EtcdVersion::accepts_enable_v2);
     if !options.etcd.enable_v2 || history.has_begun || directory_has_v2 {
         return None;
@@ -520,14 +527,14 @@ mod tests {
 
     /// Returns available releases for the space-separated `versions`. The first one is the default
     /// release, and `-` stands for no default.
-    fn carried(is_package: bool, versions: &str) -> Carried {
+    fn available(is_package: bool, versions: &str) -> AvailableReleases {
         let mut releases = versions.split(' ').map(|version| {
             Some(Release {
                 version: Some(EtcdVersion::parse(version)?),
                 source: EtcdSource::Directory(version.into()),
             })
         });
-        Carried {
+        AvailableReleases {
             default: releases.next().flatten(),
             others: releases.flatten().collect(),
             is_package,
@@ -556,13 +563,13 @@ mod tests {
     fn chosen(
         version: Option<&str>,
         enable_v2: bool,
-        carried: &Carried,
+        available: &AvailableReleases,
         history: &EtcdHistory,
     ) -> (String, EtcdChoice) {
         let mut options = Options::default();
         (options.etcd.version, options.etcd.enable_v2) =
             (version.map(str::to_owned), enable_v2);
-        let selection = choose(&options, carried, history).unwrap();
+        let selection = choose(&options, available, history).unwrap();
         let releases = selection.steps.iter().chain([&selection.release]);
         let versions =
             Vec::from_iter(releases.map(|release| release.version.unwrap().to_string()));
@@ -579,7 +586,7 @@ mod tests {
 
     #[test]
     fn the_version_chooses_a_release_and_its_steps() {
-        let package = carried(true, ALL);
+        let package = available(true, ALL);
         let old = running("3.5.30", BY_OPTIONS);
         for (version, history, expected) in [
             (None, &EtcdHistory::default(), "3.7.5"),
@@ -601,11 +608,11 @@ mod tests {
             );
         }
         assert_eq!(
-            chosen(Some("3.5"), false, &carried(true, "3.7.5"), &old).0,
+            chosen(Some("3.5"), false, &available(true, "3.7.5"), &old).0,
             "3.5.30"
         );
         let (refusal, _) =
-            chosen(Some("3.7"), false, &carried(true, "3.7.5 3.5.37"), &old);
+            chosen(Some("3.7"), false, &available(true, "3.7.5 3.5.37"), &old);
         assert!(
             refusal.contains("through etcd 3.6, which is not carried"),
             "{refusal}"
@@ -614,7 +621,7 @@ mod tests {
 
     #[test]
     fn a_new_subdirectory_changes_no_minor_version() {
-        let directory = carried(false, "- 3.5.37 3.6.18 3.7.5");
+        let directory = available(false, "- 3.5.37 3.6.18 3.7.5");
         let (refusal, _) = chosen(None, false, &directory, &EtcdHistory::default());
         assert!(refusal.starts_with("set it to the version"), "{refusal}");
         assert_eq!(
@@ -629,7 +636,7 @@ mod tests {
 
     #[test]
     fn the_v2_api_chooses_only_for_a_new_service_and_that_choice_lasts() {
-        let package = carried(true, ALL);
+        let package = available(true, ALL);
         let with_v2 = ("3.5.37".to_owned(), EtcdChoice::V2Release);
         assert_eq!(
             chosen(None, true, &package, &EtcdHistory::default()),
@@ -647,7 +654,7 @@ mod tests {
         let service = running("3.5.37", Some(EtcdChoice::V2Release));
         assert_eq!(chosen(None, false, &package, &service), with_v2);
         assert_eq!(
-            chosen(None, false, &carried(true, "3.7.5"), &service),
+            chosen(None, false, &available(true, "3.7.5"), &service),
             with_v2
         );
         assert_eq!(
@@ -657,7 +664,7 @@ mod tests {
         let own_binaries = chosen(
             None,
             true,
-            &carried(false, "3.5.37"),
+            &available(false, "3.5.37"),
             &EtcdHistory::default(),
         );
         assert_eq!(own_binaries.1, EtcdChoice::ByOptions);
@@ -665,7 +672,7 @@ mod tests {
 
     #[test]
     fn a_value_that_an_earlier_package_has_ignored_chooses_nothing() {
-        let (package, earlier) = (carried(true, ALL), running("3.6.18", None));
+        let (package, earlier) = (available(true, ALL), running("3.6.18", None));
         for leftover in ["3.5", "3.5.30", "3.6.18"] {
             let ignored = (
                 "3.7.5".to_owned(),
@@ -689,7 +696,7 @@ mod tests {
             (Some("3.6".to_owned()), Some("/opt/etcd-3.7".into()));
         let selection = choose(
             &options,
-            &carried(false, "3.7.5"),
+            &available(false, "3.7.5"),
             &running("3.6.18", BY_OPTIONS),
         )
         .unwrap();

@@ -50,7 +50,7 @@ pub(super) fn resolve(
     };
     let new = values(&merged);
     if new.etcd.uri.is_some() && new.scheduler.etcd_dir.is_none() {
-        validate_description(&old, &new, asked.etcd.uri.is_some())?;
+        refuse_ineffective_change(&old, &new, asked.etcd.uri.is_some())?;
         return Ok(merged);
     }
     if new.scheduler.etcd_dir.is_some() {
@@ -58,7 +58,7 @@ pub(super) fn resolve(
     }
     let mut described = values(&default);
     if described.etcd.uri.is_some() {
-        validate_description(&described, &new, false)?;
+        refuse_ineffective_change(&described, &new, false)?;
         return Ok(default);
     }
     // `etcd.version` may select one of the default source's releases. A leftover `etcd.sha256` that
@@ -68,7 +68,7 @@ pub(super) fn resolve(
         .iter()
         .all(|etcd| Some(etcd.archive.sha256.as_str()) != new.etcd.sha256.as_deref())
     {
-        validate_description(&described, &new, false)?;
+        refuse_ineffective_change(&described, &new, false)?;
     }
     Ok(merged
         .only(|row| row.name == VERSION && new.etcd.version.is_some())
@@ -81,7 +81,7 @@ fn values(given: &GivenOptions) -> Options {
 
 /// Refuses a change of `etcd.version` or `etcd.sha256` that would have no effect. When `etcd.uri`
 /// is set, these two options only describe that archive, so they cannot select another etcd.
-fn validate_description(
+fn refuse_ineffective_change(
     old: &Options,
     new: &Options,
     names_archive: bool,

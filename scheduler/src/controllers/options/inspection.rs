@@ -45,18 +45,18 @@ pub(crate) async fn inspect(
     binaries: Binaries,
     access: Access<'_>,
 ) -> Findings {
-    let (way, options, secrets) = (proposal.way, &proposal.requested, access.secrets);
+    let (kind, options, secrets) = (proposal.way, &proposal.requested, access.secrets);
     let changes = proposal.changes(current);
     let mut findings = Findings::from(binaries);
 
-    let has_no_members = matches!(way, Way::FirstStart | Way::RestoredState);
+    let has_no_members = matches!(kind, Way::FirstStart | Way::RestoredState);
     let changes_certificates = changes
         .iter()
         .any(|change| CERTIFICATE_OPTIONS.contains(&change.option));
-    if Rule::Certificates.applies_to(way) && (has_no_members || changes_certificates) {
+    if Rule::Certificates.applies_to(kind) && (has_no_members || changes_certificates) {
         findings.unusable_certificates = unusable_certificates(options, secrets).await;
     }
-    if way == Way::FirstStart {
+    if kind == Way::FirstStart {
         findings
             .unusable_certificates
             .extend(unusable_api_certificate(options));
@@ -83,17 +83,17 @@ pub(crate) async fn inspect(
     let store_change = changed("backup.store").or(credentials_change);
     tokio::join!(
         async {
-            if Rule::Secrets.applies_to(way) {
+            if Rule::Secrets.applies_to(kind) {
                 findings.unreadable_secrets =
                     unreadable_secrets(options, &changes, secrets).await;
             }
         },
         async {
             if let Some(change) =
-                store_change.filter(|_| Rule::BackupStore.applies_to(way))
+                store_change.filter(|_| Rule::BackupStore.applies_to(kind))
             {
                 findings.unusable_store =
-                    check(change, backup_store::try_out(options, access)).await;
+                    check(change, backup_store::test_store(options, access)).await;
             }
         },
         async {

@@ -154,12 +154,12 @@ pub(crate) fn validate_first(
 }
 
 fn first_proposal(start: &StartOptions) -> Proposal {
-    let way = if start.marathon.removes_service {
+    let kind = if start.marathon.removes_service {
         Way::Removal
     } else {
         Way::FirstStart
     };
-    Proposal::new(way, start.options.clone(), start.given.clone())
+    Proposal::new(kind, start.options.clone(), start.given.clone())
 }
 
 fn facts<'a>(

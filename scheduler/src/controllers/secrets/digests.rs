@@ -15,7 +15,7 @@ pub(super) const ROOT_PASSWORD: &str = "etcd.root_password";
 /// The options that can contain a path, but do not name a credential file on the scheduler's host.
 /// Every other option with a path counts as a credential file, so that a new one cannot be
 /// forgotten.
-const NO_CREDENTIALS: [&str; 9] = [
+const NON_CREDENTIAL_OPTIONS: [&str; 9] = [
     "service.name",
     "service.service_account_secret",
     "etcd.tls_ca_key_secret",
@@ -30,18 +30,18 @@ const NO_CREDENTIALS: [&str; 9] = [
 
 /// The options, apart from `etcd.root_password`, whose files contain passwords that a person may
 /// have chosen. Their digests are stretched to slow down guessing.
-const WITH_PASSWORDS: [&str; 3] = [
+const PASSWORD_OPTIONS: [&str; 3] = [
     "backup.credentials",
     "scheduler.mesos_credential",
     "scheduler.zookeeper_credentials",
 ];
 
 /// The prefix that marks a stretched digest, which was hashed again with many iterations.
-const STRETCHED: char = 's';
+const STRETCHED_PREFIX: char = 's';
 
 /// Returns the path of each credential file, by the name of its option.
 pub(crate) fn files(options: &Options) -> BTreeMap<&'static str, PathBuf> {
-    let rows = option_table().filter(|row| !NO_CREDENTIALS.contains(&row.name));
+    let rows = option_table().filter(|row| !NON_CREDENTIAL_OPTIONS.contains(&row.name));
     rows.filter_map(|row| match (row.value)(options) {
         _ if row.name == "scheduler.zookeeper_credentials" => {
             let file = options.scheduler.zookeeper_credentials_file()?;
@@ -80,12 +80,12 @@ impl Secret {
     /// the fast digest that release 1.4.0 stored, so stored digests can be converted without
     /// knowing the password.
     pub(super) fn stretched(mut self, option: &str, key: &str) -> Self {
-        if WITH_PASSWORDS.contains(&option)
+        if PASSWORD_OPTIONS.contains(&option)
             && !self.is_required
-            && !self.digest.starts_with(STRETCHED)
+            && !self.digest.starts_with(STRETCHED_PREFIX)
         {
             self.digest = format!(
-                "{STRETCHED}{}",
+                "{STRETCHED_PREFIX}{}",
                 digest(self.digest.as_bytes(), key, PASSWORD_ITERATIONS)
             );
         }

@@ -33,7 +33,7 @@ pub(super) struct History {
 
 /// The options whose retired secrets are rejected even if a file still contains them. A retired
 /// secret of any other option may still be needed, for example to decrypt a backup.
-pub(super) const FILTERED: [&str; 2] = [TOKENS, ROOT_PASSWORD];
+pub(super) const REVOCABLE_OPTIONS: [&str; 2] = [TOKENS, ROOT_PASSWORD];
 
 /// How a standby's credential files differ from those of the active scheduler.
 #[derive(Debug, Default, PartialEq)]
@@ -147,7 +147,7 @@ impl History {
             if is_takeover {
                 how += "; the scheduler that took over has another file";
             }
-            if !is_takeover || FILTERED.contains(&option.as_str()) {
+            if !is_takeover || REVOCABLE_OPTIONS.contains(&option.as_str()) {
                 retired.extend(old.difference(&secrets).cloned());
                 retired.drain(..retired.len().saturating_sub(RETIRED_LIMIT));
             }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::digests::{Digests, ROOT_PASSWORD, Snapshot, TOKENS};
-use super::history::{FILTERED, History};
+use super::history::{History, REVOCABLE_OPTIONS};
 use crate::adapters::retired_secrets::RetiredSecrets;
 
 /// In what way a credential file of the active scheduler is outdated.
@@ -36,7 +36,7 @@ impl Revocations {
     pub(super) fn new(mut history: History, files: &Snapshot) -> Self {
         history.token_ids.extend(files.token_ids.clone());
         Revocations {
-            revoked: FILTERED
+            revoked: REVOCABLE_OPTIONS
                 .map(|option| (option, history.retired_ids(option)))
                 .into(),
             history,
@@ -68,7 +68,7 @@ impl Revocations {
             self.outdated.insert(option, Outdated::Unfiltered);
         }
         let mut in_force = files.digests.clone();
-        for option in FILTERED {
+        for option in REVOCABLE_OPTIONS {
             self.filter(option, &mut in_force);
         }
         self.previous.extend(files.digests.clone());

@@ -35,19 +35,19 @@ pub(crate) struct StateCopy {
 
 /// An encrypted state copy, as it is stored as a file in the backup store.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Encrypted {
+pub(super) struct EncryptedCopy {
     format: u32,
     /// The copy, encrypted once with each key.
     ciphertexts: Vec<String>,
 }
 
-impl Encrypted {
+impl EncryptedCopy {
     pub(super) fn new(copy: &StateCopy, keys: &[Key]) -> Result<Self, Unspecified> {
         let ciphertexts = keys
             .iter()
             .map(|key| sealed::encrypt(copy, key))
             .collect::<Result<_, _>>()?;
-        Ok(Encrypted {
+        Ok(EncryptedCopy {
             format: FORMAT,
             ciphertexts,
         })
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_copy_needs_one_of_its_keys_and_its_own_name() {
         let (saved, keys) = (copy(1, "mesos"), ["a", "b", "c"].map(Key::from));
-        let file = Encrypted::new(&saved, &keys[..2]).unwrap();
+        let file = EncryptedCopy::new(&saved, &keys[..2]).unwrap();
         assert_eq!(
             keys.each_ref()
                 .map(|key| file.decrypt(&saved.id, key).is_some()),
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn format_1_is_read() {
-        let file: Encrypted = serde_json::from_str(include_str!(
+        let file: EncryptedCopy = serde_json::from_str(include_str!(
             "../../../tests/samples/state_copy_1.json"
         ))
         .unwrap();

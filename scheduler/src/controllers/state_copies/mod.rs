@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) use copy::StateCopy;
-use copy::{Encrypted, SavedState};
+use copy::{EncryptedCopy, SavedState};
 use etcd_backup::store::StateCopyId;
 use etcd_config::Options;
 pub(crate) use recovery::newest_readable;
@@ -260,7 +260,8 @@ impl StateCopies {
                 },
                 state,
             };
-            let file = Encrypted::new(&copy, &keys).map_err(CertificateError::from)?;
+            let file =
+                EncryptedCopy::new(&copy, &keys).map_err(CertificateError::from)?;
             store
                 .put_state_copy(&copy.id, serde_json::to_vec(&file).unwrap_or_default())
                 .await?;
@@ -289,7 +290,7 @@ impl StateCopies {
 async fn read(
     store: &etcd_backup::Store,
     id: &StateCopyId,
-) -> Result<Encrypted, etcd_backup::StoreError> {
+) -> Result<EncryptedCopy, etcd_backup::StoreError> {
     Ok(serde_json::from_slice(&store.read_state_copy(id).await?).unwrap_or_default())
 }
 

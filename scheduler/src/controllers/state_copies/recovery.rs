@@ -18,7 +18,7 @@ use crate::controllers::certificates::Key;
 
 /// How long a restore waits for the event loop to commit the restored CA numbers to the state
 /// store.
-const PERSISTED_WITHIN: Duration = Duration::from_secs(15);
+const PERSIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Installation {
     fn lost_state(&self) -> LostState {
@@ -241,7 +241,7 @@ impl StateCopies {
                 .ok()
                 .map(drop)
         };
-        tokio::time::timeout(PERSISTED_WITHIN, persisted)
+        tokio::time::timeout(PERSIST_TIMEOUT, persisted)
             .await
             .ok()
             .flatten()

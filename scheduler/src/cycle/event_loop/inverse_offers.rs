@@ -18,16 +18,16 @@ use crate::adapters::mesos::translate::offers::absence;
 
 /// After how many seconds Mesos should repeat an inverse offer. Mesos shows the last answer in its
 /// maintenance status, so that answer must not stay outdated for long.
-const ASK_AGAIN_AFTER_SECONDS: f64 = 5.0;
+const REFUSE_SECONDS: f64 = 5.0;
 
 /// How long a maintenance window that is missing from the schedule is remembered after its last
 /// inverse offer. When a window is cancelled, Mesos only stops sending inverse offers, without any
 /// notification.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(20);
+const UNLISTED_WINDOW_TTL: Duration = Duration::from_secs(20);
 
 /// After how many reads of the maintenance schedule a missing window counts as hidden. One read is
 /// not enough, because it may have been made before the window was scheduled.
-const HIDDEN_AFTER_SCHEDULES: u32 = 2;
+const SCHEDULE_READS_UNTIL_HIDDEN: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct InverseOffers {
@@ -52,19 +52,16 @@ impl InverseOffers {
         let mut calls = Vec::new();
         for offer in std::mem::take(&mut self.unanswered) {
             match self.is_accepted(&offer, model, now) {
-                Some(true) => calls.push(Call::accept_inverse_offers(
-                    vec![offer.id],
-                    ASK_AGAIN_AFTER_SECONDS,
-                )),
-                Some(false) => calls.push(Call::decline_inverse_offers(
-                    vec![offer.id],
-                    ASK_AGAIN_AFTER_SECONDS,
-                )),
+                Some(true) => calls
+                    .push(Call::accept_inverse_offers(vec![offer.id], REFUSE_SECONDS)),
+                Some(false) => calls
+                    .push(Call::decline_inverse_offers(vec![offer.id], REFUSE_SECONDS)),
                 None => self.unanswered.push(offer),
             }
         }
         self.unlisted.retain(|agent, window| {
-            !has_window(model, agent) && now.since(window.offered_at) < FORGOTTEN_AFTER
+            !has_window(model, agent)
+                && now.since(window.offered_at) < UNLISTED_WINDOW_TTL
         });
         calls
     }
@@ -87,14 +84,14 @@ impl InverseOffers {
         }
         let window = self.unlisted.entry(agent).or_default();
         window.offered_at = now;
-        (window.schedules_read >= HIDDEN_AFTER_SCHEDULES).then_some(false)
+        (window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN).then_some(false)
     }
 
     /// Whether Mesos sends inverse offers for a maintenance window that the schedule does not show
     /// to this scheduler.
     pub(super) fn is_schedule_hidden(&self) -> bool {
         let mut windows = self.unlisted.values();
-        windows.any(|window| window.schedules_read >= HIDDEN_AFTER_SCHEDULES)
+        windows.any(|window| window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN)
     }
 }
 

@@ -58,7 +58,7 @@ impl EventLoop {
             }
             SessionEvent::Event { epoch, event } => {
                 self.apply(Event::MasterHeard);
-                self.take_mesos_event(epoch, *event);
+                self.handle_mesos_event(epoch, *event);
             }
             SessionEvent::Failed {
                 error: SubscriptionError::FrameworkRemoved,
@@ -98,7 +98,7 @@ impl EventLoop {
         }
     }
 
-    fn take_mesos_event(&mut self, epoch: Epoch, event: mesos_v1::scheduler::Event) {
+    fn handle_mesos_event(&mut self, epoch: Epoch, event: mesos_v1::scheduler::Event) {
         let Ok(kind) = event::Type::try_from(event.r#type.unwrap_or_default()) else {
             return;
         };
@@ -138,12 +138,12 @@ impl EventLoop {
             }
             event::Type::Update => {
                 if let Some(update) = event.update {
-                    self.take_status(epoch, &update.status);
+                    self.handle_task_status(epoch, &update.status);
                 }
             }
             event::Type::UpdateOperationStatus => {
                 if let Some(update) = event.update_operation_status {
-                    self.take_operation_status(epoch, &update.status);
+                    self.handle_operation_status(epoch, &update.status);
                 }
             }
             event::Type::Message => {
@@ -153,7 +153,7 @@ impl EventLoop {
                 match executor_messages::read(&message.data) {
                     Some(Told::Event(event)) => {
                         if let Event::VolumeTold(report) = &event {
-                            self.note_recipient(
+                            self.record_snapshot_key(
                                 &message.executor_id,
                                 &report.snapshot_key,
                             );
@@ -161,14 +161,14 @@ impl EventLoop {
                         self.apply(event);
                     }
                     Some(Told::NeedsCertificates(request)) => {
-                        self.certify(epoch, message, request);
+                        self.issue_certificates(epoch, message, request);
                     }
                     None => {}
                 }
             }
             event::Type::Failure => {
                 if let Some(failure) = event.failure {
-                    self.take_failure(failure);
+                    self.handle_failure(failure);
                 }
             }
             event::Type::Heartbeat => {}
@@ -178,7 +178,7 @@ impl EventLoop {
 
     /// Records the key with which snapshots for this executor's task are encrypted. A member that
     /// is staging a restore may have sent the key in a status update only to an earlier scheduler.
-    fn note_recipient(&self, executor: &v1::ExecutorId, key: &str) {
+    fn record_snapshot_key(&self, executor: &v1::ExecutorId, key: &str) {
         let mut launches = self
             .model
             .state
@@ -206,7 +206,7 @@ impl EventLoop {
 
     /// Validates an executor's certificate request, and signs and sends the certificates in a
     /// background task. Signing can take long on DC/OS, so it must not block the event loop.
-    fn certify(
+    fn issue_certificates(
         &mut self,
         epoch: Epoch,
         message: event::Message,
@@ -257,7 +257,7 @@ impl EventLoop {
         });
     }
 
-    fn take_failure(&mut self, failure: v1::scheduler::event::Failure) {
+    fn handle_failure(&mut self, failure: v1::scheduler::event::Failure) {
         let agent = failure.agent_id.map(|id| id.value).unwrap_or_default();
         let executor = failure.executor_id.map(|id| id.value);
         info!(
@@ -276,7 +276,7 @@ impl EventLoop {
         });
     }
 
-    fn take_status(&mut self, epoch: Epoch, status: &v1::TaskStatus) {
+    fn handle_task_status(&mut self, epoch: Epoch, status: &v1::TaskStatus) {
         if let Ok(state) = v1::TaskState::try_from(status.state) {
             self.wiring.metrics.note_task_status(state.as_str_name());
         }
@@ -354,7 +354,7 @@ impl EventLoop {
         }
     }
 
-    fn take_operation_status(&mut self, epoch: Epoch, status: &v1::OperationStatus) {
+    fn handle_operation_status(&mut self, epoch: Epoch, status: &v1::OperationStatus) {
         if let Some(translated) = operations::status(status) {
             let (operation, words) = (&translated.id, &translated.words);
             match translated.verdict {

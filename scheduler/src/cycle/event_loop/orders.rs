@@ -18,7 +18,7 @@ use crate::state::commands::{
 
 /// How many results of prefix restores are kept, in case a restore ends before its operation has
 /// reached the event loop. That takes only milliseconds, in which only a few restores can end.
-const PREFIX_RESULTS_KEPT: usize = 8;
+const MAX_PREFIX_RESULTS: usize = 8;
 
 /// The response to a command, which is sent only after the command has been persisted.
 pub(super) struct Answer {
@@ -27,7 +27,7 @@ pub(super) struct Answer {
     about: Option<SlotName>,
     /// Whether the event log attributes later events to this command, if the command is accepted.
     has_consequences: bool,
-    said: Taken,
+    outcome: Taken,
     operation: Option<OperationId>,
     reply: Reply,
 }
@@ -37,7 +37,7 @@ impl EventLoop {
     /// validated.
     pub(super) fn take_command(&mut self, command: LoopCommand) -> bool {
         match command {
-            LoopCommand::Operator(order) => self.take_order(order),
+            LoopCommand::Operator(order) => self.handle_operator_command(order),
             LoopCommand::StartOperation(start) => {
                 self.start_operation(start);
                 false
@@ -45,7 +45,7 @@ impl EventLoop {
         }
     }
 
-    fn take_order(&mut self, order: Order) -> bool {
+    fn handle_operator_command(&mut self, order: Order) -> bool {
         let Order {
             by,
             command,
@@ -83,19 +83,19 @@ impl EventLoop {
             return true;
         }
         let about = command.pod();
-        let is_of_plan = matches!(command, Command::TellPlan { .. });
+        let is_plan_command = matches!(command, Command::TellPlan { .. });
         // Saving volumes changes no member, so later member events are not attributed to that
         // command.
         let has_consequences =
             !is_dry_run && !matches!(command, Command::SaveVolumes { .. });
         let newest = self.newest_operation();
-        let said = if is_dry_run {
+        let outcome = if is_dry_run {
             self.dry_run(command, &by)
         } else {
-            self.note_wish(command, &by)
+            self.apply_command(command, &by)
         };
         self.answers.push(Answer {
-            said,
+            outcome,
             operation: self.newest_operation().filter(|id| Some(*id) != newest),
             by,
             request,
@@ -103,7 +103,7 @@ impl EventLoop {
             has_consequences,
             reply,
         });
-        is_of_plan
+        is_plan_command
     }
 
     fn newest_operation(&self) -> Option<OperationId> {
@@ -138,7 +138,7 @@ impl EventLoop {
         if let Some(begun_at_ms) = begun_at_ms {
             self.prefix_results.insert(begun_at_ms, result);
         }
-        if self.prefix_results.len() > PREFIX_RESULTS_KEPT {
+        if self.prefix_results.len() > MAX_PREFIX_RESULTS {
             self.prefix_results.pop_first();
         }
     }
@@ -155,16 +155,17 @@ impl EventLoop {
                 request,
                 about,
                 has_consequences,
-                said,
+                outcome,
                 operation,
                 reply,
             } = answer;
             let journal = &mut self.wiring.journal;
-            let noted = journal.note_request(&by, &request, about, &said, clock::now());
-            if said.is_ok() && has_consequences {
+            let noted =
+                journal.note_request(&by, &request, about, &outcome, clock::now());
+            if outcome.is_ok() && has_consequences {
                 journal.note_begun(noted, about, by);
             }
-            let _ = reply.send(said.map(|remarks| Accepted { remarks, operation }));
+            let _ = reply.send(outcome.map(|remarks| Accepted { remarks, operation }));
         }
     }
 
@@ -174,22 +175,22 @@ impl EventLoop {
         if let Command::SaveVolumes { pod } = command {
             return judging::preview_save(&self.model, pod).map(Some);
         }
-        let (event, said) = self.judge(command.clone(), by)?;
+        let (event, message) = self.judge(command.clone(), by)?;
         // A dry run of a plan command does not open the CAs, because that could create a new CA.
         if !matches!(command, Command::TellPlan { .. }) {
-            self.open_for(&event)?;
+            self.open_cas_for(&event)?;
         }
-        match said {
-            Some(said) => Ok(Some(said)),
+        match message {
+            Some(message) => Ok(Some(message)),
             None => self.preview(command, by),
         }
     }
 
-    fn note_wish(&mut self, command: Command, by: &Actor) -> Taken {
-        let (event, said) = self.judge(command, by)?;
-        self.open_for(&event)?;
+    fn apply_command(&mut self, command: Command, by: &Actor) -> Taken {
+        let (event, message) = self.judge(command, by)?;
+        self.open_cas_for(&event)?;
         self.apply(event);
-        Ok(said)
+        Ok(message)
     }
 
     pub(super) fn judge(
@@ -212,7 +213,7 @@ impl EventLoop {
 
     /// Opens or creates the CAs that the command in `event` needs, so that the command is refused
     /// if members could not get certificates.
-    fn open_for(&self, event: &Event) -> Result<(), CommandRefusal> {
+    fn open_cas_for(&self, event: &Event) -> Result<(), CommandRefusal> {
         let certificates = &self.wiring.certificates;
         let Event::Command { command, by } = event else {
             return Ok(());

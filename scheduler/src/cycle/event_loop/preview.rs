@@ -67,7 +67,7 @@ impl EventLoop {
             }
             _ => None,
         };
-        let (event, said) = self.judge(command, by)?;
+        let (event, message) = self.judge(command, by)?;
         let first = match pod {
             // After a cancelled replacement, the pod's waiting reason is about the member that
             // leaves, so it is not shown.
@@ -80,7 +80,7 @@ impl EventLoop {
         };
         let first = first.map(|reason| format!("What comes first: {reason}."));
         let sentences: Vec<String> =
-            said.into_iter().chain(impact).chain(first).collect();
+            message.into_iter().chain(impact).chain(first).collect();
         Ok((!sentences.is_empty()).then(|| sentences.join(" ")))
     }
 

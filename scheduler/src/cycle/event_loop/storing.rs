@@ -20,15 +20,15 @@ use crate::state::clock;
 use crate::state::published::Published;
 
 /// How often the event loop retries while the state store is unreachable.
-const LOOK_FOR_STORE_EVERY: Duration = Duration::from_secs(1);
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the event loop publishes its state after an uninstall, so that liveness checks see
 /// that it is still running.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const UNINSTALLED_PUBLISH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A commit that takes longer than this is reported to operators as slow. The report is updated
 /// with the elapsed time at the same interval.
-const IS_SLOW_AFTER: Duration = Duration::from_secs(1);
+const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl EventLoop {
     /// Writes `state` to the state store if it has changed. `effects` has the names of the effects
@@ -54,9 +54,9 @@ impl EventLoop {
         points
             .iter()
             .for_each(|point| failpoint::hit(Stage::AfterStore, point));
-        self.let_go_of_programs(state);
+        self.delete_unused_binaries(state);
         if state.authority() != self.stored.authority() {
-            self.open_authorities(state.authority());
+            self.open_cas(state.authority());
         }
         self.stored = state.clone();
         self.wiring.metrics.note_store_write();
@@ -71,12 +71,12 @@ impl EventLoop {
             store.save(&state, version)
         });
         loop {
-            match tokio::time::timeout(IS_SLOW_AFTER, &mut saving).await {
+            match tokio::time::timeout(SLOW_COMMIT_THRESHOLD, &mut saving).await {
                 Ok(Ok(saved)) => return saved,
                 Ok(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
                 Err(_) => {
                     self.skip_wait_for_store();
-                    self.show_slow_store(started.elapsed().as_secs());
+                    self.publish_slow_store(started.elapsed().as_secs());
                 }
             }
         }
@@ -94,18 +94,18 @@ impl EventLoop {
 
     /// Reports in the published state that a commit has been running for `seconds`. The rest of the
     /// published state stays, because it still matches what is stored.
-    fn show_slow_store(&self, seconds: u64) {
+    fn publish_slow_store(&self, seconds: u64) {
         let why = format!("the state store has been writing for {seconds} s");
         warn!(why, "the state store is slow; nothing is started meanwhile");
-        self.wiring.published.send_modify(|shown| {
+        self.wiring.published.send_modify(|published| {
             let facts = SchedulerFacts {
                 service_waiting: Some(WaitingReason::NoStore { why }),
-                ..shown.facts.clone()
+                ..published.facts.clone()
             };
-            *shown = Arc::new(Published {
+            *published = Arc::new(Published {
                 at: clock::now(),
                 taken: Instant::now(),
-                ..shown.with_facts(facts)
+                ..published.with_facts(facts)
             });
         });
     }
@@ -122,8 +122,8 @@ impl EventLoop {
             why,
             "waiting for the state store; nothing is started meanwhile"
         );
-        self.wake_at = Instant::now() + LOOK_FOR_STORE_EVERY;
-        self.show_without_plan(WaitingReason::NoStore { why });
+        self.wake_at = Instant::now() + STORE_RETRY_INTERVAL;
+        self.publish_waiting_reason(WaitingReason::NoStore { why });
         Ok(())
     }
 
@@ -139,36 +139,36 @@ impl EventLoop {
             self.answer();
             info!("the service is removed, and its state is deleted");
         }
-        self.wake_at = Instant::now() + TELL_EVERY;
+        self.wake_at = Instant::now() + UNINSTALLED_PUBLISH_INTERVAL;
         let uninstall = self.model.state.uninstall().into_iter();
         let left_behind = uninstall
             .flat_map(|uninstall| &uninstall.left_behind)
             .cloned();
-        self.show_without_plan(WaitingReason::Uninstalled {
+        self.publish_waiting_reason(WaitingReason::Uninstalled {
             left_behind: left_behind.collect(),
         });
         Ok(())
     }
 
-    fn show_without_plan(&self, why: WaitingReason) {
+    fn publish_waiting_reason(&self, why: WaitingReason) {
         let facts = SchedulerFacts {
             service_waiting: Some(why),
             ..SchedulerFacts::default()
         };
-        let mut shown = Published::of(&self.model, facts, clock::monotonic())
+        let mut published = Published::of(&self.model, facts, clock::monotonic())
             .assessed_at(self.awake_at);
         // Keeps the last published volumes. Backup retention and operators act on them, so they
         // must not see a state that may never be stored. `needs_task_list` is kept too, because
         // only a planner pass can act on the task list.
         let last = Arc::clone(&self.wiring.published.borrow());
-        shown.volumes.clone_from(&last.volumes);
-        shown.needs_task_list = last.needs_task_list;
-        self.wiring.published.send_replace(Arc::new(shown));
+        published.volumes.clone_from(&last.volumes);
+        published.needs_task_list = last.needs_task_list;
+        self.wiring.published.send_replace(Arc::new(published));
     }
 
     /// Updates the CAs and the scheduler's own client certificate after the CA rotation has reached
     /// a new stage.
-    fn open_authorities(&self, numbers: &Authority) {
+    fn open_cas(&self, numbers: &Authority) {
         if let Err(error) = self.wiring.certificates.open(numbers) {
             warn!(%error, "cannot open the CAs");
         }
@@ -176,7 +176,7 @@ impl EventLoop {
 
     /// Deletes the scheduler's copies of the binaries that neither `state` nor the target refers to
     /// any more.
-    fn let_go_of_programs(&self, state: &PersistedState) {
+    fn delete_unused_binaries(&self, state: &PersistedState) {
         let programs = |state: &PersistedState| -> Vec<Programs> {
             let launch_configs = state.launch_configs();
             launch_configs

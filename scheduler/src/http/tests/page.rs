@@ -245,7 +245,7 @@ async fn an_open_scheduler_is_only_shown() {
 
 /// Spawns a fake event loop that accepts every command. Returns the list in which it records each
 /// command's text and whether it was a preview.
-fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
+fn accept_commands(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
     let mut commands = std::mem::replace(&mut service.commands, Orders::channel().1);
     let notes = Arc::new(std::sync::Mutex::new(Vec::new()));
     let noted = Arc::clone(&notes);
@@ -275,7 +275,7 @@ fn taken(service: &mut Service) -> Arc<std::sync::Mutex<Vec<(String, bool)>>> {
 #[tokio::test]
 async fn an_action_is_shown_before_it_is_done() {
     let mut service = healthy();
-    let notes = taken(&mut service);
+    let notes = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
@@ -301,7 +301,7 @@ async fn an_action_is_shown_before_it_is_done() {
 #[tokio::test]
 async fn buttons_and_routes_come_from_the_table() {
     let mut service = healthy();
-    let notes = taken(&mut service);
+    let notes = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
@@ -372,7 +372,7 @@ async fn buttons_and_routes_come_from_the_table() {
 #[tokio::test]
 async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
     let mut service = healthy();
-    let _commands = taken(&mut service);
+    let _commands = accept_commands(&mut service);
     for is_dry_run in [true, false] {
         let reseed = json!({"POD": "etcd-1", "DRY_RUN": is_dry_run.to_string()});
         let in_query = |path| (format!("{path}?dry_run={is_dry_run}"), String::new());
@@ -394,7 +394,7 @@ async fn only_the_result_of_a_dry_run_says_that_it_is_one() {
 
 /// Stores a change of options in which `etcd.heartbeat_interval` went from 150 ms in the previous
 /// target to 200 ms in the current one.
-fn note_a_change(service: &Service) {
+fn store_options_change(service: &Service) {
     let before = TargetId("before".to_owned());
     let present = service.state.published().target_id.clone();
     for (id, interval) in [(&before, 150), (&present, 200)] {
@@ -420,13 +420,13 @@ fn note_a_change(service: &Service) {
 async fn back_to_the_previous_options() {
     const BUTTON: &str = "Back to the previous options";
     let mut service = healthy();
-    let notes = taken(&mut service);
+    let notes = accept_commands(&mut service);
     let token = Some("write-write-write");
     let writer = Browser {
         service: &service,
         token,
     };
-    note_a_change(&service);
+    store_options_change(&service);
     let seen = reader(&service).get("/page/options").await;
     assert!(!seen.body.contains(BUTTON), "{}", seen.body);
     let seen = writer.get("/page/options").await;
@@ -450,7 +450,7 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
         service: &service,
         token: Some("write-write-write"),
     };
-    note_a_change(&service);
+    store_options_change(&service);
     let form = writer.get("/page/options").await.body;
     let current = &service.state.published().target_id.0;
     assert!(
@@ -470,7 +470,7 @@ async fn a_form_that_was_left_open_undoes_no_change_of_somebody_else() {
 #[tokio::test]
 async fn readers_see_no_buttons_and_change_nothing() {
     let mut service = healthy();
-    let notes = taken(&mut service);
+    let notes = accept_commands(&mut service);
     let reader = reader(&service);
     for path in ["/page/", "/page/pod?name=etcd-1", "/page/backups"] {
         let answer = reader.get(path).await;
@@ -544,7 +544,7 @@ async fn a_sign_in_returns_to_its_page_and_never_to_another_site() {
 #[tokio::test]
 async fn a_backup_that_is_gone_is_refused_on_a_page() {
     let mut service = healthy();
-    let _commands = taken(&mut service);
+    let _commands = accept_commands(&mut service);
     let writer = Browser {
         service: &service,
         token: Some("write-write-write"),
@@ -588,7 +588,7 @@ async fn back_from_a_preview_keeps_what_was_typed() {
         service: &service,
         token: Some("write-write-write"),
     };
-    note_a_change(&service);
+    store_options_change(&service);
     let preview = writer
         .post("/page/options", "backup.keep_last=97")
         .await

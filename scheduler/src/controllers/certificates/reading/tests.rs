@@ -11,7 +11,7 @@ use time::{Duration, OffsetDateTime};
 
 use super::*;
 
-fn authority(name: &str) -> CertificateParams {
+fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -19,7 +19,7 @@ fn authority(name: &str) -> CertificateParams {
     params
 }
 
-fn signed_by_itself(params: &CertificateParams) -> KeptAuthority {
+fn self_signed_ca(params: &CertificateParams) -> KeptAuthority {
     let key = KeyPair::generate().unwrap();
     KeptAuthority {
         certificate: params.self_signed(&key).unwrap().pem(),
@@ -29,7 +29,7 @@ fn signed_by_itself(params: &CertificateParams) -> KeptAuthority {
 
 /// Validates a CA certificate and its key. Returns `works`, or which of the two files is invalid
 /// and why.
-fn said(certificate: &[u8], key: &[u8]) -> String {
+fn validation_result(certificate: &[u8], key: &[u8]) -> String {
     let (certificate, key) = match (text(certificate), text(key)) {
         (Ok(certificate), Ok(key)) => (certificate, key),
         (Err(why), _) => return format!("certificate: {why}"),
@@ -47,18 +47,18 @@ fn said(certificate: &[u8], key: &[u8]) -> String {
 
 #[track_caller]
 fn check(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>, expected: &str) {
-    let said = said(certificate.as_ref(), key.as_ref());
-    assert!(said.starts_with(expected), "{said}");
+    let result = validation_result(certificate.as_ref(), key.as_ref());
+    assert!(result.starts_with(expected), "{result}");
 }
 
 #[test]
 fn what_cannot_sign_is_refused() {
     let now = OffsetDateTime::now_utc();
     let check = |params: &CertificateParams, expected: &str| {
-        let given = signed_by_itself(params);
+        let given = self_signed_ca(params);
         check(given.certificate, given.key, expected);
     };
-    let good = authority("good");
+    let good = ca_params("good");
     check(&good, "works");
     let mut expired = good.clone();
     expired.not_after = now - Duration::days(1);
@@ -85,8 +85,8 @@ fn what_cannot_sign_is_refused() {
 
 #[test]
 fn files_as_people_save_them() {
-    let good = signed_by_itself(&authority("good"));
-    let other = signed_by_itself(&authority("other"));
+    let good = self_signed_ca(&ca_params("good"));
+    let other = self_signed_ca(&ca_params("other"));
     let (certificate, key) = (good.certificate.as_str(), good.key.as_str());
     let crlf = |text: &str| text.replace('\n', "\r\n");
     check(crlf(certificate), crlf(key), "works");
@@ -146,15 +146,15 @@ fn files_as_people_save_them() {
     check(certificate, der(key), "key: it is not PEM");
 }
 
-/// Runs `openssl` with the space-separated arguments in `words`. OpenSSL can generate kinds of keys
+/// Runs `openssl` with the space-separated `arguments`. OpenSSL can generate kinds of keys
 /// that the scheduler's own library cannot.
-fn openssl(directory: &Path, words: &str) {
+fn openssl(directory: &Path, arguments: &str) {
     let output = Command::new("openssl")
-        .args(words.split(' '))
+        .args(arguments.split(' '))
         .current_dir(directory)
         .output()
         .unwrap();
-    assert!(output.status.success(), "{words}: {output:?}");
+    assert!(output.status.success(), "{arguments}: {output:?}");
 }
 
 #[test]
@@ -208,12 +208,12 @@ fn keys_of_all_kinds() {
 #[test]
 fn the_certificate_of_the_key_comes_first() {
     let root_key = KeyPair::generate().unwrap();
-    let root = authority("root");
+    let root = ca_params("root");
     let root_pem = root.self_signed(&root_key).unwrap().pem();
     let issuer = Issuer::new(root, root_key);
     let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
-    let team = authority("team").signed_by(&key, &issuer).unwrap().pem();
-    let other = authority("other").signed_by(&other, &issuer).unwrap().pem();
+    let team = ca_params("team").signed_by(&key, &issuer).unwrap().pem();
+    let other = ca_params("other").signed_by(&other, &issuer).unwrap().pem();
     for certificate in [
         format!("{team}{other}{root_pem}"),
         format!("{root_pem}{other}{team}{team}"),

@@ -62,7 +62,10 @@ pub(super) async fn validate_key_is_kept(
 
 /// Writes, lists and reads a small object in `backup.store`, and checks that backups may be stored there with these
 /// credentials.
-pub(super) async fn try_out(options: &Options, access: Access<'_>) -> Result<(), String> {
+pub(super) async fn test_store(
+    options: &Options,
+    access: Access<'_>,
+) -> Result<(), String> {
     let settings =
         read_credentials(access.secrets, options.backup.credentials.as_deref()).await?;
     let url = store_url(&options.backup, &options.scheduler.state_dir);

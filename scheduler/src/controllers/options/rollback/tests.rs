@@ -59,7 +59,11 @@ fn started(is_on_dcos: bool, target: &StoredTarget) -> StartOptions {
 
 /// Returns the names of the options that `update cancel` changes to roll back from `failed` to
 /// `previous`, or the advice for a manual rollback if the command cannot roll back.
-fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) -> String {
+fn rollback_outcome(
+    is_on_dcos: bool,
+    previous: &StoredTarget,
+    failed: &StoredTarget,
+) -> String {
     let (started, state) = (started(is_on_dcos, failed), samples::formed_state());
     let rollback = choose(&started, failed, previous, &state);
     let Rollback::Cancel(file) = &rollback else {
@@ -93,17 +97,20 @@ fn way_back(is_on_dcos: bool, previous: &StoredTarget, failed: &StoredTarget) ->
 #[test]
 fn on_plain_mesos_cancel_returns_to_the_previous_etcd() {
     let (previous, failed) = (target('a', 'e', &json!({})), target('b', 'e', &json!({})));
-    assert_eq!(way_back(false, &previous, &failed), "etcd.sha256 etcd.uri");
+    assert_eq!(
+        rollback_outcome(false, &previous, &failed),
+        "etcd.sha256 etcd.uri"
+    );
 }
 
 #[test]
 fn on_dcos_the_advice_names_the_previous_etcd() {
     let failed = target('b', 'e', &json!({}));
-    let advice = way_back(true, &target(PACKAGE, 'e', &json!({})), &failed);
+    let advice = rollback_outcome(true, &target(PACKAGE, 'e', &json!({})), &failed);
     let cleared = "`update start --set etcd.uri= --set etcd.sha256= --set etcd.version=`";
     assert!(advice.ends_with(cleared), "{advice}");
 
-    let advice = way_back(true, &target('c', 'e', &json!({})), &failed);
+    let advice = rollback_outcome(true, &target('c', 'e', &json!({})), &failed);
     assert!(
         advice.contains(&format!("etcd.uri={} ", uri('c'))),
         "{advice}"
@@ -111,7 +118,7 @@ fn on_dcos_the_advice_names_the_previous_etcd() {
 
     let signed =
         json!({"etcd": {"uri": "https://example.org/c.tar.gz?signature=secret"}});
-    let advice = way_back(true, &target('c', 'e', &signed), &failed);
+    let advice = rollback_outcome(true, &target('c', 'e', &signed), &failed);
     assert!(advice.contains("etcd.uri=PREVIOUS_URL "), "{advice}");
 }
 
@@ -119,9 +126,9 @@ fn on_dcos_the_advice_names_the_previous_etcd() {
 fn binaries_of_a_package_or_a_start_are_not_left_to_cancel() {
     let schedule = json!({"backup": {"schedule": "86400"}});
     let upgraded = target(PACKAGE, 'f', &schedule);
-    let advice = way_back(true, &target('c', 'e', &json!({})), &upgraded);
+    let advice = rollback_outcome(true, &target('c', 'e', &json!({})), &upgraded);
     assert!(advice.contains("previous package version"), "{advice}");
-    let advice = way_back(false, &target(PACKAGE, 'e', &json!({})), &upgraded);
+    let advice = rollback_outcome(false, &target(PACKAGE, 'e', &json!({})), &upgraded);
     assert!(advice.contains("restart the scheduler"), "{advice}");
 }
 
@@ -130,9 +137,9 @@ fn options_of_the_process_are_rolled_back_only_on_dcos() {
     let previous = target(PACKAGE, 'e', &json!({}));
     let options = json!({"service": {"user": "nobody"}, "scheduler": {"mem": 1234}});
     let failed = target(PACKAGE, 'e', &options);
-    assert_eq!(way_back(false, &previous, &failed), "service.user");
+    assert_eq!(rollback_outcome(false, &previous, &failed), "service.user");
     assert_eq!(
-        way_back(true, &previous, &failed),
+        rollback_outcome(true, &previous, &failed),
         "scheduler.mem service.user"
     );
 }
@@ -141,13 +148,13 @@ fn options_of_the_process_are_rolled_back_only_on_dcos() {
 fn members_that_have_joined_since_stay() {
     let previous = target(PACKAGE, 'e', &json!({"node": {"count": 1}}));
     let failed = target(PACKAGE, 'e', &json!({"service": {"user": "nobody"}}));
-    assert_eq!(way_back(false, &previous, &failed), "service.user");
+    assert_eq!(rollback_outcome(false, &previous, &failed), "service.user");
 }
 
 #[test]
 fn cancel_is_not_advised_if_it_would_change_nothing() {
     let same = target(PACKAGE, 'e', &json!({}));
-    assert!(way_back(false, &same, &same).contains("`update start`"));
+    assert!(rollback_outcome(false, &same, &same).contains("`update start`"));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::options_gate::{Rule, Way};
 
 /// The kinds of proposal, in the order of the characters in [`Case::refused_in`]. That string has
 /// one more character, for the form in the web UI.
-const WAYS: [Way; 9] = [
+const KINDS: [Way; 9] = [
     Way::FirstStart,
     Way::Removal,
     Way::Start,
@@ -32,7 +32,7 @@ struct Case {
     wanted: (Value, &'static str),
     is_on_dcos: bool,
     /// Text that the refusal must contain.
-    words: &'static str,
+    expected_text: &'static str,
     /// One character for each kind of proposal: `x` if the change is refused, and `.` if the rule
     /// is skipped, only warns, or that kind of proposal cannot express the change.
     refused_in: &'static str,
@@ -48,20 +48,20 @@ fn case_of(rule: Rule, directory: &TempDir) -> Case {
     let missing = directory.path().join("missing");
     let (none, tls) = (json!({}), json!({"etcd": {"tls_enabled": true}}));
     let with_tls = |etcd: Value| merged(tls.clone(), &json!({"etcd": etcd}));
-    let case = |current: &Value, wanted: Value, words, refused_in| Case {
+    let case = |current: &Value, wanted: Value, expected_text, refused_in| Case {
         current: (current.clone(), "3.5.32"),
         wanted: (wanted, "3.5.32"),
         is_on_dcos: false,
-        words,
+        expected_text,
         refused_in,
     };
     let on_dcos = |case| Case {
         is_on_dcos: true,
         ..case
     };
-    let upgrade = |options: Value, words, refused_in| Case {
+    let upgrade = |options: Value, expected_text, refused_in| Case {
         wanted: (options.clone(), "3.6.17"),
-        ..case(&options, Value::Null, words, refused_in)
+        ..case(&options, Value::Null, expected_text, refused_in)
     };
     match rule {
         Rule::Protection => case(
@@ -252,11 +252,11 @@ impl Case {
 
     /// Submits the forbidden change as the given kind of proposal, and returns the text of the
     /// refusals. The match is exhaustive, so a new kind does not compile without an arm here.
-    async fn refusals_in(&self, way: Way) -> String {
+    async fn refusals_in(&self, kind: Way) -> String {
         let wanted = &self.wanted.0;
         let file = merged(started(wanted).given.to_json(), wanted);
         let text = file.to_string().into_bytes();
-        match way {
+        match kind {
             Way::FirstStart => {
                 self.refusals_of_start(&Service::new(), &self.start(wanted, false))
                     .await
@@ -342,13 +342,17 @@ async fn each_rule_holds_in_each_way() {
     for rule in Rule::ALL {
         let case = case_of(rule, &directory);
         let mut refusals = Vec::new();
-        for way in WAYS {
-            refusals.push(Box::pin(case.refusals_in(way)).await);
+        for kind in KINDS {
+            refusals.push(Box::pin(case.refusals_in(kind)).await);
         }
         refusals.push(Box::pin(case.refusals_in_web_form()).await);
-        let marks = refusals
-            .iter()
-            .map(|text| if text.contains(case.words) { 'x' } else { '.' });
+        let marks = refusals.iter().map(|text| {
+            if text.contains(case.expected_text) {
+                'x'
+            } else {
+                '.'
+            }
+        });
         assert_eq!(
             String::from_iter(marks),
             case.refused_in,

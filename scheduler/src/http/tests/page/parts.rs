@@ -123,7 +123,7 @@ async fn a_serious_warning_is_red_and_the_banner_is_not_green() {
 async fn the_overview_has_20_lines_of_events() {
     let service = healthy();
     for _ in 0..30 {
-        request(&service, 0, 0);
+        log_restart_request(&service, 0, 0);
     }
     let body = reader(&service).get("/page/").await.body;
     assert_eq!(body.matches("class=\"event\"").count(), 20);
@@ -140,7 +140,7 @@ async fn the_footer_has_the_release() {
 
 /// Logs an operator's request to restart `pod`, followed by `events` events that are attributed to
 /// it. Returns the sequence number of the request.
-fn request(service: &Service, pod: u16, events: usize) -> u64 {
+fn log_restart_request(service: &Service, pod: u16, events: usize) -> u64 {
     let log = &service.state.events;
     let request = format!("restart etcd-{pod}");
     let of_pod = |what, follows| NewEvent {
@@ -163,7 +163,9 @@ fn request(service: &Service, pod: u16, events: usize) -> u64 {
 #[tokio::test]
 async fn a_request_is_one_line_and_older_events_come_on_demand() {
     let service = healthy();
-    let sequences: Vec<u64> = (0..30).map(|it| request(&service, it % 2, 9)).collect();
+    let sequences: Vec<u64> = (0..30)
+        .map(|it| log_restart_request(&service, it % 2, 9))
+        .collect();
     let count = |body: &str| {
         let lines = body.matches("<summary class=\"event\"").count();
         (lines, body.matches("class=\"event\"").count())
@@ -184,8 +186,8 @@ async fn a_request_is_one_line_and_older_events_come_on_demand() {
 #[tokio::test]
 async fn the_page_of_a_pod_begins_with_its_events() {
     let service = healthy();
-    request(&service, 0, 1);
-    request(&service, 1, 1);
+    log_restart_request(&service, 0, 1);
+    log_restart_request(&service, 1, 1);
     let body = reader(&service).get("/page/pod?name=etcd-1").await.body;
     let first = between(&body, "<section", "</section>");
     assert!(first.contains("etcd-1 is being stopped"), "{first}");
@@ -195,7 +197,7 @@ async fn the_page_of_a_pod_begins_with_its_events() {
 #[tokio::test]
 async fn sizes_have_one_unit() {
     let service = healthy();
-    note_a_change(&service);
+    store_options_change(&service);
     for path in ["/page/", "/page/pod?name=etcd-1", "/page/options"] {
         let body = reader(&service).get(path).await.body;
         let words = body.split(|it: char| !it.is_ascii_alphabetic());
@@ -209,7 +211,7 @@ async fn sizes_have_one_unit() {
 #[tokio::test]
 async fn all_mistakes_are_beside_their_fields() {
     let service = healthy();
-    note_a_change(&service);
+    store_options_change(&service);
     // The four values are: not a number, below the minimum, invalid only in combination with
     // another option, and valid.
     let form = "node.mem=much&etcd.quota=1&etcd.election_timeout=300&node.cpus=0.5";
@@ -237,7 +239,7 @@ async fn all_mistakes_are_beside_their_fields() {
 #[tokio::test]
 async fn what_cannot_be_changed_says_why() {
     let service = healthy();
-    note_a_change(&service);
+    store_options_change(&service);
     let body = writer(&service).get("/page/options").await.body + "<label";
     for (name, why) in [
         ("service.name", Some("Install a second service")),

@@ -41,7 +41,7 @@ pub(super) struct Installation {
     service: Box<Service>,
     package: Package,
     /// The package options that DC/OS (Cosmos) stores for the service. Empty on plain Mesos.
-    kept: Value,
+    cosmos_options: Value,
     root: TempDir,
 }
 
@@ -89,7 +89,7 @@ impl Installation {
             world: Box::new(World::new(1, cluster, Faults::NONE)),
             service: Box::new(healthy()),
             package: build_package(root.path()),
-            kept: json!({}),
+            cosmos_options: json!({}),
             root,
         };
         let mut document = installation.document(options);
@@ -99,7 +99,7 @@ impl Installation {
         }
         fs::write(installation.options_file(), document.to_string()).unwrap();
         if platform == Platform::Dcos {
-            installation.kept = document;
+            installation.cosmos_options = document;
         }
         let mut model = installation.begin().await;
         // Clears the framework ID, because the simulated master assigns one.
@@ -121,7 +121,8 @@ impl Installation {
                 "ETCDFW_SCHEDULER__EXECUTOR": root.join("etcd-executor"),
             }),
             Platform::Dcos => {
-                let mut app = render::app(&self.package, &self.kept, None, "").unwrap();
+                let mut app =
+                    render::app(&self.package, &self.cosmos_options, None, "").unwrap();
                 merged(
                     app["env"].take(),
                     &json!({"MARATHON_APP_ID": "/etcd", "ETCDFW_SCHEDULER__ZOOKEEPER": ""}),
@@ -174,7 +175,7 @@ impl Installation {
         let mut document = if line.contains("--replace") {
             json!({})
         } else {
-            self.kept.clone()
+            self.cosmos_options.clone()
         };
         let line = line
             .replace("SUM", &"a".repeat(64))
@@ -263,7 +264,7 @@ impl Installation {
         else {
             panic!("the cancel is refused");
         };
-        self.kept = etcd_config::for_package(&options);
+        self.cosmos_options = etcd_config::for_package(&options);
         self.restart_scheduler().await;
     }
 
@@ -273,7 +274,7 @@ impl Installation {
             let answer = self.put(line, false).await;
             assert_eq!(answer.status, 200, "{line}: {}", answer.body);
         } else {
-            self.kept = self.document(line);
+            self.cosmos_options = self.document(line);
             let model = self.begin().await;
             self.restart_with(model);
         }
