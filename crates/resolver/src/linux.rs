@@ -67,7 +67,9 @@ impl Config {
         let (mut pending, mut pending_ranks) = (FuturesUnordered::new(), Vec::new());
         let (mut first_negative, mut errors) = (None, Vec::new());
         loop {
-            if let Some(rank) = unasked.next().filter(|_| first_negative.is_none()) {
+            if let Some(rank) = unasked.next()
+                && first_negative.is_none()
+            {
                 pending.push(ask(rank));
                 pending_ranks.push(rank);
             }
