@@ -201,7 +201,9 @@ impl Worker<'_> {
     }
 
     async fn export(&self, job: Export) -> Result<(), JobState> {
-        if let Some(copy) = job.copy.filter(|_| self.spec.generation.is_reader()) {
+        if let Some(copy) = job.copy
+            && self.spec.generation.is_reader()
+        {
             let (spec, data) = (self.spec.clone(), self.directories.data.clone());
             spawn_blocking(move || kept_data::set_aside_for_export(&spec, &data, &copy))
                 .await
@@ -300,9 +302,11 @@ impl Worker<'_> {
                 let is_settled = guard.is_some_and(|it| {
                     own.is_unknown() || it.identity.member_id == own.member_id
                 });
-                is_settled
-                    .then(|| release_and_list(&data, &request))
-                    .transpose()
+                if is_settled {
+                    release_and_list(&data, &request).map(Some)
+                } else {
+                    Ok(None)
+                }
             });
             let kept = kept
                 .await

@@ -176,8 +176,9 @@ impl Cgroup {
         // In a container with an image, the path does not exist below the mount point, because the
         // container's own cgroup is mounted there directly.
         let below = |root: &Path, path: &str| {
-            Some(root.join(path))
-                .filter(|it| !path.is_empty() && !path.starts_with("..") && it.is_dir())
+            let is_descendant = !path.is_empty() && !path.starts_with("..");
+            let directory = root.join(path);
+            (is_descendant && directory.is_dir()).then_some(directory)
         };
         if let Some(path) = path_of(controller) {
             let root = mounted.join(controller);

@@ -190,8 +190,11 @@ impl KeptEntries {
             memory.map(|memory| (memory / LOG_MEMORY_DIVISOR / size).max(MIN_ENTRIES))
         };
         let has_flag = version.and_then(EtcdVersion::catch_up_flag).is_some();
-        let catch_up_entries =
-            fit(bytes_per_entry.max(MIN_ASSUMED_ENTRY_BYTES)).filter(|_| has_flag);
+        let catch_up_entries = if has_flag {
+            fit(bytes_per_entry.max(MIN_ASSUMED_ENTRY_BYTES))
+        } else {
+            None
+        };
         KeptEntries {
             until_snapshot: fit(largest).map_or(most, |fit| fit.min(most)),
             catch_up_entries: catch_up_entries
