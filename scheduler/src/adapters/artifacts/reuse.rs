@@ -89,15 +89,15 @@ impl Reusable {
     ) -> String {
         let id = hex::encode(super::digest(&format!("{:?}", (&fetch.checks, &etcd))));
         let export = format!("export {ID_VARIABLE}={id}; ");
-        let Some(offer) = self
-            .current(now)
-            .remove(reservation)
-            .filter(|offer| [LaunchKind::Any, launch].contains(&offer.usable_by))
-            .map(|offer| offer.binaries)
-            .filter(|offer| offer.id == id)
-        else {
+        let Some(offer) = self.current(now).remove(reservation) else {
             return export;
         };
+        let suits_launch = [LaunchKind::Any, launch].contains(&offer.usable_by);
+        let has_same_binaries = offer.binaries.id == id;
+        if !suits_launch || !has_same_binaries {
+            return export;
+        }
+        let offer = offer.binaries;
         let mut names = Vec::from_iter(etcd.checksums.keys().cloned());
         if names.is_empty() {
             // The binaries came from an archive. Use the checksums that the previous executor

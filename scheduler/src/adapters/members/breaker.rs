@@ -290,9 +290,12 @@ impl Shared {
             .last_started_ms
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        known.extend(answer.map(|started_ms| (url.to_owned(), started_ms)));
+        if let Some(started_ms) = answer {
+            known.insert(url.to_owned(), started_ms);
+            return Some(started_ms);
+        }
         let is_slow = asked.elapsed() >= METRICS_TIMEOUT;
-        answer.or(is_slow.then(|| known.get(url).copied().unwrap_or(asked_ms)))
+        is_slow.then(|| known.get(url).copied().unwrap_or(asked_ms))
     }
 
     /// Stops tracking the requests to members that the scheduler is stopping on purpose, so that

@@ -42,11 +42,15 @@ pub(crate) async fn watch_password(
     let mut changes = credential_file::Changes::subscribe();
     while !facts.is_closed() {
         let now = published.borrow().clone();
-        let source = now.target.root_password.as_deref();
-        let source = source.filter(|_| now.state.is_authentication_enabled());
+        let source = if now.state.is_authentication_enabled() {
+            now.target.root_password.as_deref()
+        } else {
+            None
+        };
         let known_of = |it: &str| known.as_ref().is_some_and(|(source, _)| source == it);
         let mut has_changed = false;
-        if let Some(source) = source.filter(|it| it.starts_with('/') || !known_of(it))
+        if let Some(source) = source
+            && (source.starts_with('/') || !known_of(source))
             && let Ok(password) = secrets.root_password_to_set(Some(source)).await
         {
             let read = password.map(|password| (source.to_owned(), password));

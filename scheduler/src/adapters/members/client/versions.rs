@@ -111,10 +111,11 @@ pub(super) fn for_alarm_list(
             });
         }
     }
-    versions
-        .is_complete
-        .then_some(())
-        .ok_or(UnsafeRequest::UnknownVersion)
+    if versions.is_complete {
+        Ok(())
+    } else {
+        Err(UnsafeRequest::UnknownVersion)
+    }
 }
 
 pub(super) fn for_auth_status(
