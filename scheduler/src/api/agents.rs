@@ -43,7 +43,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
         let key = (&placement.hostname, &placement.agent_id);
         let agent = found
             .entry(key)
-            .or_insert_with(|| empty(published, placement));
+            .or_insert_with(|| agent_without_pods(published, placement));
         if kept_because.is_none() {
             agent.pods.push(pod.to_string());
             if let Some(state) = state_by_pod(published, pod) {
@@ -61,7 +61,7 @@ pub(crate) fn agents(published: &Published) -> Vec<Agent> {
     found.into_values().collect()
 }
 
-fn empty(published: &Published, placement: &Placement) -> Agent {
+fn agent_without_pods(published: &Published, placement: &Placement) -> Agent {
     let listed = published.agents.as_ref();
     let facts = listed.and_then(|agents| agents.get(&placement.agent_id));
     Agent {
@@ -102,8 +102,8 @@ async fn may_delete(
     let command = Command::MayDeleteHost {
         host: Hostname(host.clone()),
     };
-    let mut said = asking::preview(&state, by, command).await;
-    if let Err(Refusal::Command(CommandRefusal::HostNeeded(needed))) = &mut said
+    let mut result = asking::preview(&state, by, command).await;
+    if let Err(Refusal::Command(CommandRefusal::HostNeeded(needed))) = &mut result
         && let HostNeeded::Moves { pod, why } = needed
     {
         let published = state.published();
@@ -111,6 +111,6 @@ async fn may_delete(
     }
     Ok(answer::ok(&AgentCommandResult {
         host,
-        message: said?.unwrap_or_default(),
+        message: result?.unwrap_or_default(),
     }))
 }

@@ -17,7 +17,7 @@ use crate::state::task::spawn_detached;
 
 /// How long a response waits for its operation ID. The event loop normally stores an operation
 /// within milliseconds.
-const STORED_WITHIN: Duration = Duration::from_secs(1);
+const OPERATION_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records an operation for a change that has already succeeded, and adds its ID to `response`.
 pub(super) async fn record(
@@ -101,6 +101,6 @@ fn report_start(
 }
 
 async fn with_id(response: Response, stored: oneshot::Receiver<OperationId>) -> Response {
-    let id = tokio::time::timeout(STORED_WITHIN, stored).await;
+    let id = tokio::time::timeout(OPERATION_ID_TIMEOUT, stored).await;
     answer::with_operation(response, id.ok().and_then(Result::ok))
 }

@@ -34,9 +34,9 @@ use crate::state::task::spawn_detached;
 use etcd_backup_service::Job;
 use etcd_backup_service::{BackupError, KeyspaceError, spawn_thread};
 
-const WAITING_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Output lines are buffered until they reach this number of bytes, and then sent together.
-const SENT_AT_ONCE: usize = 64 << 10;
+const SEND_BUFFER_BYTES: usize = 64 << 10;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -52,7 +52,7 @@ pub(crate) fn routes() -> Routes {
 
 /// Sends the JSON lines of a streamed response to the client.
 #[derive(Clone)]
-struct Lines {
+struct LineSender {
     sender: mpsc::Sender<Vec<u8>>,
     job: Job,
 }
@@ -63,7 +63,7 @@ fn append(text: &mut Vec<u8>, line: &KeyLine) {
     text.push(b'\n');
 }
 
-impl Lines {
+impl LineSender {
     async fn send(&self, line: KeyLine) {
         let mut text = Vec::new();
         append(&mut text, &line);
@@ -71,18 +71,18 @@ impl Lines {
         let _ = self.sender.send(text).await;
     }
 
-    /// Runs `look` on a separate thread, and sends each line that it produces, as fast as the
+    /// Runs `produce` on a separate thread, and sends each line that it produces, as fast as the
     /// client reads them.
     async fn send_all(
         self,
-        look: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
+        produce: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
     ) -> Result<(), KeyspaceError> {
         spawn_thread(move || {
             let send = |text| self.sender.blocking_send(text).map_err(io::Error::other);
             let mut text = Vec::new();
-            look(&mut |line| {
+            produce(&mut |line| {
                 append(&mut text, &line);
-                match text.len() < SENT_AT_ONCE {
+                match text.len() < SEND_BUFFER_BYTES {
                     true => Ok(()),
                     false => send(std::mem::take(&mut text)),
                 }
@@ -94,8 +94,8 @@ impl Lines {
 
     /// Sends a line each second that reports what the job is waiting for. Returns when the client
     /// disconnects.
-    async fn keep_company(&self) {
-        while tokio::time::timeout(WAITING_EVERY, self.sender.closed())
+    async fn send_progress(&self) {
+        while tokio::time::timeout(PROGRESS_INTERVAL, self.sender.closed())
             .await
             .is_err()
         {
@@ -106,13 +106,13 @@ impl Lines {
 
 /// Returns a response that starts immediately and streams the lines that `work` sends. The last
 /// line reports the success or the error of `work`.
-fn in_lines<Work>(work: impl FnOnce(Lines) -> Work) -> Response
+fn stream_lines<Work>(work: impl FnOnce(LineSender) -> Work) -> Response
 where
     Work: Future<Output = Result<(), KeyspaceError>> + Send + 'static,
 {
     let (sender, mut receiver) = mpsc::channel(1);
     let job = Job::default();
-    let lines = Lines { sender, job };
+    let lines = LineSender { sender, job };
     let work = Box::pin(work(lines.clone()));
     spawn_detached(async move {
         let last = tokio::select! {
@@ -120,7 +120,7 @@ where
                 Ok(()) => KeyLine::End {},
                 Err(why) => KeyLine::Failed(why.to_string()),
             },
-            () = lines.keep_company() => return,
+            () = lines.send_progress() => return,
         };
         lines.send(last).await;
     });
@@ -136,7 +136,10 @@ where
 }
 
 /// Resolves `id`, which may be `latest`, to the ID of a complete backup.
-async fn complete(state: &ApiState, id: &str) -> Result<String, BackupError> {
+async fn resolve_complete_backup(
+    state: &ApiState,
+    id: &str,
+) -> Result<String, BackupError> {
     let backup = state.backups.show(id).await?;
     let found = backup.content.map(|_| backup.id);
     found.ok_or_else(|| BackupError::Unknown(id.to_owned()))
@@ -148,7 +151,7 @@ async fn list_keys(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
-    look(state, by, &request.id, None, wanted, request.limit).await
+    list_or_diff(state, by, &request.id, None, wanted, request.limit).await
 }
 
 async fn get_key(
@@ -157,7 +160,7 @@ async fn get_key(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let wanted = Wanted::of("", Some(&request.key), false);
-    look(state, by, &request.id, None, wanted, None).await
+    list_or_diff(state, by, &request.id, None, wanted, None).await
 }
 
 async fn diff(
@@ -166,7 +169,7 @@ async fn diff(
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
-    look(
+    list_or_diff(
         state,
         by,
         &request.id,
@@ -178,7 +181,7 @@ async fn diff(
 }
 
 /// Lists the keys of a backup, or their differences from `other`.
-async fn look(
+async fn list_or_diff(
     state: ApiState,
     by: Actor,
     id: &str,
@@ -186,14 +189,16 @@ async fn look(
     wanted: Wanted,
     limit: Option<u64>,
 ) -> Answer {
-    let id = complete(&state, id).await?;
+    let id = resolve_complete_backup(&state, id).await?;
     let other = match other {
-        Some(other) if other != NOW => Some(complete(&state, other).await?),
+        Some(other) if other != NOW => {
+            Some(resolve_complete_backup(&state, other).await?)
+        }
         other => other.map(str::to_owned),
     };
     let limit = limit.unwrap_or(u64::MAX);
     info!(%by, id, other, with_values = wanted.values, "showing keys");
-    Ok(in_lines(async move |lines| {
+    Ok(stream_lines(async move |lines| {
         let (backups, job) = (&state.backups, &lines.job);
         let first = backups.backup_keys(&id, &wanted, job).await?;
         let second = match other.as_deref() {
@@ -201,11 +206,11 @@ async fn look(
             Some(NOW) => Some(backups.current_keys(&wanted, job).await?),
             Some(id) => Some(backups.backup_keys(id, &wanted, job).await?),
         };
-        let told = lines.send_all(move |tell| match second {
-            None => looks::keys(&first, limit, tell),
-            Some(second) => looks::diff(&first, &second, limit, tell),
+        let sending = lines.send_all(move |emit| match second {
+            None => looks::keys(&first, limit, emit),
+            Some(second) => looks::diff(&first, &second, limit, emit),
         });
-        told.await
+        sending.await
     }))
 }
 
@@ -224,7 +229,7 @@ async fn history(
     let since_ms = request.since_ms.unwrap_or_default();
     let mut left = request.limit;
     info!(%by, with_values = wanted.values, "showing the history of keys");
-    Ok(in_lines(async move |lines| {
+    Ok(stream_lines(async move |lines| {
         let (sender, mut found) = mpsc::channel(1);
         let read = state
             .backups
@@ -259,7 +264,7 @@ async fn usage(
         .depth
         .try_into()
         .map_err(|_| Refused::bad_request("depth is too large"))?;
-    Ok(in_lines(async move |lines| {
+    Ok(stream_lines(async move |lines| {
         let usage = state.backups.usage(
             request.prefix.as_deref().unwrap_or_default(),
             depth,
@@ -301,7 +306,7 @@ async fn restore(
     let cluster_id = request.cluster_id.clone();
     let with_leased = request.includes_leased_keys();
     let order = PrefixOrder {
-        backup: complete(&state, &request.backup).await?,
+        backup: resolve_complete_backup(&state, &request.backup).await?,
         prefix: prefixes.next().unwrap_or_default(),
         more_prefixes: prefixes.collect(),
         only_missing: request.only_missing,
@@ -314,7 +319,7 @@ async fn restore(
         revision,
     };
     if request.dry_run {
-        return Ok(in_lines(async move |lines| {
+        return Ok(stream_lines(async move |lines| {
             let preview = state
                 .backups
                 .preview_prefix_restore(order, &lines.job)

@@ -10,14 +10,14 @@ use super::pods::known_pod;
 use super::refusal::Answer;
 use super::{ApiState, Authorized, answer};
 use crate::adapters::mesos::log_lines::Writer;
-use crate::adapters::mesos::logs::{NoLog, Reader, Start};
+use crate::adapters::mesos::logs::{LogReader, LogStart, NoLog};
 
 /// The number of log lines that are returned if the request does not specify one.
-const LINES: usize = 100;
+const DEFAULT_LINES: usize = 100;
 
 /// The number of log lines that the web UI shows for a pod.
-const LINES_OF_PAGE: usize = 20;
-const PAGE_WITHIN: Duration = Duration::from_secs(2);
+const WEB_UI_LINES: usize = 20;
+const WEB_UI_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn show(
     Authorized(wanted): Authorized<GetPodLog>,
@@ -26,19 +26,17 @@ pub(crate) async fn show(
     let published = state.published();
     let pod = known_pod(&published, &wanted.pod)?;
     let start = match wanted.after {
-        Some(mark) => Start::After(mark.parse()?),
-        None => Start::Last(
-            wanted
-                .lines
-                .map_or(LINES, |lines| lines.try_into().unwrap_or(usize::MAX)),
-        ),
+        Some(cursor) => LogStart::After(cursor.parse()?),
+        None => LogStart::Last(wanted.lines.map_or(DEFAULT_LINES, |lines| {
+            lines.try_into().unwrap_or(usize::MAX)
+        })),
     };
     let writer = match wanted.executor {
         true => Writer::Executor,
         false => Writer::Etcd,
     };
     let master = state.master.get().ok_or(NoLog::NotListed)?;
-    let reader = Reader {
+    let reader = LogReader {
         master,
         published: &published,
         pod,
@@ -63,14 +61,14 @@ pub(crate) async fn newest(state: &ApiState, pod: &str) -> Result<Vec<String>, S
     let Some((pod, master)) = pod.zip(state.master.get()) else {
         return Err(NoLog::NotListed.to_string());
     };
-    let reader = Reader {
+    let reader = LogReader {
         master,
         published: &published,
         pod,
         writer: Writer::Etcd,
     };
-    match tokio::time::timeout(PAGE_WITHIN, reader.last_lines(LINES_OF_PAGE)).await {
+    match tokio::time::timeout(WEB_UI_TIMEOUT, reader.last_lines(WEB_UI_LINES)).await {
         Ok(lines) => lines.map_err(|why| why.to_string()),
-        Err(_) => Err(reader.late(PAGE_WITHIN).to_string()),
+        Err(_) => Err(reader.timeout_error(WEB_UI_TIMEOUT).to_string()),
     }
 }

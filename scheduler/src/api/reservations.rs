@@ -17,7 +17,7 @@ pub(crate) fn routes() -> Routes {
     Routes::new().add(list).add(free)
 }
 
-fn shown(idle: &Idle) -> UnusedReservation {
+fn describe(idle: &Idle) -> UnusedReservation {
     UnusedReservation {
         id: idle.id.0.clone(),
         host: idle.host.0.clone(),
@@ -48,7 +48,7 @@ async fn list(
 ) -> Answer {
     let (_, found) = find(&state).await?;
     let found = found.iter().filter(|it| in_doubt || !it.is_in_doubt());
-    Ok(answer::ok(&found.map(shown).collect::<Vec<_>>()))
+    Ok(answer::ok(&found.map(describe).collect::<Vec<_>>()))
 }
 
 async fn free(
@@ -74,5 +74,5 @@ async fn free(
     asking::ask_loop(&state, by.clone(), command).await?;
     let freed = unused::free(master, &unused).await;
     freed.map_err(|error| no_master(&error))?;
-    Ok(super::jobs::record(&state, by, request, answer::ok(&shown(left))).await)
+    Ok(super::jobs::record(&state, by, request, answer::ok(&describe(left))).await)
 }

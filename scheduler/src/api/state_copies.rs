@@ -27,7 +27,7 @@ use crate::state::published::Published;
 use crate::told::events::NewEvent;
 
 pub(crate) fn routes() -> Routes {
-    Routes::new().add(restore).add(ignore).add(kept)
+    Routes::new().add(restore).add(ignore).add(confirm_kept)
 }
 
 impl From<StateCopyError> for Refused {
@@ -48,10 +48,13 @@ pub(crate) struct StateOwners {
     pub(crate) copies: Arc<StateCopies>,
 }
 
-type Owners = Option<Extension<StateOwners>>;
+type Controllers = Option<Extension<StateOwners>>;
 
-fn copies(owners: &Owners) -> Result<&StateCopies, StateCopyError> {
-    Ok(&owners.as_ref().ok_or(StateCopyError::NotConfigured)?.copies)
+fn copies(controllers: &Controllers) -> Result<&StateCopies, StateCopyError> {
+    Ok(&controllers
+        .as_ref()
+        .ok_or(StateCopyError::NotConfigured)?
+        .copies)
 }
 
 async fn announce(
@@ -74,11 +77,11 @@ async fn announce(
 async fn restore(
     Authorized(request): Authorized<RestoreState>,
     State(state): State<ApiState>,
-    owners: Owners,
+    controllers: Controllers,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     let is_dry_run = request.dry_run;
-    let (copies, published) = (copies(&owners)?, state.published());
+    let (copies, published) = (copies(&controllers)?, state.published());
     copies.validate_waiting()?;
     let (copy, mut warnings) = copies.find(request.id.as_deref()).await?;
     let permit = Box::pin(validate(
@@ -177,16 +180,16 @@ async fn validate(
 async fn ignore(
     Authorized(IgnoreStateCopy { dry_run }): Authorized<IgnoreStateCopy>,
     State(state): State<ApiState>,
-    owners: Owners,
+    controllers: Controllers,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     if dry_run {
-        copies(&owners)?.validate_waiting()?;
+        copies(&controllers)?.validate_waiting()?;
         return Ok(answer::would(
             "The scheduler would continue with new CAs, which lock out all clients of the earlier installation.",
         ));
     }
-    copies(&owners)?.ignore().await?;
+    copies(&controllers)?.ignore().await?;
     let response = answer::ok(&Message {
         message: "The scheduler continues with the CAs and options that it has."
             .to_owned(),
@@ -195,10 +198,10 @@ async fn ignore(
     announce(&state, by, request, response).await
 }
 
-async fn kept(
+async fn confirm_kept(
     Authorized(ConfirmCredentialsKept { dry_run }): Authorized<ConfirmCredentialsKept>,
     State(state): State<ApiState>,
-    owners: Owners,
+    controllers: Controllers,
     Extension(by): Extension<Actor>,
 ) -> Answer {
     if dry_run {
@@ -206,7 +209,7 @@ async fn kept(
             "The credential files would count as kept, until one of them changes.",
         ));
     }
-    if let Some(Extension(StateOwners { secrets, .. })) = owners {
+    if let Some(Extension(StateOwners { secrets, .. })) = controllers {
         let watcher = secrets.clone();
         from_store(&state, move |_| watcher.read_files()).await?;
         secrets.mark_kept().await;

@@ -16,27 +16,27 @@ use rustls::pki_types::pem::PemObject;
 const MAX_CA_BYTES: usize = 48 << 10;
 
 pub(crate) struct ExecutorTls {
-    authorities: String,
+    ca_bundle: String,
 }
 
 impl ExecutorTls {
     /// Keeps only the certificates in `pem`, since the file may also contain a private key.
     pub(crate) fn new(pem: &[u8]) -> Self {
-        let mut authorities = String::new();
+        let mut ca_bundle = String::new();
         for certificate in CertificateDer::pem_slice_iter(pem).flatten() {
-            authorities.extend([
+            ca_bundle.extend([
                 "-----BEGIN CERTIFICATE-----\n",
                 &BASE64.encode(certificate),
                 "\n-----END CERTIFICATE-----\n",
             ]);
         }
-        if authorities.len() > MAX_CA_BYTES {
+        if ca_bundle.len() > MAX_CA_BYTES {
             tracing::warn!(
                 "scheduler.mesos_ca is too large to pass on, so executors use the CAs of their hosts"
             );
-            authorities.clear();
+            ca_bundle.clear();
         }
-        ExecutorTls { authorities }
+        ExecutorTls { ca_bundle }
     }
 
     /// Adds the CA bundle and the agent's hostname to the environment of each executor that `call`
@@ -56,7 +56,7 @@ impl ExecutorTls {
                 continue;
             };
             let variables = [
-                (MESOS_CA_VARIABLE, self.authorities.as_str()),
+                (MESOS_CA_VARIABLE, self.ca_bundle.as_str()),
                 (
                     AGENT_HOSTNAME_VARIABLE,
                     hostname(model, &task.agent_id).unwrap_or_default(),
@@ -105,11 +105,11 @@ mod tests {
             "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
         assert_eq!(
-            ExecutorTls::new(format!("{key}{certificate}").as_bytes()).authorities,
+            ExecutorTls::new(format!("{key}{certificate}").as_bytes()).ca_bundle,
             certificate
         );
         assert_eq!(
-            ExecutorTls::new(certificate.repeat(2000).as_bytes()).authorities,
+            ExecutorTls::new(certificate.repeat(2000).as_bytes()).ca_bundle,
             ""
         );
     }

@@ -15,7 +15,7 @@ use mesos_v1::OperatorClient;
 use tokio::sync::watch;
 
 use super::log_lines::Writer;
-use super::logs::Reader;
+use super::logs::LogReader;
 use crate::state::published::PublishedReceiver;
 
 /// The text that Mesos puts into the task status (`FetcherProcess::run`), and in front of the URL
@@ -51,7 +51,7 @@ pub(crate) async fn watch_fetches(
             {
                 continue;
             }
-            let reader = Reader {
+            let reader = LogReader {
                 master,
                 published: &published,
                 pod,

@@ -20,11 +20,11 @@ pub(crate) enum Writer {
 }
 
 /// The prefix of every line in etcd's JSON log.
-const OF_ETCD: &str = r#"{"level":"#;
+const ETCD_LINE_PREFIX: &str = r#"{"level":"#;
 
 /// The fields of etcd's log lines that are redacted, because they can contain auth tokens or the
 /// keys that clients access.
-const SECRET: [&str; 8] = [
+const SECRET_FIELDS: [&str; 8] = [
     "detail",
     "key",
     "range-end",
@@ -34,12 +34,12 @@ const SECRET: [&str; 8] = [
     "steps",
     "token",
 ];
-const LEFT_OUT: &str = r#""left out""#;
+const REDACTED: &str = r#""left out""#;
 
 /// Returns the log lines that belong to `writer`, with secrets redacted. `restore_from` is the
 /// value of `backup.restore_from`. It is redacted too, because the Mesos fetcher logs that URL and
 /// it gives access to all data.
-pub(crate) fn shown(
+pub(crate) fn visible_lines(
     lines: &[u8],
     writer: Writer,
     restore_from: Option<&str>,
@@ -48,17 +48,18 @@ pub(crate) fn shown(
     let lines = lines.map(String::from_utf8_lossy);
     let lines = lines.filter(|line| is_wanted(line, writer));
     lines
-        .map(|line| without_secrets(line.trim_end(), restore_from))
+        .map(|line| redact_secrets(line.trim_end(), restore_from))
         .collect()
 }
 
 fn is_wanted(line: &str, writer: Writer) -> bool {
     let line = line.trim_end();
-    let (of_etcd, of_executor) = (line.starts_with(OF_ETCD), is_of_executor(line));
+    let (of_etcd, of_executor) =
+        (line.starts_with(ETCD_LINE_PREFIX), is_of_executor(line));
     // Log rotation may split one of etcd's lines across two files. The second half is dropped,
     // since it could contain a secret whose field name was cut off.
-    let is_rest = !of_etcd && !of_executor && line.ends_with('}');
-    !is_rest
+    let is_split_remainder = !of_etcd && !of_executor && line.ends_with('}');
+    !is_split_remainder
         && match writer {
             Writer::Etcd => !of_executor,
             Writer::Executor => !of_etcd,
@@ -77,7 +78,7 @@ fn is_of_executor(line: &str) -> bool {
     is_ours || is_of_mesos || first == "etcd-executor:"
 }
 
-fn without_secrets(line: &str, restore_from: Option<&str>) -> String {
+fn redact_secrets(line: &str, restore_from: Option<&str>) -> String {
     let mut line = line.replace(r"\/", "/");
     if let Some(url) = restore_from.filter(|from| from.contains("://")) {
         line = line.replace(url, HIDDEN);
@@ -86,8 +87,8 @@ fn without_secrets(line: &str, restore_from: Option<&str>) -> String {
     // line, as in a stack trace, would be mistaken for the end of a password.
     let words = line.split_inclusive(['"', ' ']);
     let mut shown: String = words.map(hide_url_secrets).collect();
-    for name in SECRET {
-        shown = without_field(&shown, name);
+    for name in SECRET_FIELDS {
+        shown = redact_field(&shown, name);
     }
     // The URL path from which a launch downloads its binaries is secret.
     let mut parts = shown.split(ARTIFACT_PATH);
@@ -102,7 +103,7 @@ fn without_secrets(line: &str, restore_from: Option<&str>) -> String {
 }
 
 /// Redacts every value of the JSON field `name` in `line`. The line may be truncated.
-fn without_field(line: &str, name: &str) -> String {
+fn redact_field(line: &str, name: &str) -> String {
     let field = format!("\"{name}\":");
     let (mut shown, mut rest) = (String::new(), line);
     while let Some((before, value)) = rest.split_once(&field) {
@@ -112,33 +113,33 @@ fn without_field(line: &str, name: &str) -> String {
             Some(Ok(_)) => values.byte_offset(),
             _ => value.len(),
         };
-        shown.extend([before, &field, LEFT_OUT]);
+        shown.extend([before, &field, REDACTED]);
         rest = &value[end..];
     }
     shown + rest
 }
 
-/// Returns the offset of the first line that begins within `piece`, a chunk of a log file. Only the
+/// Returns the offset of the first line that begins within a `chunk` of a log file. Only the
 /// first chunk of a file (`is_first`) is known to begin at the start of a line.
-fn first_line(piece: &[u8], is_first: bool) -> usize {
-    let end = piece.iter().position(|byte| *byte == b'\n');
+fn first_line_start(chunk: &[u8], is_first: bool) -> usize {
+    let end = chunk.iter().position(|byte| *byte == b'\n');
     match end {
         _ if is_first => 0,
         Some(end) => end + 1,
-        None => piece.len(),
+        None => chunk.len(),
     }
 }
 
-/// Returns the range of the complete lines in `piece`, a chunk of a log file. An incomplete last
+/// Returns the range of the complete lines in a `chunk` of a log file. An incomplete last
 /// line is left for the next chunk, unless `is_last` is set. A line that is longer than a whole
 /// chunk is truncated.
 ///
 /// Every chunk but the first must include the byte before the wanted offset, which shows whether a
 /// line begins at that offset.
-pub(crate) fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<usize> {
-    let begin = first_line(piece, is_first);
-    let lines = &piece[begin..];
-    let is_full = piece.len() as u64 >= FILE_PIECE;
+pub(crate) fn whole_lines(chunk: &[u8], is_first: bool, is_last: bool) -> Range<usize> {
+    let begin = first_line_start(chunk, is_first);
+    let lines = &chunk[begin..];
+    let is_full = chunk.len() as u64 >= FILE_PIECE;
     let end = match lines.iter().rposition(|byte| *byte == b'\n') {
         _ if is_last => lines.len(),
         Some(end) => end + 1,
@@ -148,25 +149,25 @@ pub(crate) fn whole_lines(piece: &[u8], is_first: bool, is_last: bool) -> Range<
     begin..begin + end
 }
 
-/// Walks backwards through `piece`, a chunk of a log file, and decrements `wanted` for each line of
+/// Walks backwards through a `chunk` of a log file, and decrements `wanted` for each line of
 /// `writer` until it reaches zero. Returns the offset of the last line visited.
 pub(crate) fn count_back(
-    piece: &[u8],
+    chunk: &[u8],
     is_first: bool,
     writer: Writer,
     wanted: &mut usize,
 ) -> usize {
-    let first = first_line(piece, is_first);
-    if first == piece.len() {
+    let first = first_line_start(chunk, is_first);
+    if first == chunk.len() {
         // The whole chunk lies within one very long line.
         return 0;
     }
-    let mut begin = piece.len();
+    let mut begin = chunk.len();
     while *wanted > 0 && begin > first {
-        let before = &piece[first..begin - 1];
+        let before = &chunk[first..begin - 1];
         let end = before.iter().rposition(|byte| *byte == b'\n');
         let line = end.map_or(first, |end| first + end + 1);
-        let text = String::from_utf8_lossy(&piece[line..begin]);
+        let text = String::from_utf8_lossy(&chunk[line..begin]);
         *wanted -= usize::from(is_wanted(&text, writer));
         begin = line;
     }
@@ -177,7 +178,7 @@ pub(crate) fn count_back(
 mod tests {
     use super::*;
 
-    const PIECE: usize = FILE_PIECE as usize;
+    const CHUNK: usize = FILE_PIECE as usize;
 
     #[test]
     fn who_wrote_a_line() {
@@ -205,7 +206,7 @@ mod tests {
     fn secrets_are_left_out() {
         #[track_caller]
         fn check(line: &str, expected: &str) {
-            assert_eq!(without_secrets(line, Some("https://h/s3cr3t")), expected);
+            assert_eq!(redact_secrets(line, Some("https://h/s3cr3t")), expected);
         }
         check(
             r#"{"level":"warn","msg":"slow","request":"put:<key:\"a}\" >","took":"1s"}"#,
@@ -244,9 +245,9 @@ mod tests {
     #[test]
     fn pieces_are_cut_at_lines() {
         #[track_caller]
-        fn check(piece: &str, [is_first, is_last]: [bool; 2], expected: &str) {
-            let found = whole_lines(piece.as_bytes(), is_first, is_last);
-            assert_eq!(&piece[found], expected, "{is_first} {is_last}");
+        fn check(chunk: &str, [is_first, is_last]: [bool; 2], expected: &str) {
+            let found = whole_lines(chunk.as_bytes(), is_first, is_last);
+            assert_eq!(&chunk[found], expected, "{is_first} {is_last}");
         }
         check("a\nb\nc", [true, false], "a\nb\n");
         check("a\nb\nc", [true, true], "a\nb\nc");
@@ -256,7 +257,7 @@ mod tests {
         check("a", [false, true], "");
         check("\n", [false, false], "");
         check("a", [true, false], "");
-        let long = "x".repeat(PIECE);
+        let long = "x".repeat(CHUNK);
         check(&long, [true, false], &long);
         check(&format!("\n{long}"), [false, false], &long);
         check(&long, [false, false], "");
@@ -265,11 +266,11 @@ mod tests {
     #[test]
     fn the_last_lines_are_counted() {
         #[track_caller]
-        fn check(piece: &str, is_first: bool, wanted: usize, expected: (&str, usize)) {
+        fn check(chunk: &str, is_first: bool, wanted: usize, expected: (&str, usize)) {
             let mut left = wanted;
             let writer = Writer::Etcd;
-            let begin = count_back(piece.as_bytes(), is_first, writer, &mut left);
-            assert_eq!((&piece[begin..], left), expected, "{piece:?} {wanted}");
+            let begin = count_back(chunk.as_bytes(), is_first, writer, &mut left);
+            assert_eq!((&chunk[begin..], left), expected, "{chunk:?} {wanted}");
         }
         check("a\nb\nc\n", true, 2, ("b\nc\n", 0));
         check("a\nb\nc\n", true, 5, ("a\nb\nc\n", 2));

@@ -23,13 +23,13 @@ use crate::state::published::Published;
 /// Limits how many logs are read concurrently. Each read needs a few hundred kilobytes of memory.
 static READERS: Semaphore = Semaphore::const_new(8);
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for reading the remaining lines of an earlier launch. It is short, because the agent
 /// of that launch may be lost.
-const REST_WITHIN: Duration = Duration::from_secs(3);
+const EARLIER_LAUNCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How many chunks (4 MB in total) are read backwards at most to find the last lines of a log.
-const PIECES_BACK: usize = 64;
+const MAX_TAIL_CHUNKS: usize = 64;
 
 /// Why a pod's log cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,31 +80,31 @@ pub(crate) enum NoLog {
 }
 
 /// The name of the current log file in the sandbox.
-const PRESENT: &str = "stderr";
+const CURRENT_FILE: &str = "stderr";
 /// The name of the previous log file, which exists once Mesos has rotated the log.
-const BEFORE: &str = "stderr.1";
+const ROTATED_FILE: &str = "stderr.1";
 
 /// A position in a pod's log. Clients get it as a string, and send it back to continue reading.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct LogCursor {
     agent: AgentId,
     executor: ExecutorId,
     file: &'static str,
     offset: u64,
 }
 
-impl Mark {
+impl LogCursor {
     fn beginning(launch: &Launch) -> Self {
-        Mark {
+        LogCursor {
             agent: launch.agent_id.clone(),
             executor: launch.executor_id.clone(),
-            file: PRESENT,
+            file: CURRENT_FILE,
             offset: 0,
         }
     }
 
     fn at(&self, file: &'static str, offset: u64) -> Self {
-        Mark {
+        LogCursor {
             file,
             offset,
             ..self.clone()
@@ -112,29 +112,31 @@ impl Mark {
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for LogCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (file, offset) = (self.file, self.offset);
         write!(f, "{}/{}/{file}/{offset}", self.agent, self.executor)
     }
 }
 
-impl FromStr for Mark {
+impl FromStr for LogCursor {
     type Err = NoLog;
 
     fn from_str(text: &str) -> Result<Self, NoLog> {
-        let is_part =
+        let is_id_char =
             |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         let parts: Vec<&str> = text.split('/').collect();
         let [agent, executor, file, offset] = parts[..] else {
             return Err(NoLog::BadMark);
         };
-        let files = [PRESENT, BEFORE];
+        let files = [CURRENT_FILE, ROTATED_FILE];
         let file = files.into_iter().find(|it| *it == file);
-        let is_sound = [agent, executor].iter().all(|id| id.chars().all(is_part));
-        let place = file.zip(offset.parse().ok()).filter(|_| is_sound);
+        let are_ids_valid = [agent, executor]
+            .iter()
+            .all(|id| id.chars().all(is_id_char));
+        let place = file.zip(offset.parse().ok()).filter(|_| are_ids_valid);
         let (file, offset) = place.ok_or(NoLog::BadMark)?;
-        Ok(Mark {
+        Ok(LogCursor {
             agent: AgentId(agent.to_owned()),
             executor: ExecutorId(executor.to_owned()),
             file,
@@ -145,22 +147,22 @@ impl FromStr for Mark {
 
 /// Where to start reading a log.
 #[derive(Clone, Debug)]
-pub(crate) enum Start {
+pub(crate) enum LogStart {
     /// This number of lines before the end of the log.
     Last(usize),
     /// At the cursor that an earlier response has returned.
-    After(Mark),
+    After(LogCursor),
 }
 
 /// The log lines that one request returns, with the cursor for the next request.
 #[derive(Debug)]
-pub(crate) struct Part {
+pub(crate) struct LogPage {
     /// The host on which the pod was last launched.
     pub(crate) host: Hostname,
     /// The log lines, oldest first.
     pub(crate) lines: Vec<String>,
     /// The cursor at which the next request continues.
-    pub(crate) next: Mark,
+    pub(crate) next: LogCursor,
     /// Whether more lines are already available at `next`.
     pub(crate) more: bool,
     /// Whether `next` points into the log of a newer launch of the pod.
@@ -168,7 +170,7 @@ pub(crate) struct Part {
 }
 
 /// Reads the log of one pod from its sandbox.
-pub(crate) struct Reader<'a> {
+pub(crate) struct LogReader<'a> {
     /// The client through which files are read from agents.
     pub(crate) master: &'a OperatorClient,
     /// The cluster state, which has the pod's launch and the addresses of the agents.
@@ -178,29 +180,29 @@ pub(crate) struct Reader<'a> {
     pub(crate) writer: Writer,
 }
 
-impl Reader<'_> {
+impl LogReader<'_> {
     /// Reads the next batch of log lines, beginning at `start`.
     ///
     /// # Errors
     ///
     /// Fails if the log does not exist, or if the agent does not return it in time.
-    pub(crate) async fn read(&self, start: Start) -> Result<Part, NoLog> {
+    pub(crate) async fn read(&self, start: LogStart) -> Result<LogPage, NoLog> {
         let reading = async {
             // `acquire` cannot fail, since the semaphore is never closed.
-            let _turn = READERS.acquire().await;
+            let _permit = READERS.acquire().await;
             self.read_now(start).await
         };
-        let part = timeout(ANSWER_WITHIN, reading).await;
-        part.unwrap_or_else(|_| Err(self.late(ANSWER_WITHIN)))
+        let part = timeout(READ_TIMEOUT, reading).await;
+        part.unwrap_or_else(|_| Err(self.timeout_error(READ_TIMEOUT)))
     }
 
     /// Reads the last `count` lines of the log.
     ///
     /// # Errors
     ///
-    /// Fails for the same reasons as [`Reader::read`].
+    /// Fails for the same reasons as [`LogReader::read`].
     pub(crate) async fn last_lines(&self, count: usize) -> Result<Vec<String>, NoLog> {
-        let mut start = Start::Last(count);
+        let mut start = LogStart::Last(count);
         let mut lines = Vec::new();
         loop {
             let part = self.read(start).await?;
@@ -209,12 +211,12 @@ impl Reader<'_> {
             if !part.more {
                 return Ok(lines);
             }
-            start = Start::After(part.next);
+            start = LogStart::After(part.next);
         }
     }
 
     /// Returns the error to report when a read has timed out after `within`.
-    pub(crate) fn late(&self, within: Duration) -> NoLog {
+    pub(crate) fn timeout_error(&self, within: Duration) -> NoLog {
         self.launch()
             .map_or(NoLog::NotLaunched(self.pod), |launch| {
                 NoLog::Late(self.host(&launch.agent_id), within.as_secs())
@@ -225,25 +227,26 @@ impl Reader<'_> {
         self.published.state.slots().get(self.pod)?.launch()
     }
 
-    async fn read_now(&self, start: Start) -> Result<Part, NoLog> {
+    async fn read_now(&self, start: LogStart) -> Result<LogPage, NoLog> {
         let launch = self.launch();
-        let is_of_launch =
-            |mark: &Mark| launch.is_some_and(|it| it.executor_id == mark.executor);
-        if let Start::After(mark) = &start
-            && !is_of_launch(mark)
+        let is_of_launch = |cursor: &LogCursor| {
+            launch.is_some_and(|it| it.executor_id == cursor.executor)
+        };
+        if let LogStart::After(cursor) = &start
+            && !is_of_launch(cursor)
         {
-            return self.after_other_launch(mark, launch).await;
+            return self.after_other_launch(cursor, launch).await;
         }
         let launch = launch.ok_or(NoLog::NotLaunched(self.pod))?;
-        let beginning = Mark::beginning(launch);
+        let beginning = LogCursor::beginning(launch);
         let sandbox = self.sandbox(&beginning)?;
-        let mark = match start {
-            Start::After(mark) => Some(mark),
-            Start::Last(count) => sandbox.last(&beginning, count).await?,
+        let cursor = match start {
+            LogStart::After(cursor) => Some(cursor),
+            LogStart::Last(count) => sandbox.tail_position(&beginning, count).await?,
         };
         let has_ended = launch.end.is_some();
-        let part = match &mark {
-            Some(mark) => sandbox.after(mark, has_ended).await?,
+        let part = match &cursor {
+            Some(cursor) => sandbox.read_from(cursor, has_ended).await?,
             None => None,
         };
         // Mesos creates the sandbox shortly after the launch, so a starting task may have no log
@@ -261,41 +264,47 @@ impl Reader<'_> {
     /// lines of that launch, or, if there are none, a cursor to the start of the current launch.
     async fn after_other_launch(
         &self,
-        mark: &Mark,
+        cursor: &LogCursor,
         launch: Option<&Launch>,
-    ) -> Result<Part, NoLog> {
-        let rest = async { self.sandbox(mark)?.after(mark, launch.is_some()).await };
-        let rest = timeout(REST_WITHIN, rest).await;
+    ) -> Result<LogPage, NoLog> {
+        let rest = async {
+            self.sandbox(cursor)?
+                .read_from(cursor, launch.is_some())
+                .await
+        };
+        let rest = timeout(EARLIER_LAUNCH_TIMEOUT, rest).await;
         match (rest, launch) {
-            (Ok(Ok(Some(part))), _) if part.next != *mark => {
-                Ok(Part { more: true, ..part })
+            (Ok(Ok(Some(part))), _) if part.next != *cursor => {
+                Ok(LogPage { more: true, ..part })
             }
             (_, Some(launch)) => {
-                let beginning = Mark::beginning(launch);
+                let beginning = LogCursor::beginning(launch);
                 let sandbox = self.sandbox(&beginning)?;
-                Ok(Part {
+                Ok(LogPage {
                     restarted: true,
                     ..sandbox.part(Vec::new(), beginning, true)
                 })
             }
             // The pod has no launch, since it is waiting for its next reservation.
-            (_, None) => Ok(Part {
-                host: self.host(&mark.agent),
+            (_, None) => Ok(LogPage {
+                host: self.host(&cursor.agent),
                 lines: Vec::new(),
-                next: mark.clone(),
+                next: cursor.clone(),
                 more: false,
                 restarted: false,
             }),
         }
     }
 
-    fn sandbox(&self, mark: &Mark) -> Result<Sandbox<'_>, NoLog> {
+    fn sandbox(&self, cursor: &LogCursor) -> Result<Sandbox<'_>, NoLog> {
         let agents = self.published.agents.as_ref().ok_or(NoLog::NotListed)?;
         let framework = self.published.state.framework_id();
         let framework = framework.ok_or(NoLog::NotListed)?;
-        let agent = agents.get(&mark.agent).filter(|it| !it.address.is_empty());
-        let agent = agent.ok_or_else(|| NoLog::Away(self.host(&mark.agent)))?;
-        let executor = &mark.executor;
+        let agent = agents
+            .get(&cursor.agent)
+            .filter(|it| !it.address.is_empty());
+        let agent = agent.ok_or_else(|| NoLog::Away(self.host(&cursor.agent)))?;
+        let executor = &cursor.executor;
         Ok(Sandbox {
             master: self.master,
             writer: self.writer,
@@ -328,7 +337,7 @@ struct Sandbox<'a> {
 
 /// An agent's response to a request for part of a sandbox file.
 #[derive(Deserialize)]
-struct Piece {
+struct FileChunk {
     /// The size of the file, if the request named no byte range.
     offset: u64,
     /// The requested bytes. They may be cut within a character, so they need not be valid UTF-8.
@@ -337,8 +346,8 @@ struct Piece {
 }
 
 impl Sandbox<'_> {
-    fn part(&self, lines: Vec<String>, next: Mark, more: bool) -> Part {
-        Part {
+    fn part(&self, lines: Vec<String>, next: LogCursor, more: bool) -> LogPage {
+        LogPage {
             host: self.agent.hostname.clone(),
             lines,
             next,
@@ -349,17 +358,17 @@ impl Sandbox<'_> {
 
     /// Requests a byte range of a sandbox file, or only its size if `part` is `None`. Returns
     /// `None` if the file does not exist.
-    async fn ask(
+    async fn request_file(
         &self,
         file: &'static str,
         part: Option<Range<u64>>,
-    ) -> Result<Option<Piece>, NoLog> {
+    ) -> Result<Option<FileChunk>, NoLog> {
         let path = format!("{}/{file}", self.directory);
         let agent = self.agent.hostname.clone();
         self.master
             .set_agent_hostname(&self.agent.address, &agent.0);
-        let asked = self.master.read_file(&self.agent.address, &path, part);
-        let answer = match asked.await {
+        let request = self.master.read_file(&self.agent.address, &path, part);
+        let answer = match request.await {
             Ok(answer) => answer,
             Err(OperatorError::Refused { status: 404, .. }) => return Ok(None),
             Err(OperatorError::Refused { status: 401, .. }) => {
@@ -370,80 +379,88 @@ impl Sandbox<'_> {
             }
             Err(why) => return Err(NoLog::Unreadable(agent, why.to_string())),
         };
-        let piece = serde_json::from_slice(&answer);
-        piece.map_err(|why| NoLog::Unreadable(agent, why.to_string()))
+        let chunk = serde_json::from_slice(&answer);
+        chunk.map_err(|why| NoLog::Unreadable(agent, why.to_string()))
     }
 
     async fn size(&self, file: &'static str) -> Result<Option<u64>, NoLog> {
-        Ok(self.ask(file, None).await?.map(|piece| piece.offset))
+        Ok(self
+            .request_file(file, None)
+            .await?
+            .map(|chunk| chunk.offset))
     }
 
-    async fn piece(
+    async fn read_chunk(
         &self,
         file: &'static str,
         part: Range<u64>,
     ) -> Result<Vec<u8>, NoLog> {
-        let piece = self.ask(file, Some(part)).await?;
-        Ok(piece.map(|piece| piece.data).unwrap_or_default())
+        let chunk = self.request_file(file, Some(part)).await?;
+        Ok(chunk.map(|chunk| chunk.data).unwrap_or_default())
     }
 
     /// Returns the position at which the last `wanted` lines of the log begin, or `None` if there
     /// is no log.
-    async fn last(
+    async fn tail_position(
         &self,
-        beginning: &Mark,
+        beginning: &LogCursor,
         mut wanted: usize,
-    ) -> Result<Option<Mark>, NoLog> {
+    ) -> Result<Option<LogCursor>, NoLog> {
         let mut found = None;
-        let mut pieces = 0;
-        for file in [PRESENT, BEFORE] {
+        let mut chunks = 0;
+        for file in [CURRENT_FILE, ROTATED_FILE] {
             let Some(mut end) = self.size(file).await? else {
                 break;
             };
-            while wanted > 0 && end > 0 && pieces < PIECES_BACK {
+            while wanted > 0 && end > 0 && chunks < MAX_TAIL_CHUNKS {
                 let from = end.saturating_sub(FILE_PIECE);
-                let piece = self.piece(file, from..end).await?;
+                let chunk = self.read_chunk(file, from..end).await?;
                 let line =
-                    log_lines::count_back(&piece, from == 0, self.writer, &mut wanted);
+                    log_lines::count_back(&chunk, from == 0, self.writer, &mut wanted);
                 end = from + line as u64;
-                pieces += 1;
+                chunks += 1;
             }
             found = Some(beginning.at(file, end));
-            if wanted == 0 || pieces == PIECES_BACK {
+            if wanted == 0 || chunks == MAX_TAIL_CHUNKS {
                 break;
             }
         }
         Ok(found)
     }
 
-    /// Reads the next lines, beginning at `mark`. If the launch has ended, an incomplete last line
+    /// Reads the next lines, beginning at `cursor`. If the launch has ended, an incomplete last line
     /// is included, since nothing will be appended to it. Returns `None` if there is no log.
-    async fn after(&self, mark: &Mark, has_ended: bool) -> Result<Option<Part>, NoLog> {
-        let &Mark { file, offset, .. } = mark;
+    async fn read_from(
+        &self,
+        cursor: &LogCursor,
+        has_ended: bool,
+    ) -> Result<Option<LogPage>, NoLog> {
+        let &LogCursor { file, offset, .. } = cursor;
         let leads_to =
-            |file, offset| Some(self.part(Vec::new(), mark.at(file, offset), true));
+            |file, offset| Some(self.part(Vec::new(), cursor.at(file, offset), true));
         let size = match (file, self.size(file).await?) {
-            (PRESENT, None) => return Ok(None),
-            (PRESENT, Some(size)) if size == offset => {
-                return Ok(Some(self.part(Vec::new(), mark.clone(), false)));
+            (CURRENT_FILE, None) => return Ok(None),
+            (CURRENT_FILE, Some(size)) if size == offset => {
+                return Ok(Some(self.part(Vec::new(), cursor.clone(), false)));
             }
             // The file has shrunk, so Mesos has rotated the log since the last request.
-            (PRESENT, Some(size)) if size < offset => {
-                return Ok(leads_to(BEFORE, offset));
+            (CURRENT_FILE, Some(size)) if size < offset => {
+                return Ok(leads_to(ROTATED_FILE, offset));
             }
-            (BEFORE, size) if size.is_none_or(|size| size <= offset) => {
-                return Ok(leads_to(PRESENT, 0));
+            (ROTATED_FILE, size) if size.is_none_or(|size| size <= offset) => {
+                return Ok(leads_to(CURRENT_FILE, 0));
             }
             (_, size) => size.unwrap_or_default(),
         };
         let from = offset.saturating_sub(1);
         let until = size.min(from + FILE_PIECE);
-        let piece = self.piece(file, from..until).await?;
-        let is_last = until == size && (has_ended || file == BEFORE);
-        let lines = log_lines::whole_lines(&piece, offset == 0, is_last);
+        let chunk = self.read_chunk(file, from..until).await?;
+        let is_last = until == size && (has_ended || file == ROTATED_FILE);
+        let lines = log_lines::whole_lines(&chunk, offset == 0, is_last);
         let end = from + lines.end as u64;
-        let more = file == BEFORE || (offset < end && until < size);
-        let lines = log_lines::shown(&piece[lines], self.writer, self.restore_from);
-        Ok(Some(self.part(lines, mark.at(file, end), more)))
+        let more = file == ROTATED_FILE || (offset < end && until < size);
+        let lines =
+            log_lines::visible_lines(&chunk[lines], self.writer, self.restore_from);
+        Ok(Some(self.part(lines, cursor.at(file, end), more)))
     }
 }

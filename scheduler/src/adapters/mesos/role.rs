@@ -12,10 +12,10 @@ use tokio::time::{sleep, timeout};
 use crate::state::published::PublishedReceiver;
 
 const INTERVAL_WHILE_WAITING: Duration = Duration::from_secs(5);
-const INTERVAL_AT_REST: Duration = Duration::from_secs(60);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default, Deserialize)]
-struct Page {
+struct RolesResponse {
     roles: Vec<Role>,
 }
 
@@ -35,7 +35,7 @@ struct Quota {
     consumed: BTreeMap<String, f64>,
 }
 
-impl Page {
+impl RolesResponse {
     /// Returns how much of each resource is left under the quotas of the role `own` and of its
     /// parent roles, which apply too.
     fn headroom(&self, own: &str) -> Vec<Headroom> {
@@ -67,7 +67,7 @@ pub(crate) async fn watch(
     while published.has_changed().is_ok() {
         sleep(INTERVAL_WHILE_WAITING).await;
         let page = master.roles_page().await.unwrap_or_default();
-        let page: Page = serde_json::from_slice(&page).unwrap_or_default();
+        let page: RolesResponse = serde_json::from_slice(&page).unwrap_or_default();
         facts.headroom = page.headroom(&role);
         let own = published.borrow().state.framework_id().cloned();
         let ids = page
@@ -92,8 +92,7 @@ pub(crate) async fn watch(
         }
         facts.neighbours.retain(|id, _| others.contains(id));
         publish(facts.clone());
-        let _ =
-            timeout(INTERVAL_AT_REST, published.wait_for(|now| now.is_waiting())).await;
+        let _ = timeout(IDLE_INTERVAL, published.wait_for(|now| now.is_waiting())).await;
     }
 }
 
@@ -105,7 +104,7 @@ mod tests {
     fn the_quota_of_a_parent_role_applies() {
         let quota = serde_json::json!({"limit": {"mem": 900.0}, "consumed": {"mem": 800.0, "cpus": 1.0}});
         let page = serde_json::json!({"roles": [{"name": "team", "quota": quota}, {"name": "te", "quota": quota}, {"name": "team/etcd"}]});
-        let page: Page = serde_json::from_value(page).unwrap();
+        let page: RolesResponse = serde_json::from_value(page).unwrap();
         assert_eq!(
             page.headroom("team/etcd"),
             [Headroom {

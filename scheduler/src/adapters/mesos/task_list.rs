@@ -25,15 +25,15 @@ use crate::state::published::PublishedReceiver;
 
 /// How long to wait after reporting a task list, so that the event loop can process it before the
 /// next check.
-const AFTER_ANSWER: Duration = Duration::from_millis(250);
+const DELAY_AFTER_REPORT: Duration = Duration::from_millis(250);
 
 /// The timeout for probing the etcd of an unknown task. Launches wait for the task list, so an
 /// unresponsive etcd must not delay it for long.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The initial backoff after an error. It doubles with each failure, up to `LONGEST_PAUSE`.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(120);
+/// The initial backoff after an error. It doubles with each failure, up to `MAX_BACKOFF`.
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(120);
 
 /// Lists the service's tasks whenever the planner needs them, and reports them to the event loop.
 /// Runs until the event loop ends.
@@ -43,7 +43,7 @@ pub(crate) async fn watch_tasks(
     facts: &FactSender,
     members: &Client,
 ) {
-    let mut pause = SHORTEST_PAUSE;
+    let mut backoff = MIN_BACKOFF;
     while published
         .wait_for(|published| published.needs_task_list)
         .await
@@ -55,7 +55,7 @@ pub(crate) async fn watch_tasks(
                 let now = Arc::clone(&published.borrow());
                 let framework = now.state.framework_id();
                 let mut tasks = found::labelled_tasks(&all, framework);
-                ask_unknown_members(master, members, &now.state, &mut tasks).await;
+                probe_unknown_members(master, members, &now.state, &mut tasks).await;
                 TaskList::Listed(tasks)
             }
             Err(error) if error.is_forbidden() => {
@@ -64,21 +64,21 @@ pub(crate) async fn watch_tasks(
             }
             Err(error) => {
                 warn!(%error, "cannot list the tasks of the service");
-                sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
                 continue;
             }
         };
-        pause = SHORTEST_PAUSE;
+        backoff = MIN_BACKOFF;
         facts.observe(asked_at, Observation::Tasks(list)).await;
-        sleep(AFTER_ANSWER).await;
+        sleep(DELAY_AFTER_REPORT).await;
     }
 }
 
 /// Probes the etcd of each task that the persisted state does not know, and stores the response in
 /// the task. Such a task may be a member that joined after the state was written, and it stays
 /// suspect if it does not respond.
-async fn ask_unknown_members(
+async fn probe_unknown_members(
     master: &OperatorClient,
     members: &Client,
     state: &PersistedState,
@@ -98,16 +98,16 @@ async fn ask_unknown_members(
             return;
         }
     };
-    let asked = unknown.into_iter().map(async |task| {
+    let probes = unknown.into_iter().map(async |task| {
         let url = executors
             .iter()
             .map(|listed| &listed.executor_info)
             .filter(|executor| executor.executor_id.value == task.executor_id.0)
             .find_map(found::client_url);
         if let Some(url) = url {
-            let answer = timeout(ANSWER_WITHIN, probing::ask_once(members, url)).await;
+            let answer = timeout(PROBE_TIMEOUT, probing::ask_once(members, url)).await;
             task.answer = answer.ok().flatten();
         }
     });
-    join_all(asked).await;
+    join_all(probes).await;
 }

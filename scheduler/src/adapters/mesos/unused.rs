@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesos_v1::{OperatorClient, OperatorError};
 
-use crate::adapters::mesos::translate::unused::{self, Idle, Unused};
+use crate::adapters::mesos::translate::unused::{self, FreeableReservation, Idle};
 use crate::state::published::PublishedReceiver;
 
 /// Asks the master for the reservations that neither a task nor a known service uses.
@@ -33,7 +33,7 @@ pub(crate) async fn find(
 /// Fails if the master refuses, for example because a task has started to use the resources.
 pub(crate) async fn free(
     master: &OperatorClient,
-    unused: &Unused,
+    unused: &FreeableReservation,
 ) -> Result<(), OperatorError> {
     let reservation = unused.reservation();
     let agent_id = || reservation.agent_id.clone();

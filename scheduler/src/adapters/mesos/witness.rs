@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// How long one call of [`Witness::id`] waits for the registration. The next call waits again.
-const REGISTERED_WITHIN: Duration = Duration::from_secs(1);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the temporary framework is not registered.
 #[derive(Debug)]
@@ -76,12 +76,12 @@ impl Witness {
             }
         };
         loop {
-            let patience = match self.id {
+            let max_wait = match self.id {
                 // Once registered, only process the events that have already arrived.
                 Ok(_) => Duration::ZERO,
-                Err(_) => REGISTERED_WITHIN,
+                Err(_) => REGISTRATION_TIMEOUT,
             };
-            let Ok(event) = timeout(patience, session.recv()).await else {
+            let Ok(event) = timeout(max_wait, session.recv()).await else {
                 return self.id.clone().map_err(NoWitness::NotYet);
             };
             match event {

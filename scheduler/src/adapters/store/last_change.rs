@@ -39,13 +39,13 @@ impl Store {
         state: &PersistedState,
     ) -> Result<Option<Value>, StoreError> {
         match &state.previous_targets().before_last_change {
-            Some(before) => self.options_to_return(before, state.target()),
+            Some(before) => self.rollback_options(before, state.target()),
             None => Ok(None),
         }
     }
 
     /// Returns the options file that rolls back from the target `current` to the target `earlier`.
-    pub(super) fn options_to_return(
+    pub(super) fn rollback_options(
         &self,
         earlier: &TargetId,
         current: &TargetId,
@@ -101,7 +101,7 @@ impl Store {
             return Ok(earlier.cloned());
         }
         let is_rollback = match earlier {
-            Some(earlier) => self.options_to_return(earlier, old)? == Some(new_options),
+            Some(earlier) => self.rollback_options(earlier, old)? == Some(new_options),
             None => false,
         };
         Ok((!is_rollback).then(|| old.clone()))

@@ -11,7 +11,7 @@ use crate::state::freshness;
 use crate::state::published::PublishedReceiver;
 
 /// How long the check waits for the executors' reports.
-const PUBLISHED_WITHIN: Duration = Duration::from_secs(1);
+const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that each member's disk has space for `bytes`. First waits briefly for disk reports that
 /// are newer than `asked_at`.
@@ -31,7 +31,7 @@ pub(super) async fn check(
                 .is_some_and(|disk| disk.at >= asked_at)
         })
     });
-    drop(timeout(PUBLISHED_WITHIN, are_fresh).await);
+    drop(timeout(DISK_REPORT_TIMEOUT, are_fresh).await);
     let published = published.borrow();
     let is_served = !published.status.health.healthy.is_empty();
     let is_there = |pod| {

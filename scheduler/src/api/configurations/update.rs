@@ -142,7 +142,7 @@ pub(crate) async fn update(
         if !dry_run && !replaces_unreadable {
             refuse_on_dcos(state)?;
         }
-        if !matches(headers, &published.target_id) {
+        if !satisfies_if_match(headers, &published.target_id) {
             return Err(other_target(published.target_id.clone()));
         }
         let Some(current) = current else {
@@ -201,7 +201,7 @@ fn refuse_on_dcos(state: &ApiState) -> Result<(), Refused> {
 }
 
 /// Whether the `If-Match` header is absent or matches the current target.
-fn matches(headers: &HeaderMap, present: &TargetId) -> bool {
+fn satisfies_if_match(headers: &HeaderMap, current_id: &TargetId) -> bool {
     let mut wanted = headers.get_all(header::IF_MATCH).iter().peekable();
     if wanted.peek().is_none() {
         return true;
@@ -210,7 +210,7 @@ fn matches(headers: &HeaderMap, present: &TargetId) -> bool {
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .map(str::trim)
-        .any(|tag| tag == "*" || tag.trim_matches('"') == present.0)
+        .any(|tag| tag == "*" || tag.trim_matches('"') == current_id.0)
 }
 
 fn other_target(current: TargetId) -> Refused {

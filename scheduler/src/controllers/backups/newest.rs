@@ -24,7 +24,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long after an adoption no backup is downloaded for comparison. An intact cluster serves
 /// within this time, which makes the download unnecessary.
-const ADOPTION_TAKES: Duration = Duration::from_secs(10);
+const ADOPTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// What the planner needs to know about backups while no cluster is serving. If this value changes,
 /// the last report is outdated.
@@ -54,7 +54,7 @@ impl Request {
         let is_just_adopted = is_adopting
             && state
                 .adopted()
-                .is_some_and(|at| published.at.since(at) < ADOPTION_TAKES);
+                .is_some_and(|at| published.at.since(at) < ADOPTION_GRACE_PERIOD);
         if !is_just_adopted {
             to_compare.extend(of_volumes.into_iter().flatten());
         }
@@ -187,8 +187,12 @@ impl NewestFinder {
             is_current(backup) && request.recorder == RecorderStatus::Recording
         };
         for backup in &mut backups {
-            if let Some(known) = self.known(&backup.id).filter(|_| !is_growing(backup)) {
-                (backup.position, backup.read_error) = (known.position, known.read_error);
+            if let Some(last_reported) = self
+                .last_reported(&backup.id)
+                .filter(|_| !is_growing(backup))
+            {
+                (backup.position, backup.read_error) =
+                    (last_reported.position, last_reported.read_error);
             }
             if let RecorderStatus::Blocked(why) = &request.recorder
                 && is_current(backup)
@@ -228,7 +232,7 @@ impl NewestFinder {
     }
 
     /// Returns what was last reported to the planner about the recovery point `id`.
-    fn known(&self, id: &str) -> Option<StoredBackup> {
+    fn last_reported(&self, id: &str) -> Option<StoredBackup> {
         let StoredBackups::Listed(backups) = &*self.reported.borrow() else {
             return None;
         };

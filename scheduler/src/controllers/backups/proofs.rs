@@ -33,7 +33,7 @@ const BACKOFF: Backoff = Backoff::from_secs(1, 15);
 const SLOW_BACKOFF: Backoff = Backoff::from_secs(15, 600);
 /// The timeout for each of the two waits in [`confirm_saved_volumes`]. Together they must stay
 /// below the 30 s that the CLI waits for a response.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct ProofReporter {
@@ -161,7 +161,7 @@ pub(crate) async fn confirm_saved_volumes(
     }
     // If the store is slow, the previous listing is used. That is safe, because a deletion needs a
     // fresh proof in any case.
-    let _ = timeout(CONFIRMED_WITHIN, backups.refresh()).await;
+    let _ = timeout(CONFIRM_TIMEOUT, backups.refresh()).await;
     let mut defects = backups.statuses(saved.iter());
     defects.retain(|_, status| !matches!(status, BackupStatus::Restorable(_)));
     // Wait until `ProofReporter` has reported the defects to the planner, and the published state
@@ -171,7 +171,7 @@ pub(crate) async fn confirm_saved_volumes(
             .iter()
             .all(|id| !defects.contains_key(id))
     };
-    let _ = timeout(CONFIRMED_WITHIN, published.clone().wait_for(is_known)).await;
+    let _ = timeout(CONFIRM_TIMEOUT, published.clone().wait_for(is_known)).await;
     defects.is_empty()
 }
 

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The poll interval while all databases use less than half of their quota. The readings then serve
 /// only to tell the age of revisions.
-const INTERVAL_AT_REST: Duration = Duration::from_secs(10);
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Polls etcd's oldest and newest revision, and reports them to the planner. Runs for as long as
 /// the scheduler does.
@@ -37,8 +37,7 @@ pub(crate) async fn watch_revisions(
         sleep(INTERVAL).await;
         let published = published.borrow().clone();
         let is_filling = database_usage(&published).any(|it| it.in_use >= it.quota / 2);
-        let is_due =
-            is_filling || read_at.is_none_or(|at| at.elapsed() >= INTERVAL_AT_REST);
+        let is_due = is_filling || read_at.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL);
         if published.target.keeps_history || !is_due {
             continue;
         }

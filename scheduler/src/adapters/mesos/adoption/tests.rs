@@ -30,7 +30,7 @@ const WITNESS: &str = "witness";
 /// A mock Mesos master. `hides` names the kind of object that it omits from its responses, such as
 /// "tasks".
 #[derive(Clone, Copy)]
-struct StandIn {
+struct MockMaster {
     has_service: bool,
     hides: &'static str,
 }
@@ -58,7 +58,7 @@ async fn subscribe() -> Response {
     (headers, body).into_response()
 }
 
-async fn roles(State(StandIn { hides, .. }): State<StandIn>) -> Response {
+async fn roles(State(MockMaster { hides, .. }): State<MockMaster>) -> Response {
     let shown = match hides {
         "roles" => json!([]),
         _ => json!([{"name": "etcd-role", "weight": 1.0}]),
@@ -78,7 +78,7 @@ fn framework(id: &str, name: &str, is_busy: bool) -> get_frameworks::Framework {
     }
 }
 
-async fn answer(State(master): State<StandIn>, body: Bytes) -> Vec<u8> {
+async fn answer(State(master): State<MockMaster>, body: Bytes) -> Vec<u8> {
     use master::call::Type;
     let is_shown = |what| master.has_service && master.hides != what;
     let executor_id = v1::ExecutorId { value: "e".into() };
@@ -131,7 +131,7 @@ async fn answer(State(master): State<StandIn>, body: Bytes) -> Vec<u8> {
 
 /// Starts a scheduler without state against a mock master. Returns "subscribes", or the scheduler's
 /// reason for not adopting the service.
-async fn begin(has_service: bool, hides: &'static str) -> String {
+async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let masters = listener.local_addr().unwrap().to_string();
@@ -140,7 +140,7 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         .route("/api/v1/scheduler", post(subscribe))
         .route("/api/v1", post(answer))
         .route("/roles", get(roles))
-        .with_state(StandIn { has_service, hides });
+        .with_state(MockMaster { has_service, hides });
     tokio::spawn(async move { axum::serve(listener, router).await });
 
     let target = TargetId("t-1".into());
@@ -149,14 +149,14 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
         samples::target(),
         PersistedState::new(target),
     );
-    let (_pictures, published) = watch::channel(Arc::new(samples::published(&model)));
+    let (_publisher, published) = watch::channel(Arc::new(samples::published(&model)));
     let service = v1::FrameworkInfo {
         name: "etcd".into(),
         principal: Some("etcd-principal".into()),
         roles: vec!["etcd-role".into()],
         ..Default::default()
     };
-    let (facts, mut said) = facts::channel();
+    let (facts, mut received) = facts::channel();
     let looker = Looker {
         witness: Witness::of(SessionConfig::new(masters.clone(), service)),
         master: OperatorClient::new(masters, &Access::default()).unwrap(),
@@ -169,7 +169,7 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
     let first = async {
         tokio::select! {
             biased;
-            Some(Fact::Event(Event::NotAdopted(why))) = said.recv() => why.to_string(),
+            Some(Fact::Event(Event::NotAdopted(why))) = received.recv() => why.to_string(),
             Ok(_) = Box::pin(looker.state_to_begin_with(lost, &members)) => "subscribes".to_owned(),
         }
     };
@@ -180,11 +180,14 @@ async fn begin(has_service: bool, hides: &'static str) -> String {
 #[tokio::test]
 async fn what_the_master_hides_does_not_count_as_absent() {
     for hidden in ["roles", "frameworks", "tasks", "executors"] {
-        let said = begin(true, hidden).await;
+        let outcome = start_scheduler(true, hidden).await;
         let expected = format!("does not show all {hidden} to principal etcd-principal");
-        assert!(said.contains(&expected), "{hidden}: {said}");
+        assert!(outcome.contains(&expected), "{hidden}: {outcome}");
     }
-    let said = begin(true, "nothing").await;
-    assert!(said.contains("which volume each member uses"), "{said}");
-    assert_eq!(begin(false, "nothing").await, "subscribes");
+    let outcome = start_scheduler(true, "nothing").await;
+    assert!(
+        outcome.contains("which volume each member uses"),
+        "{outcome}"
+    );
+    assert_eq!(start_scheduler(false, "nothing").await, "subscribes");
 }

@@ -21,7 +21,7 @@ use mesos_v1::v1;
 use super::{agents, bases, disks, offers, statuses, tasks};
 
 /// The environment variable of an executor that holds the client URL of its etcd.
-const CLIENT_URL: &str = "ETCDCTL_ENDPOINTS";
+const CLIENT_URL_VARIABLE: &str = "ETCDCTL_ENDPOINTS";
 
 /// What the Mesos master reports about one framework.
 pub(crate) struct Known<'m> {
@@ -45,7 +45,7 @@ pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
     let variables = &executor.command.as_ref()?.environment.as_ref()?.variables;
     let variable = variables
         .iter()
-        .find(|variable| variable.name == CLIENT_URL)?;
+        .find(|variable| variable.name == CLIENT_URL_VARIABLE)?;
     variable.value.as_deref()
 }
 
@@ -63,21 +63,24 @@ impl Known<'_> {
         let framework_id =
             FrameworkId(framework_id.map(|id| id.value).unwrap_or_default());
         let tasks: Vec<TaskFound> = self.tasks.iter().filter_map(task).collect();
-        let (reserved_as, mut places) = self.places_of_agents(&tasks, target);
+        let (reserved_as, mut places) =
+            self.reservations_of_likeliest_framework(&tasks, target);
         for task in self.tasks {
             // The master does not report the reservations of an unreachable agent, so they are
             // taken from the task's resources.
             let is_known =
                 |place: &PlaceFound| place.placement.agent_id.0 == task.agent_id.value;
             if !places.iter().any(is_known) {
-                let site = Site {
+                let agent = AgentDetails {
                     agent_id: task.agent_id.value.clone(),
                     // The hostname of an unreachable agent is unknown too. The agent ID stands in,
                     // since `agent gone` needs a name.
                     hostname: task.agent_id.value.clone(),
-                    ..Site::default()
+                    ..AgentDetails::default()
                 };
-                let found = site.places(&task.resources, target).into_iter();
+                let found = agent
+                    .service_reservations(&task.resources, target)
+                    .into_iter();
                 places.extend(found.map(|(_, place)| place));
             }
         }
@@ -110,7 +113,7 @@ impl Known<'_> {
     /// Groups the service's reservations by the framework ID in their labels, and returns the group
     /// with the most reservations in use (in a tie, the largest group). The other groups belong to
     /// an earlier service of the same name.
-    fn places_of_agents(
+    fn reservations_of_likeliest_framework(
         &self,
         tasks: &[TaskFound],
         target: &Target,
@@ -118,7 +121,9 @@ impl Known<'_> {
         let mut by_framework: BTreeMap<Option<FrameworkId>, Vec<PlaceFound>> =
             BTreeMap::new();
         for agent in self.agents {
-            for (of, place) in Site::of(agent).places(&agent.total_resources, target) {
+            for (of, place) in AgentDetails::of(agent)
+                .service_reservations(&agent.total_resources, target)
+            {
                 by_framework.entry(of).or_default().push(place);
             }
         }
@@ -149,7 +154,7 @@ pub(crate) fn own_places(
     let mut places = Vec::new();
     for agent in agents {
         for (framework, mut place) in
-            Site::of(agent).places(&agent.total_resources, target)
+            AgentDetails::of(agent).service_reservations(&agent.total_resources, target)
         {
             if framework.as_ref() == own {
                 place.placement.user = state.framework_user().map(str::to_owned);
@@ -239,7 +244,7 @@ fn ports(task: &v1::Task) -> Option<[Option<u16>; 3]> {
 
 /// The details of an agent, as far as the master knows them.
 #[derive(Default)]
-struct Site {
+struct AgentDetails {
     agent_id: String,
     hostname: String,
     address: String,
@@ -247,12 +252,12 @@ struct Site {
     domain: Option<Domain>,
 }
 
-impl Site {
+impl AgentDetails {
     fn of(agent: &Agent) -> Self {
         let info = &agent.agent_info;
         let address = agents::address(agent).and_then(|it| it.rsplit_once(':'));
         let attributes = agents::attributes(&info.attributes);
-        Site {
+        AgentDetails {
             agent_id: info.id.clone().map(|id| id.value).unwrap_or_default(),
             hostname: info.hostname.clone(),
             address: address::of_member(
@@ -266,7 +271,7 @@ impl Site {
 
     /// Returns the service's reservations among `resources`, each with the ID of the framework that
     /// it was made for.
-    fn places(
+    fn service_reservations(
         &self,
         resources: &[v1::Resource],
         target: &Target,

@@ -9,7 +9,7 @@ use mesos_v1::v1;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
-struct Page {
+struct RolesResponse {
     roles: Vec<Role>,
 }
 
@@ -22,7 +22,7 @@ struct Role {
 /// framework is `registered`. The master also omits the reservations of a hidden role from its
 /// responses.
 pub(crate) fn are_roles_hidden(page: &[u8], registered: &[String]) -> bool {
-    let Ok(page) = serde_json::from_slice::<Page>(page) else {
+    let Ok(page) = serde_json::from_slice::<RolesResponse>(page) else {
         return true;
     };
     let shown: BTreeSet<String> = page.roles.into_iter().map(|it| it.name).collect();

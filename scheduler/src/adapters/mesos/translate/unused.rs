@@ -47,7 +47,7 @@ pub(crate) struct Idle {
 /// A reservation that may be freed, together with its volume. A value can only be constructed if
 /// Mesos lists the reservation's framework as removed, or if an operator has named the reservation.
 #[derive(Clone, Debug)]
-pub(crate) struct Unused(Idle);
+pub(crate) struct FreeableReservation(Idle);
 
 /// Returns the reservations that no task uses, that are not in `state`, and that belong to no other
 /// service known to Mesos. `service` is the name of this service.
@@ -85,7 +85,7 @@ pub(crate) fn find(
             && removed.any(|it| id(&it.framework_info) == of)
             && !registered.any(|it| id(&it.framework_info) != own && is_named(it, found))
     };
-    let found = agents.iter().flat_map(without_tasks);
+    let found = agents.iter().flat_map(idle_reservations);
     let found = found.filter(|found| {
         let mut others = known.frameworks.iter().filter(|it| is_another(it));
         !state.has_reservation(&found.id) && !others.any(|it| is_named(it, found))
@@ -103,12 +103,12 @@ fn id(info: &v1::FrameworkInfo) -> Option<&str> {
 }
 
 /// Returns the reservations on `agent` that no task uses.
-fn without_tasks(agent: &Agent) -> Vec<Idle> {
+fn idle_reservations(agent: &Agent) -> Vec<Idle> {
     let used = agent.allocated_resources.iter();
     let used: BTreeSet<ReservationId> = used.filter_map(offers::reservation_of).collect();
     let mut found: BTreeMap<ReservationId, Idle> = BTreeMap::new();
     for resource in &agent.total_resources {
-        let Some(empty) = without_resources(resource, &agent.agent_info) else {
+        let Some(empty) = reservation_from_labels(resource, &agent.agent_info) else {
             continue;
         };
         if used.contains(&empty.id) {
@@ -118,14 +118,17 @@ fn without_tasks(agent: &Agent) -> Vec<Idle> {
         if let Some((_, size)) = offers::persistent_volume(resource) {
             idle.volume.0 += size.0;
         }
-        idle.resources.push(as_taken(resource));
+        idle.resources.push(to_request_format(resource));
     }
     found.into_values().collect()
 }
 
 /// Builds a reservation from the labels of `resource`, with an empty list of resources. Returns
 /// `None` unless an etcd service has reserved the resource.
-fn without_resources(resource: &v1::Resource, agent: &v1::AgentInfo) -> Option<Idle> {
+fn reservation_from_labels(
+    resource: &v1::Resource,
+    agent: &v1::AgentInfo,
+) -> Option<Idle> {
     let reservation = resource.reservations.last()?;
     let label = |key| offers::label(reservation, key);
     Some(Idle {
@@ -145,7 +148,7 @@ fn without_resources(resource: &v1::Resource, agent: &v1::AgentInfo) -> Option<I
 /// Converts a resource from a master's response into the form that the master accepts in calls.
 /// Responses have both the older and the newer reservation fields, and the master refuses a
 /// resource with both.
-fn as_taken(resource: &v1::Resource) -> v1::Resource {
+fn to_request_format(resource: &v1::Resource) -> v1::Resource {
     v1::Resource {
         name: resource.name.clone(),
         r#type: resource.r#type,
@@ -161,14 +164,14 @@ fn as_taken(resource: &v1::Resource) -> v1::Resource {
 impl Idle {
     /// Marks the reservation as safe to free if it belongs to an earlier service of this name whose
     /// framework Mesos has removed. Returns `None` otherwise.
-    pub(crate) fn if_removed(self) -> Option<Unused> {
-        self.is_removed.then_some(Unused(self))
+    pub(crate) fn if_removed(self) -> Option<FreeableReservation> {
+        self.is_removed.then_some(FreeableReservation(self))
     }
 
     /// Marks the reservation as safe to free, because an operator has confirmed that no service
     /// needs it.
-    pub(crate) fn into_named_by_operator(self) -> Unused {
-        Unused(self)
+    pub(crate) fn into_named_by_operator(self) -> FreeableReservation {
+        FreeableReservation(self)
     }
 
     /// Whether a service may still need the reservation, as far as Mesos can tell.
@@ -177,7 +180,7 @@ impl Idle {
     }
 }
 
-impl Unused {
+impl FreeableReservation {
     pub(crate) fn reservation(&self) -> &Idle {
         &self.0
     }
@@ -259,7 +262,7 @@ mod tests {
 
     /// Returns the IDs of the unused reservations, and the IDs of the reservations that are in
     /// doubt.
-    fn sorted(found: Vec<Idle>) -> [Vec<String>; 2] {
+    fn split_by_doubt(found: Vec<Idle>) -> [Vec<String>; 2] {
         let (doubted, unused): (Vec<Idle>, _) =
             found.into_iter().partition(Idle::is_in_doubt);
         [unused, doubted].map(|all| all.into_iter().map(|it| it.id.0).collect())
@@ -297,14 +300,14 @@ mod tests {
         let own = ("etcd", &state);
         let found = find(&agents, &known, own);
         let in_doubt = ["came-back", "earlier", "left", "not-on-record"];
-        assert_eq!(sorted(found), [&[][..], &in_doubt]);
+        assert_eq!(split_by_doubt(found), [&[][..], &in_doubt]);
 
         // A scheduler that has the name of the removed service may release that service's
         // reservation.
         let own = ("etcd-gone", &state);
         let found = find(&agents, &known, own);
         let left = found.iter().find(|it| it.id.0 == "left").unwrap().clone();
-        assert_eq!(sorted(found)[0], ["left"]);
+        assert_eq!(split_by_doubt(found)[0], ["left"]);
 
         assert_eq!((left.role.as_str(), left.volume.0), (ROLE, 5120));
         let left = left.if_removed().unwrap();
@@ -316,13 +319,13 @@ mod tests {
             frameworks: Vec::new(),
             ..known.clone()
         };
-        let [unused, _] = sorted(find(&agents, &shown, own));
+        let [unused, _] = split_by_doubt(find(&agents, &shown, own));
         assert_eq!(unused, [""; 0], "this scheduler's own framework is hidden");
 
         // After a master failover, only this scheduler has subscribed again.
         known.frameworks.truncate(1);
         known.completed_frameworks.clear();
-        let [unused, in_doubt] = sorted(find(&agents, &known, own));
+        let [unused, in_doubt] = split_by_doubt(find(&agents, &known, own));
         assert_eq!(unused, [""; 0]);
         assert_eq!(in_doubt.len(), 7);
     }

@@ -26,7 +26,7 @@ impl Store {
         if state.is_empty() && pins.is_empty() {
             return Ok(());
         }
-        state.insert("pins".to_owned(), held_pins(pins, now_ms));
+        state.insert("pins".to_owned(), convert_pins(pins, now_ms));
         let archives = state
             .get("sandbox_backups")
             .and_then(|list| Vec::deserialize(list).ok());
@@ -40,7 +40,7 @@ impl Store {
 
 /// Converts the stored pins into the field `pins`. They count as unwritten, so the scheduler keeps
 /// them in its state until it has written a file for each.
-fn held_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
+fn convert_pins(mut pins: Vec<BackupPin>, now_ms: u64) -> Value {
     let mut volume_backups = Vec::new();
     for pin in &mut pins {
         pin.etcd_version = None;

@@ -63,7 +63,7 @@ impl Store {
             options = merged(options, &option_keys::known(at_start));
         }
         for id in self.targets()? {
-            if self.options_to_return(&id, current)?.as_ref() == Some(&options) {
+            if self.rollback_options(&id, current)?.as_ref() == Some(&options) {
                 return Ok(Some(id));
             }
         }

@@ -21,9 +21,9 @@ pub(in crate::adapters::store) fn convert_target(
     }
     stored.given = match &stored.given {
         Some(given) => Some(merged(set_at_start(&stored, given), given)),
-        None => beside_defaults(&stored),
+        None => infer_given_options(&stored),
     };
-    remove_permission(&mut stored);
+    clear_allow_scale_in(&mut stored);
     stored
 }
 
@@ -59,7 +59,7 @@ fn set_at_start(stored: &StoredTarget, given: &Value) -> Value {
 
 /// Infers the explicitly set options for the earliest targets, which did not record them, from the
 /// values that differ from the defaults. Returns `None` if the options cannot be read.
-fn beside_defaults(stored: &StoredTarget) -> Option<Value> {
+fn infer_given_options(stored: &StoredTarget) -> Option<Value> {
     let options = option_keys::read(&stored.options).ok()?;
     let given = GivenOptions::beside_defaults(&options)
         .only(|row| !row.change.only_at_start && !stored.has_earlier_default(row.name));
@@ -68,7 +68,7 @@ fn beside_defaults(stored: &StoredTarget) -> Option<Value> {
 
 /// Clears `service.allow_scale_in`. It applies only to the change that sets it, but earlier
 /// releases stored it.
-fn remove_permission(stored: &mut StoredTarget) {
+fn clear_allow_scale_in(stored: &mut StoredTarget) {
     if let Some(value) = stored.options.pointer_mut("/service/allow_scale_in") {
         *value = json!(false);
     }

@@ -18,7 +18,7 @@ use super::{
 use crate::adapters::credential_file;
 
 /// How many times the lock is confirmed within one session timeout.
-const CONFIRMATIONS: u32 = 20;
+const CONFIRMATIONS_PER_SESSION: u32 = 20;
 
 /// How long a starting scheduler waits for the lock. The previous holder may have exited, and its
 /// session has to expire first.
@@ -87,11 +87,11 @@ impl Held {
         self.sure_since.elapsed() < self.lock.client().session_timeout() / 2
     }
 
-    /// Records that ZooKeeper has confirmed a write under `lock` that started at `asked`. Does
+    /// Records that ZooKeeper has confirmed a write under `lock` that began at `started_at`. Does
     /// nothing if the lock has been reacquired since.
-    pub(super) fn confirm(&mut self, lock: &Arc<OwnedLockClient>, asked: Uptime) {
+    pub(super) fn confirm(&mut self, lock: &Arc<OwnedLockClient>, started_at: Uptime) {
         if Arc::ptr_eq(&self.lock, lock) {
-            self.sure_since = self.sure_since.max(asked);
+            self.sure_since = self.sure_since.max(started_at);
         }
     }
 }
@@ -109,16 +109,16 @@ pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
             let held = lock_of(held);
             (Arc::clone(&held.lock), held.sure_since)
         };
-        let pause = lock.client().session_timeout() / CONFIRMATIONS;
+        let pause = lock.client().session_timeout() / CONFIRMATIONS_PER_SESSION;
         let left = pause.saturating_sub(sure_since.elapsed());
         if !left.is_zero() {
             tokio::time::sleep(left).await;
             continue;
         }
-        let asked = Uptime::now();
-        let trouble = match within(repeat(|| check(&lock))).await {
+        let started_at = Uptime::now();
+        let trouble = match within(repeat(|| confirm_lock(&lock))).await {
             Ok(()) => {
-                lock_of(held).confirm(&lock, asked);
+                lock_of(held).confirm(&lock, started_at);
                 continue;
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
@@ -148,7 +148,7 @@ pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
 
 /// Confirms the lock with a write transaction that changes nothing, and fails if the lock's node is
 /// gone.
-async fn check(lock: &OwnedLockClient) -> Result<(), Error> {
+async fn confirm_lock(lock: &OwnedLockClient) -> Result<(), Error> {
     let mut writer = lock.client().new_multi_writer();
     writer.add_check_version(lock.lock_path(), ANY_VERSION)?;
     writer.commit().await?;
@@ -168,12 +168,16 @@ pub(super) async fn take(
         within(client.mkdir(path, &options)).await?;
     }
     let lock = match standby {
-        None => queue(&client, place, &locks, Some(WAIT_FOR_LOCK)).await?,
+        None => wait_for_lock(&client, place, &locks, Some(WAIT_FOR_LOCK)).await?,
         Some(mut readiness) => {
             // This future must outlive `leave_queue`, because cancelling a wait for the lock breaks
             // the connection to ZooKeeper 3.4.
-            let mut contending =
-                std::pin::pin!(contend(&client, place, &locks, readiness.clone()));
+            let mut contending = std::pin::pin!(wait_as_standby(
+                &client,
+                place,
+                &locks,
+                readiness.clone()
+            ));
             let stopping = async {
                 readiness
                     .wait_for(|state| *state == Readiness::Stopping)
@@ -192,11 +196,11 @@ pub(super) async fn take(
     let is_world_writable = acl::restrict(&client, place).await?;
     // The connected server may lag behind the writes of the previous lock holder. A write makes it
     // catch up.
-    let asked = Uptime::now();
-    within(check(&lock)).await?;
+    let started_at = Uptime::now();
+    within(confirm_lock(&lock)).await?;
     Ok(Held {
         lock: Arc::new(lock),
-        sure_since: asked,
+        sure_since: started_at,
         was_lost: false,
         trouble: None,
         standbys: None,
@@ -207,7 +211,7 @@ pub(super) async fn take(
 
 /// Joins the queue for the lock and waits. With a `limit`, fails after that time with the name of
 /// the lock's holder.
-async fn queue(
+async fn wait_for_lock(
     client: &Client,
     place: &ZooKeeperPlace,
     locks: &str,
@@ -229,7 +233,7 @@ async fn queue(
         let _ = credentials::authenticate(client, place).await;
         // Get the holder's name while still waiting, because cancelling the wait breaks the
         // connection to ZooKeeper 3.4.
-        let active = within(first_holder(client, locks)).await;
+        let active = within(lock_holder_name(client, locks)).await;
         let active = active.unwrap_or_else(|_| "another scheduler".to_owned());
         if limit.is_some_and(|limit| started.elapsed() >= limit) {
             return Err(Trouble::HeldBy(active));
@@ -245,7 +249,7 @@ async fn queue(
 
 /// Waits for the lock as a standby. A standby that gets the lock but is not ready may release it to
 /// a standby that is ready, and rejoin the end of the queue.
-async fn contend(
+async fn wait_as_standby(
     client: &Client,
     place: &ZooKeeperPlace,
     locks: &str,
@@ -253,7 +257,7 @@ async fn contend(
 ) -> Result<OwnedLockClient, Trouble> {
     let mut changes = credential_file::Changes::subscribe();
     loop {
-        let lock = queue(client, place, locks, None).await?;
+        let lock = wait_for_lock(client, place, locks, None).await?;
         let since = Instant::now();
         loop {
             let own = *readiness.borrow();
@@ -320,7 +324,10 @@ pub(crate) fn holder() -> String {
 
 /// Returns the description of the scheduler that is first in the lock's queue, and therefore holds
 /// the lock.
-pub(super) async fn first_holder(client: &Client, locks: &str) -> Result<String, Error> {
+pub(super) async fn lock_holder_name(
+    client: &Client,
+    locks: &str,
+) -> Result<String, Error> {
     let names = client.list_children(locks).await?;
     let number = |name: &String| name.rsplit('-').next().map(str::to_owned);
     let first = names.into_iter().min_by_key(number).ok_or(Error::NoNode)?;

@@ -10,7 +10,7 @@ use etcd_planner::status::facts::CredentialProblem;
 use serde::{Deserialize, Serialize};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use super::election::{Lock, first_holder, holder, lock_of};
+use super::election::{Lock, holder, lock_holder_name, lock_of};
 use super::{StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acl, within};
 use crate::adapters::credential_file::Fingerprint;
 
@@ -99,7 +99,7 @@ impl ZooKeeper {
     pub(crate) fn active_scheduler(&self) -> Result<Option<String>, StoreError> {
         let client = self.client();
         let locks = format!("{}/lock", self.place.path);
-        let first = self.ask(async move { first_holder(&client, &locks).await });
+        let first = self.ask(async move { lock_holder_name(&client, &locks).await });
         match first {
             Ok(name) => Ok((name != holder()).then_some(name)),
             Err(Error::NoNode) => Ok(None),

@@ -17,10 +17,10 @@ pub(super) type Fields = Map<String, Value>;
 pub(super) const LEAVING: u16 = 10_000;
 
 #[derive(Deserialize)]
-pub(super) struct Record {
+pub(super) struct OldState {
     pub(super) target: String,
     pub(super) cluster: Cluster,
-    pub(super) pods: BTreeMap<u16, Seat>,
+    pub(super) pods: BTreeMap<u16, OldSlot>,
     pub(super) abandoned: Vec<Abandoned>,
     #[serde(default)]
     pub(super) replaced: Vec<Replaced>,
@@ -106,9 +106,9 @@ pub(super) enum RestoreSource {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Seat {
+pub(super) struct OldSlot {
     #[serde(default)]
-    pub(super) duty: Duty,
+    pub(super) duty: OldReplacement,
     pub(super) recipe: Option<Fields>,
     pub(super) restart_asked: bool,
     #[serde(default)]
@@ -117,7 +117,7 @@ pub(super) struct Seat {
     #[serde(default)]
     pub(super) deployed: bool,
     pub(super) updating: Option<Updating>,
-    pub(super) kept_back: Option<KeptBack>,
+    pub(super) kept_back: Option<OldUpdateFailure>,
     pub(super) placement: Option<Fields>,
     pub(super) membership: Membership,
     pub(super) launch: Option<Fields>,
@@ -147,7 +147,7 @@ pub(super) struct Seat {
 }
 
 #[derive(Default, PartialEq, Deserialize)]
-pub(super) enum Duty {
+pub(super) enum OldReplacement {
     #[default]
     Serve,
     ServeOn(String),
@@ -168,7 +168,7 @@ pub(super) struct Updating {
 }
 
 #[derive(Deserialize)]
-pub(super) struct KeptBack {
+pub(super) struct OldUpdateFailure {
     pub(super) target: String,
     pub(super) why: String,
     pub(super) went_back: bool,

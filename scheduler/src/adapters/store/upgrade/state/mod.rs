@@ -14,7 +14,7 @@ use etcd_planner::{PersistedState, Target};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::format4::{Fields, Record};
+use self::format4::{Fields, OldState};
 pub(crate) use self::volumes::SaveResult;
 
 /// The stored targets, by their IDs.
@@ -35,29 +35,29 @@ pub(crate) fn convert(
     targets: &Targets,
     role: Option<&str>,
 ) -> serde_json::Result<PersistedState> {
-    let mut record = Record::deserialize(stored)?;
-    repairs::apply(&mut record, targets, role)?;
+    let mut old_state = OldState::deserialize(stored)?;
+    repairs::apply(&mut old_state, targets, role)?;
     let sources = volumes::Sources {
-        replaced: &record.replaced,
-        unread: record.unread_volumes,
-        faults: record.volume_faults,
+        replaced: &old_state.replaced,
+        unread: old_state.unread_volumes,
+        faults: old_state.volume_faults,
         saves: entries.retained_volumes,
     };
     let changed = json!({
         "format": STATE_FORMAT,
-        "target": record.target,
+        "target": old_state.target,
         "previous_targets": entries.previous_targets,
 
         "cluster": {
-            "state": cluster::convert(&record.cluster, record.restore.as_ref()),
-            "restores": record.restores,
+            "state": cluster::convert(&old_state.cluster, old_state.restore.as_ref()),
+            "restores": old_state.restores,
         },
-        "slots": slots::convert(record.pods, &sources),
-        "left_volumes": record.abandoned.into_iter().map(|former| sources.left(former)).collect::<Value>(),
-        "replaced": record.replaced.iter().map(volumes::replaced_cluster).collect::<Value>(),
-        "staging": record.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),
+        "slots": slots::convert(old_state.pods, &sources),
+        "left_volumes": old_state.abandoned.into_iter().map(|former| sources.left(former)).collect::<Value>(),
+        "replaced": old_state.replaced.iter().map(volumes::replaced_cluster).collect::<Value>(),
+        "staging": old_state.staging.map(|it| merge(it.unchanged, json!({"initial_members": it.founders}))),
     });
-    serde_json::from_value(merge(record.unchanged, changed))
+    serde_json::from_value(merge(old_state.unchanged, changed))
 }
 
 fn merge(mut unchanged: Fields, changed: Value) -> Value {

@@ -6,32 +6,38 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Targets;
-use super::format4::{Cluster, Duty, Enrolled, LEAVING, Membership, Record, Seat};
+use super::format4::{
+    Cluster, Enrolled, LEAVING, Membership, OldReplacement, OldSlot, OldState,
+};
 
 pub(super) fn apply(
-    record: &mut Record,
+    old_state: &mut OldState,
     targets: &Targets,
     role: Option<&str>,
 ) -> serde_json::Result<()> {
-    for (number, seat) in &mut record.pods {
-        convert_format_1(seat, *number >= LEAVING)?;
-        add_launch_config(seat, targets)?;
+    for (number, old_slot) in &mut old_state.pods {
+        convert_format_1(old_slot, *number >= LEAVING)?;
+        add_launch_config(old_slot, targets)?;
     }
-    add_roles_and_networks(record, targets, role);
-    reinstate_members(record, targets)
+    add_roles_and_networks(old_state, targets, role);
+    reinstate_members(old_state, targets)
 }
 
 /// Fills in the role and the network of each reservation that lacks them. The first releases stored
 /// neither, since neither could be changed, so the values of the current target apply.
-fn add_roles_and_networks(record: &mut Record, targets: &Targets, role: Option<&str>) {
-    let Some(target) = targets.get(&record.target) else {
+fn add_roles_and_networks(
+    old_state: &mut OldState,
+    targets: &Targets,
+    role: Option<&str>,
+) {
+    let Some(target) = targets.get(&old_state.target) else {
         return;
     };
-    let in_use = record
+    let in_use = old_state
         .pods
         .values_mut()
-        .filter_map(|seat| seat.placement.as_mut());
-    let former = record
+        .filter_map(|old_slot| old_slot.placement.as_mut());
+    let former = old_state
         .abandoned
         .iter_mut()
         .map(|former| &mut former.placement);
@@ -45,44 +51,53 @@ fn add_roles_and_networks(record: &mut Record, targets: &Targets, role: Option<&
     }
 }
 
-fn convert_format_1(seat: &mut Seat, is_leaving: bool) -> serde_json::Result<()> {
-    if let Membership::Lost { may_return, .. } = &mut seat.membership
+fn convert_format_1(old_slot: &mut OldSlot, is_leaving: bool) -> serde_json::Result<()> {
+    if let Membership::Lost { may_return, .. } = &mut old_slot.membership
         && may_return.is_none()
     {
-        *may_return = seat.may_return.take();
+        *may_return = old_slot.may_return.take();
     }
-    if seat.duty != Duty::Serve {
+    if old_slot.duty != OldReplacement::Serve {
         return Ok(());
     }
-    let since = seat.leaving_since.unwrap_or_default();
-    let mut request = seat.replace.take();
+    let since = old_slot.leaving_since.unwrap_or_default();
+    let mut request = old_slot.replace.take();
     if is_leaving && request.is_none() {
         let how = json!({"place": "Any", "force": false});
         request = serde_json::from_value(
             json!({"since": since, "how": how, "cause": "Operator"}),
         )?;
     }
-    seat.duty = match (request, seat.exchange_asked.take()) {
-        (Some(request), _) if is_leaving && seat.stays => Duty::Stay(request),
-        (Some(request), _) if is_leaving => Duty::HandOver(request, since),
-        (request, Some(method)) => Duty::Leave(method, request),
-        (Some(request), None) => Duty::Replace(request),
-        (None, None) => seat.not_replaced.take().map_or(Duty::Serve, Duty::ServeOn),
+    old_slot.duty = match (request, old_slot.exchange_asked.take()) {
+        (Some(request), _) if is_leaving && old_slot.stays => {
+            OldReplacement::Stay(request)
+        }
+        (Some(request), _) if is_leaving => OldReplacement::HandOver(request, since),
+        (request, Some(method)) => OldReplacement::Leave(method, request),
+        (Some(request), None) => OldReplacement::Replace(request),
+        (None, None) => old_slot
+            .not_replaced
+            .take()
+            .map_or(OldReplacement::Serve, OldReplacement::ServeOn),
     };
     Ok(())
 }
 
 /// Derives a missing launch configuration from the target that the member was launched with.
 /// Without one, the member would be restarted although nothing has changed.
-fn add_launch_config(seat: &mut Seat, targets: &Targets) -> serde_json::Result<()> {
-    let launched_with = seat
+fn add_launch_config(
+    old_slot: &mut OldSlot,
+    targets: &Targets,
+) -> serde_json::Result<()> {
+    let launched_with = old_slot
         .launch
         .as_ref()
         .and_then(|launch| launch.get("target")?.as_str());
-    if seat.recipe.is_none()
+    if old_slot.recipe.is_none()
         && let Some(target) = launched_with.and_then(|id| targets.get(id))
     {
-        seat.recipe = serde_json::from_value(json!(target.launch_config(target.tls)))?;
+        old_slot.recipe =
+            serde_json::from_value(json!(target.launch_config(target.tls)))?;
     }
     Ok(())
 }
@@ -93,24 +108,27 @@ fn add_launch_config(seat: &mut Seat, targets: &Targets) -> serde_json::Result<(
 /// etcd never removes its last voter, so such a state must be wrong. The members start again with
 /// their own data, as after a power failure. A member that really was removed can neither vote nor
 /// become leader, and the cluster's member list then shows its removal.
-fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Result<()> {
-    let has_voter = record.pods.values().any(|seat| {
+fn reinstate_members(
+    old_state: &mut OldState,
+    targets: &Targets,
+) -> serde_json::Result<()> {
+    let has_voter = old_state.pods.values().any(|old_slot| {
         matches!(
-            seat.membership,
+            old_slot.membership,
             Membership::Founder(_) | Membership::Voter(_) | Membership::Lost { .. }
         )
     });
-    let Cluster::Formed(cluster) = &record.cluster else {
+    let Cluster::Formed(cluster) = &old_state.cluster else {
         return Ok(());
     };
     if has_voter {
         return Ok(());
     }
-    let tls_of_target = targets.get(&record.target).map(|target| target.tls);
-    for seat in record.pods.values_mut() {
+    let tls_of_target = targets.get(&old_state.target).map(|target| target.tls);
+    for old_slot in old_state.pods.values_mut() {
         // `reached` is recorded only for voters, so it identifies a former voter.
-        let voter_id = seat.reached.as_ref().map(|reached| reached.member_id);
-        let launched_id = match seat
+        let voter_id = old_slot.reached.as_ref().map(|reached| reached.member_id);
+        let launched_id = match old_slot
             .launch
             .as_ref()
             .and_then(|launch| launch.get("member_id"))
@@ -118,15 +136,19 @@ fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Resu
             Some(id) => Option::<MemberId>::deserialize(id)?,
             None => None,
         };
-        let tls = match seat.recipe.as_ref().and_then(|recipe| recipe.get("scheme")) {
+        let tls = match old_slot
+            .recipe
+            .as_ref()
+            .and_then(|recipe| recipe.get("scheme"))
+        {
             Some(tls) => Some(TlsStage::deserialize(tls)?),
             None => tls_of_target,
         };
         let (Some(member_id), Some(tls), Some(placement), Membership::Absent) = (
             launched_id.or(voter_id),
             tls,
-            &seat.placement,
-            &seat.membership,
+            &old_slot.placement,
+            &old_slot.membership,
         ) else {
             continue;
         };
@@ -134,7 +156,7 @@ fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Resu
             cluster_id: cluster.cluster_id,
             member_id,
         };
-        if !seat.superseded.remove(&identity) {
+        if !old_slot.superseded.remove(&identity) {
             continue;
         }
         let placement = json!(placement);
@@ -147,12 +169,12 @@ fn reinstate_members(record: &mut Record, targets: &Targets) -> serde_json::Resu
             launched: true,
             started: is_voter,
         };
-        seat.membership = if is_voter {
+        old_slot.membership = if is_voter {
             Membership::Voter(enrolled)
         } else {
             Membership::Learner(enrolled)
         };
-        record.unchanged.remove("unmanaged");
+        old_state.unchanged.remove("unmanaged");
     }
     Ok(())
 }

@@ -5,20 +5,23 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::format4::{
-    Duty, INITIATORS, KeptBack, LEAVING, Membership, NO_AGENT, REPLACE_CAUSES, Seat,
-    Updating,
+    INITIATORS, LEAVING, Membership, NO_AGENT, OldReplacement, OldSlot, OldUpdateFailure,
+    REPLACE_CAUSES, Updating,
 };
 use super::merge;
 use super::volumes::Sources;
 
-pub(super) fn convert(seats: BTreeMap<u16, Seat>, volumes: &Sources<'_>) -> Value {
+pub(super) fn convert(old_slots: BTreeMap<u16, OldSlot>, volumes: &Sources<'_>) -> Value {
     // Converted slots use their old `u16` key as their serial number, and a restore may still refer
     // to a slot that is gone. New serials therefore start above every possible key.
     let last_serial = u16::MAX;
     let mut pods = Map::new();
     // The keys are sorted, so a pod's current slot comes before the slot of its leaving member.
-    for (number, seat) in seats {
-        let (key, slot) = ((number % LEAVING).to_string(), slot(number, seat, volumes));
+    for (number, old_slot) in old_slots {
+        let (key, slot) = (
+            (number % LEAVING).to_string(),
+            slot(number, old_slot, volumes),
+        );
         let pod = match pods.remove(&key) {
             Some(current) => {
                 json!({"HandingOver": {"old": slot, "new": current["Single"]}})
@@ -43,34 +46,34 @@ pub(super) fn initiator(by: &str) -> Value {
     }
 }
 
-fn slot(number: u16, seat: Seat, volumes: &Sources<'_>) -> Value {
+fn slot(number: u16, old_slot: OldSlot, volumes: &Sources<'_>) -> Value {
     let notes = json!({
-        "was_used": seat.place_was_used,
-        "host_gone": seat.host_gone,
-        "left_for": seat.left_for,
-        "holds": seat.holds,
+        "was_used": old_slot.place_was_used,
+        "host_gone": old_slot.host_gone,
+        "left_for": old_slot.left_for,
+        "holds": old_slot.holds,
     });
-    let restart = if seat.restart_forced {
+    let restart = if old_slot.restart_forced {
         "Forced"
     } else {
         "Normal"
     };
     let changed = json!({
         "id": slot_id(number),
-        "volume": seat.placement.map(|placement| volumes.in_slot(number % LEAVING, placement, notes)),
-        "deployed": seat.deployed,
-        "membership": membership(seat.membership),
-        "superseded": seat.superseded,
-        "reached": seat.reached,
-        "launch": seat.launch,
-        "launch_config": seat.recipe,
-        "restart": seat.restart_asked.then_some(restart),
-        "paused": seat.paused.map(|it| json!({"by": initiator(&it.by), "since": it.since})),
-        "replacement": replacement(seat.duty),
-        "update": seat.updating.map_or(json!("Idle"), update),
-        "update_failure": seat.kept_back.map(update_failure),
+        "volume": old_slot.placement.map(|placement| volumes.in_slot(number % LEAVING, placement, notes)),
+        "deployed": old_slot.deployed,
+        "membership": membership(old_slot.membership),
+        "superseded": old_slot.superseded,
+        "reached": old_slot.reached,
+        "launch": old_slot.launch,
+        "launch_config": old_slot.recipe,
+        "restart": old_slot.restart_asked.then_some(restart),
+        "paused": old_slot.paused.map(|it| json!({"by": initiator(&it.by), "since": it.since})),
+        "replacement": replacement(old_slot.duty),
+        "update": old_slot.updating.map_or(json!("Idle"), update),
+        "update_failure": old_slot.kept_back.map(update_failure),
     });
-    merge(seat.unchanged, changed)
+    merge(old_slot.unchanged, changed)
 }
 
 fn membership(membership: Membership) -> Value {
@@ -94,14 +97,18 @@ fn membership(membership: Membership) -> Value {
     }
 }
 
-fn replacement(duty: Duty) -> Value {
+fn replacement(duty: OldReplacement) -> Value {
     match duty {
-        Duty::Serve => json!("Idle"),
-        Duty::ServeOn(why) => json!({"GivenUp": why}),
-        Duty::Replace(request) => json!({"Requested": request}),
-        Duty::Leave(method, request) => json!({"MethodChosen": [method, request]}),
-        Duty::HandOver(request, since) => json!({"HandingOver": [request, since]}),
-        Duty::Stay(request) => json!({"Cancelling": request}),
+        OldReplacement::Serve => json!("Idle"),
+        OldReplacement::ServeOn(why) => json!({"GivenUp": why}),
+        OldReplacement::Replace(request) => json!({"Requested": request}),
+        OldReplacement::Leave(method, request) => {
+            json!({"MethodChosen": [method, request]})
+        }
+        OldReplacement::HandOver(request, since) => {
+            json!({"HandingOver": [request, since]})
+        }
+        OldReplacement::Stay(request) => json!({"Cancelling": request}),
     }
 }
 
@@ -119,7 +126,7 @@ fn update(updating: Updating) -> Value {
     }})
 }
 
-fn update_failure(failure: KeptBack) -> Value {
+fn update_failure(failure: OldUpdateFailure) -> Value {
     json!({
         "target": failure.target,
         "cause": if failure.why.starts_with(NO_AGENT) { "NoAgent" } else { "Configuration" },

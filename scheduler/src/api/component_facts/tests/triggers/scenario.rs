@@ -218,7 +218,7 @@ impl Scenario {
     /// Makes the pod's agent offer the unreserved resources `free`, plus the pod's reservation if
     /// its task has ended.
     pub(super) fn offer(&mut self, pod: SlotName, free: Bundle) {
-        let place = placement(pod);
+        let placement = placement(pod);
         let mut reserved = BTreeMap::new();
         if self
             .model
@@ -230,16 +230,16 @@ impl Scenario {
             let bundle = ReservedBundle {
                 pod: Some(pod),
                 framework_id: None,
-                resources: place.needs.beside_volume(true),
-                volumes: [(place.volume_id, place.needs.volume)].into(),
+                resources: placement.needs.beside_volume(true),
+                volumes: [(placement.volume_id, placement.needs.volume)].into(),
             };
-            reserved.insert(place.reservation_id, bundle);
+            reserved.insert(placement.reservation_id, bundle);
         }
         self.apply(Event::Offers(vec![Offer {
             id: OfferId(format!("{pod}-{}", self.model.clock.0)),
-            agent_id: place.agent_id,
-            hostname: place.hostname,
-            address: place.address,
+            agent_id: placement.agent_id,
+            hostname: placement.hostname,
+            address: placement.address,
             attributes: BTreeMap::new(),
             domain: None,
             role: "etcd-role".into(),
@@ -262,15 +262,15 @@ pub(super) fn placement(pod: SlotName) -> Placement {
 }
 
 fn agent(pod: SlotName) -> AgentFacts {
-    let place = placement(pod);
+    let placement = placement(pod);
     let reservation = ReservedFor {
         role: "etcd-role".into(),
         service: Some("etcd".into()),
-        id: Some(place.reservation_id),
+        id: Some(placement.reservation_id),
     };
     AgentFacts {
-        id: place.agent_id,
-        hostname: place.hostname,
+        id: placement.agent_id,
+        hostname: placement.hostname,
         address: String::new(),
         attributes: BTreeMap::new(),
         domain: None,
