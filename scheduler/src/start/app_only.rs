@@ -13,17 +13,19 @@ use super::{StartError, stopped};
 use crate::adapters::marathon::Marathon;
 use crate::controllers::options::start_options::StartOptions;
 
-/// Why an uninstall leaves the service alone.
+/// Why an uninstall removes only the Marathon app, and leaves the service's members, volumes and
+/// state alone.
 #[derive(Clone, Debug)]
 pub(super) enum Reason {
-    /// The app is not that of the service which its options name.
+    /// The ID of the Marathon app does not match the service name in its options.
     OtherApp { message: String },
-    /// Options that identify the service are refused.
+    /// Options that identify the service, such as `service.name`, are invalid.
     RefusedIdentity { message: String },
 }
 
 impl Reason {
-    /// `None` if the app is the service's own, and no option in `refused_identity` is in doubt.
+    /// Returns why only the app may be removed, or `None` if the service can be uninstalled.
+    /// `refused_identity` lists the invalid options among those that identify the service.
     pub(super) fn find(
         options: &Options,
         marathon: &Marathon,
@@ -78,9 +80,12 @@ pub(super) async fn serve(
     Ok(())
 }
 
-/// Admin Router routes by the service's name, so another app gets the requests for a service that may
-/// be healthy. It must never report a complete plan: if that service is being uninstalled, Cosmos
-/// would delete its scheduler before the volumes are released.
+/// Answers one request during an app-only uninstall.
+///
+/// Admin Router routes by service name, so an app whose ID does not match that name may get the
+/// requests for a different, healthy service. That app must never report a complete plan: if the
+/// other service is being uninstalled, Cosmos would delete its scheduler before the volumes are
+/// released.
 fn respond(reason: &Reason, path: &str) -> Response {
     let message = reason.message().to_owned();
     let code = match (path, reason) {

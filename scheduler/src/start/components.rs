@@ -49,11 +49,11 @@ use etcd_backup_service::BackupService;
 
 /// All parts of an active scheduler. None of them runs yet.
 pub(super) struct Components {
-    /// The adapters and controllers, as the API sees them.
+    /// The adapters and controllers, in the form in which the API handlers share them.
     pub(super) api: ApiState,
     pub(super) owners: StateOwners,
     pub(super) past: Keeper,
-    /// What the event loop begins with.
+    /// The model and the options that the event loop starts with.
     pub(super) beginning: InitialState,
     pub(super) channels: LoopChannels,
 }
@@ -118,7 +118,8 @@ pub(super) async fn build(
     let members = Client::new(published.clone(), facts.clone(), store.fence(), breaker)
         .with_tls(tls);
     report_snapshot_target(&store, &beginning.model, &members).await?;
-    // The planner waits for the backups and the tasks only if it knows that somebody lists them.
+    // Report both lists as pending. The planner waits for the list of backups and the list of tasks
+    // only if it knows that they will be fetched.
     for unlisted in [
         Observation::Backups(StoredBackups::Pending),
         Observation::Tasks(TaskList::Pending),
@@ -241,7 +242,8 @@ fn keeper(api: &ApiState) -> Keeper {
     }
 }
 
-/// Decides what the scheduler begins with: options, programs, and the stored state.
+/// Builds the event loop's initial state from the options, the etcd and executor binaries, and the
+/// persisted state.
 async fn begin(
     started: &StartOptions,
     store: &Store,
@@ -259,7 +261,8 @@ async fn begin(
     Ok(beginning)
 }
 
-/// Tells the planner which upgrade the recorded snapshot was taken for.
+/// Reports to the planner which etcd version the update was heading for when the pre-update
+/// snapshot was taken.
 async fn report_snapshot_target(
     store: &Store,
     model: &Model,
@@ -279,7 +282,7 @@ async fn report_snapshot_target(
     Ok(())
 }
 
-/// The certificate authorities, open if members need them.
+/// Creates the controller of the CAs, and opens the CAs if the members need certificates.
 fn certificates(
     store: &Arc<Store>,
     options: &Options,
@@ -294,15 +297,16 @@ fn certificates(
     if certificates::are_needed(&model.target, &model.state)
         && let Err(error) = certificates.open(model.state.authority())
     {
-        // Members run on. It is tried again, and `status` says so.
+        // This is not fatal, because the members keep running. Opening the CAs is retried, and
+        // `status` reports the error.
         tracing::warn!(%error, "cannot use the CAs yet");
         model.observed.cannot_sign = Some(error.to_string());
     }
     Ok(Arc::new(certificates))
 }
 
-/// Asks for the removal of the service, as DC/OS does by restarting its scheduler. Without a
-/// framework there is nothing to remove.
+/// Applies the uninstall command, which DC/OS requests by restarting the scheduler in uninstall
+/// mode. If no framework was ever registered, the framework counts as removed at once.
 fn remove_service(model: &mut Model) {
     let asked = Command::Uninstall {
         service: model.target.service.clone(),
@@ -314,7 +318,8 @@ fn remove_service(model: &mut Model) {
     }
 }
 
-/// Tells the planner which programs are missing, and removes unused copies.
+/// Records in the model which of the needed binaries are missing, and deletes the copies of
+/// binaries that are not needed.
 fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
     artifacts.forget_all_but(model.programs());
     let needed: Vec<Programs> = model.programs().cloned().collect();

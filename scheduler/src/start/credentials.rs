@@ -1,4 +1,5 @@
-//! The credential files that a process opens once. A standby takes over with the last usable content of each.
+//! The credential files, which are opened once per process. When a standby takes over, it uses the
+//! last valid content of each file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Also registers the tasks that follow the files.
+    /// Opens the credential files, and spawns the tasks that reload them.
     pub(super) fn open(
         started: &StartOptions,
         supervisor: &Supervisor,
@@ -61,7 +62,7 @@ impl Credentials {
         Some(self.mesos.as_ref()?.credential.clone())
     }
 
-    /// Why files cannot be used as they are now.
+    /// Returns an error message for each credential file whose current content cannot be used.
     pub(super) fn failures(&self) -> impl Iterator<Item = String> {
         [
             self.access.token_file().and_then(CredentialFile::failure),
@@ -73,14 +74,15 @@ impl Credentials {
     }
 }
 
-/// Every credential file that these options name.
+/// Returns the paths of all credential files that the options name.
 pub(super) fn paths(options: &Options) -> Vec<PathBuf> {
     secrets::files(options).into_values().collect()
 }
 
-/// From now on, SIGHUP has all credential files read again.
+/// Makes SIGHUP reload all credential files.
 fn reload_on_hangup(supervisor: &Supervisor) {
-    // The handler is installed here, since the signal would end the process until the task runs.
+    // Install the handler before spawning the task. Otherwise, a SIGHUP that arrives before the
+    // task runs would terminate the process.
     let hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => Arc::new(tokio::sync::Mutex::new(hangups)),
         Err(error) => {
@@ -98,7 +100,8 @@ fn reload_on_hangup(supervisor: &Supervisor) {
     });
 }
 
-/// The account that asks DC/OS for certificates and secrets.
+/// Returns the DC/OS service account with which the scheduler requests certificates and secrets, or
+/// `None` if the app has none.
 pub(super) fn service_account(
     options: &Options,
     marathon: &Marathon,
@@ -117,8 +120,9 @@ pub(super) fn service_account(
     }
 }
 
-/// Who may use the API. The options were checked: it is open to other hosts only if an operator
-/// says so.
+/// Returns the access policy of the API. Validation of the options has already ensured that an API
+/// without authentication is reachable from other hosts only if the operator has explicitly allowed
+/// it.
 fn access(
     options: &Options,
     marathon: &Marathon,
@@ -138,7 +142,7 @@ fn access(
         ));
     }
     Ok(match scheduler.client_ca {
-        // Only clients with certificates.
+        // No token is valid, so only clients with a client certificate are accepted.
         Some(_) => Access::Tokens(Vec::new()),
         None => Access::Open,
     })

@@ -1,4 +1,5 @@
-//! The addresses at which operators reach the API, and agents their programs.
+//! The scheduler's listening sockets: the API for operators, and the port from which agents fetch
+//! binaries.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,15 +13,16 @@ use crate::api::state_copies::StateOwners;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::http::{self, ApiState};
 
-/// Where the scheduler is reached.
+/// The scheduler's listening sockets, with their URLs.
 pub(super) struct Doors {
     api: TcpListener,
     pub(super) tls: Option<Arc<Tls>>,
-    /// Where agents fetch programs, if the API has TLS.
+    /// The plain HTTP listener from which agents fetch binaries. `None` if the API has no TLS, in
+    /// which case agents use the API's listener.
     programs: Option<TcpListener>,
-    /// How agents reach them.
+    /// The base URL from which agents fetch binaries.
     base_url: String,
-    /// How operators reach the API.
+    /// The URL of the API and the web UI.
     pub(super) web_url: String,
 }
 
@@ -55,19 +57,20 @@ impl Doors {
         })
     }
 
-    /// Serves other routes at the API's address until the future is dropped.
+    /// Serves `router` instead of the API at the API's address, until the future is dropped.
     pub(super) async fn serve_router(self, router: axum::Router) {
-        // Agents must not wait at a port that nobody serves.
+        // Close the port for binaries, so that agents do not hang on a port that nobody serves.
         drop(self.programs);
         http::server::serve(self.api, router, self.tls, std::future::pending()).await;
     }
 
-    /// The URL for agents, with the key for snapshots.
+    /// Returns the scheduler's URL for agents, including the public key with which snapshots are
+    /// requested.
     pub(super) fn url_for_agents(&self, api: &ApiState) -> String {
         api.artifacts.key.add_to(&self.base_url)
     }
 
-    /// Answers requests until the scheduler is told to stop.
+    /// Serves the API and the binaries until `shutdown` is signalled.
     pub(super) async fn serve(
         self,
         api: ApiState,
@@ -107,7 +110,7 @@ pub(super) fn tls(options: &Options) -> Result<Option<Tls>, StartError> {
     )?))
 }
 
-/// The same host, where the API has TLS.
+/// Returns an HTTPS URL with the host of `url` and the given port.
 fn with_tls(url: &str, port: u16) -> String {
     let host = reqwest::Url::parse(url).ok();
     let host = host.as_ref().and_then(reqwest::Url::host_str);
@@ -125,7 +128,7 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartE
 mod tests {
     use super::*;
 
-    /// Mesos and DC/OS link to the page at this URL.
+    /// Mesos and DC/OS link to the web UI at `web_url`, so its scheme must match the API's.
     #[tokio::test]
     async fn the_page_has_tls_if_the_api_has() {
         let directory = tempfile::tempdir().unwrap();

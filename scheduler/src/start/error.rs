@@ -1,4 +1,4 @@
-//! Why the scheduler ends, and with which exit code.
+//! The errors that end the scheduler, and their exit codes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,54 +16,45 @@ use crate::controllers::options::startup::StartupError;
 use crate::cycle::event_loop::LoopError;
 use crate::http::access::TokenFileError;
 
-/// Why the scheduler does not run, or does not run on.
+/// An error that prevents the scheduler from starting, or ends a running scheduler.
 #[derive(Debug, Error)]
 pub(crate) enum StartError {
-    /// The state directory or what is in it cannot be used.
+    /// The state store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// What agents are to fetch is not there.
+    /// A binary that agents have to fetch is not available.
     #[error(transparent)]
     Artifacts(#[from] ArtifactError),
-    /// The service cannot be begun with these options.
+    /// The service cannot start with these options.
     #[error(transparent)]
     Begin(#[from] StartupError),
-    /// A secret prevents the upgrade. Its server may only be down for a moment.
+    /// An unusable secret prevents the scheduler's upgrade. A restart may help, because the server
+    /// that provides the secret may only be down temporarily.
     #[error(transparent)]
     UpgradeSecrets(StartupError),
-    /// The token file cannot be used.
     #[error(transparent)]
     Tokens(#[from] TokenFileError),
-    /// The DC/OS service account cannot be used.
     #[error(transparent)]
     ServiceAccount(#[from] ServiceAccountError),
-    /// The HTTP client cannot be made.
+    /// The HTTP client for the Mesos masters cannot be created.
     #[error(transparent)]
     Client(#[from] ClientSetupError),
-    /// The API cannot listen.
     #[error("the API cannot listen on {address} (option scheduler.listen)")]
     Listen {
-        /// Where.
         address: SocketAddr,
-        /// What the system said.
         source: io::Error,
     },
-    /// What an option names cannot be used.
+    /// A file or URL that an option names cannot be used.
     #[error(transparent)]
     Unusable(#[from] Unusable),
-    /// The Marathon app has another name than the service.
+    /// The ID of the Marathon app does not match the service name.
     #[error(
         "the app is {app}, and the service is {service}, so this scheduler manages nothing. Remove it \
          with `{}`. For another service, set service.name, and do not use --app-id",
         etcd_api::dcos_commands::DcosCommands::new(.app).remove_app()
     )]
-    OtherApp {
-        /// The app.
-        app: String,
-        /// The service.
-        service: String,
-    },
-    /// The event loop ended.
+    OtherApp { app: String, service: String },
+    /// The event loop has failed.
     #[error(transparent)]
     Loop(#[from] LoopError),
 }
@@ -78,7 +69,8 @@ impl From<BinaryError> for StartError {
 }
 
 impl StartError {
-    /// The exit code tells a supervisor whether a restart can help.
+    /// Returns the process exit code, from which a supervisor such as systemd learns whether a
+    /// restart can help.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             StartError::Store(StoreError::Credentials { .. }) => EXIT_OPTIONS,
@@ -104,7 +96,8 @@ impl StartError {
         }
     }
 
-    /// Whether another scheduler may have taken over, so that this one can stand by again.
+    /// Whether another scheduler may have taken over, so that this scheduler can become a standby
+    /// again.
     pub(crate) fn is_lock_lost(&self) -> bool {
         match self {
             StartError::Store(error)
@@ -127,7 +120,7 @@ impl StartError {
         )
     }
 
-    /// Whether a disk may be full, broken or not mounted yet.
+    /// Whether the error may be temporary, because a disk may be full, broken or not mounted yet.
     fn may_pass(&self) -> bool {
         use io::ErrorKind::{InvalidData, IsADirectory, NotFound, PermissionDenied};
         match self {
@@ -145,7 +138,8 @@ impl StartError {
     }
 }
 
-/// Whether a path leads into an empty directory. That is how the place of a disk looks before its mount.
+/// Whether the nearest readable ancestor of an absolute path is an empty directory, which is how a
+/// mount point looks before its disk is mounted.
 fn awaits_a_mount(path: &Path) -> bool {
     let nearest = path.ancestors().skip(1).find_map(|it| it.read_dir().ok());
     path.is_absolute() && nearest.is_some_and(|mut entries| entries.next().is_none())
@@ -153,11 +147,11 @@ fn awaits_a_mount(path: &Path) -> bool {
 
 /// Options, or files that they name, are wrong. A restart will not help.
 pub(crate) const EXIT_OPTIONS: u8 = 64;
-/// Mesos refuses the framework for good. A restart will not help.
+/// Mesos has permanently refused the framework. A restart will not help.
 pub(crate) const EXIT_MESOS: u8 = 69;
-/// The system refused something, such as a port. A restart may help.
+/// The operating system refused a resource, such as a port. A restart may help.
 pub(crate) const EXIT_SYSTEM: u8 = 71;
-/// The store cannot be read or written. A restart may help if it was full.
+/// The state store cannot be read or written. A restart may help if the store was full.
 pub(crate) const EXIT_STORE: u8 = 74;
 
 #[cfg(test)]
@@ -166,7 +160,8 @@ mod tests {
 
     use super::*;
 
-    /// systemd never starts the scheduler again after `EXIT_OPTIONS`.
+    /// A temporary error must not exit with `EXIT_OPTIONS`, because systemd never restarts the
+    /// scheduler after that code.
     #[test]
     fn what_passes_is_not_called_a_wrong_option() {
         let root = tempfile::tempdir().unwrap();

@@ -85,9 +85,10 @@ enum InitError {
 }
 
 impl Init {
-    /// Prints what it checks and writes. Exits with 1 after a failed check.
+    /// Runs `init`, and prints each check and each file. Exits with 1 if a check has failed.
     pub(crate) fn run(&self, options_file: Option<&Path>) -> ExitCode {
-        // One TLS provider for the whole process; a second call would only say so.
+        // Install the process-wide TLS provider. The only possible error is that one is already
+        // installed.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let file = options_file.unwrap_or(Path::new(DEFAULT_OPTIONS_FILE));
         let failed = |source| InitError::File {
@@ -134,7 +135,9 @@ impl Init {
         Ok(())
     }
 
-    /// A script for the shell. It reads the newest token each time, so that it holds no secret.
+    /// Returns the content of `env`, a shell script that sets the CLI's environment variables. The
+    /// script reads the newest token from the token file each time, so that it contains no secret
+    /// itself.
     fn environment(&self, options: &Options, files: &Files) -> String {
         let scheduler = &options.scheduler;
         let scheme = if scheduler.tls_certificate.is_some() {
@@ -222,11 +225,12 @@ impl Init {
 
 fn quoted(path: &Path) -> String {
     let path = path.to_string_lossy();
-    // It fails only for a NUL byte, which no file's path has.
+    // Quoting fails only for a NUL byte, which no file path contains.
     shlex::try_quote(&path).unwrap_or_default().into_owned()
 }
 
-/// A reader such as `head` may close the pipe early, which must not stop the writing of files.
+/// Prints a line, and ignores write errors. A reader such as `head` may close the pipe early, which
+/// must not stop `init` from writing its files.
 fn print_line(text: &str) {
     let _ = writeln!(io::stdout(), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Tries the Mesos credential without subscribing.
+//! Checks the Mesos credential against the masters without subscribing as a framework.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use crate::adapters::store::Store;
 pub(super) const REJECTED: &str =
     "the Mesos master accepts no secret of scheduler.mesos_credential";
 
-/// Where the service of a state store runs.
+/// The Mesos masters and the framework ID that the state store has recorded for the service.
 pub(super) struct Registration {
     masters: Vec<String>,
     framework_id: String,
 }
 
 impl Registration {
-    /// `None` before the service has begun. It blocks.
+    /// Reads the registration from the store, and blocks while doing so. Returns `None` if the
+    /// service has not started yet or the store cannot be read.
     pub(super) fn read(store: &Store) -> Option<Self> {
         let state = store
             .load()
@@ -55,7 +56,9 @@ impl MesosLogin {
         })
     }
 
-    /// Fails if these are other masters than the service's, and they say that they do not know its framework.
+    /// Fails if the masters in `options` differ from those that the service was registered with,
+    /// and they do not list its framework. The ZooKeeper path then has the state of a service on
+    /// another Mesos cluster.
     pub(super) async fn validate_cluster(
         &self,
         options: &Options,
@@ -77,7 +80,8 @@ impl MesosLogin {
         Ok(())
     }
 
-    /// Fails if no master says so in time.
+    /// Returns whether the master accepts the credential. Fails if no master answers within the
+    /// timeout.
     pub(super) async fn is_accepted(&self, within: Duration) -> Result<bool, String> {
         let asked = async {
             while self.masters.get().is_empty() {

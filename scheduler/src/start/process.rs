@@ -30,7 +30,7 @@ pub fn main() -> ExitCode {
     }
     if command_line.list_failpoints {
         let names: Vec<String> = failpoint::names().collect();
-        // A reader such as `head` closes the pipe early.
+        // Ignore write errors, because a reader such as `head` may close the pipe early.
         let _ = writeln!(std::io::stdout(), "{}", names.join("\n"));
         return ExitCode::SUCCESS;
     }
@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
             return ExitCode::from(EXIT_OPTIONS);
         }
     };
-    // A pipe cannot be read again.
+    // Read the options again only from a regular file, because a pipe cannot be read twice.
     let file = command_line.options.as_ref().filter(|path| path.is_file());
     let remarks = file_remarks(
         &file
@@ -86,9 +86,11 @@ pub fn main() -> ExitCode {
         eprintln!("{error}");
         return ExitCode::from(EXIT_OPTIONS);
     }
-    // One TLS provider for the whole process; a second call would only say so.
+    // Install the process-wide TLS provider. The only possible error is that one is already
+    // installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    // Read now: after a package upgrade, the kernel names the deleted file.
+    // Get the binary's path now. After a package upgrade, the kernel would return the path of the
+    // deleted file.
     let binary = std::env::current_exe();
     match run(StartOptions::new(&loaded, marathon), &refused_identity) {
         Ok(()) => ExitCode::SUCCESS,
@@ -105,18 +107,20 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Replaces this process, so that no thread, connection or cached state outlives the lock.
+/// Re-executes the scheduler, so that no thread, connection or cached state survives the loss of
+/// the lock. Returns only if that fails.
 fn restart(binary: PathBuf) -> std::io::Error {
     Command::new(binary)
         .args(std::env::args_os().skip(1))
         .exec()
 }
 
-/// Prints what other options would change. Refusals go to standard error.
+/// Runs `plan-update`, which prints what new options would change. If the options are refused, the
+/// reasons go to stderr.
 fn plan_update(command_line: &CommandLine, arguments: &PlanUpdate) -> ExitCode {
     match what_would_change(command_line, arguments) {
         Ok(text) => {
-            // A reader such as `head` closes the pipe early.
+            // Ignore write errors, because a reader such as `head` may close the pipe early.
             let _ = write!(std::io::stdout(), "{text}");
             ExitCode::SUCCESS
         }
@@ -141,14 +145,16 @@ fn what_would_change(
     let Some(options) = &command_line.options else {
         return Err("--url needs --options FILE".into());
     };
-    // One TLS provider for the whole process; a second call would only say so.
+    // Install the process-wide TLS provider. The only possible error is that one is already
+    // installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let token_file = arguments.api_token_file.as_deref();
     let told = plan_update::from_scheduler(url, token_file, options);
     Ok(runtime.block_on(told)?)
 }
 
-/// Only a disk that hangs takes longer.
+/// How long the process waits for the runtime's tasks at exit. They take longer only if a disk
+/// hangs.
 const TASKS_END_WITHIN: Duration = Duration::from_secs(1);
 
 /// How long an idle thread of the blocking pool lives. Each holds about 2 MB of the allocator's pages until it ends. Tokio
@@ -192,7 +198,7 @@ fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartErro
     ended
 }
 
-/// An error and all that is below it, in one line.
+/// Formats an error and all its sources as one line.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

@@ -1,11 +1,12 @@
-//! The order in which a scheduler stops when it is told to.
+//! The order of a graceful shutdown.
 //!
-//! 1. The API accepts no more connections, and the event loop finishes its pass.
+//! 1. The API stops accepting connections, and the event loop finishes its current pass.
 //! 2. [`save_state`] stores what the next scheduler needs, while open requests are answered.
 //! 3. The supervisor ends all tasks.
 //! 4. The lock is released, so that a standby takes over at once.
 //!
-//! A scheduler that fails skips the second step: it may have lost the lock, and then must not write.
+//! A scheduler that exits with an error skips the second step: it may have lost the lock, and must
+//! not write without it.
 
 use std::time::Duration;
 
@@ -17,17 +18,19 @@ use crate::api::state_copies::StateOwners;
 use crate::told::past::Keeper;
 use etcd_backup_service::BackupService;
 
-/// A disk or a store that hangs keeps no scheduler from ending.
+/// The time limit for [`save_state`], so that a hanging disk or state store cannot prevent the
+/// scheduler from exiting.
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 
-/// `api_closed` is told when the last request has been answered.
+/// Stores what the next scheduler needs, and waits for open API requests. `api_closed` completes
+/// when the last request has been answered.
 pub(super) async fn save_state(
     backups: &BackupService,
     owners: &StateOwners,
     past: &Keeper,
     api_closed: oneshot::Receiver<()>,
 ) {
-    // Side by side, so that one that hangs takes no time from the others.
+    // Run the steps concurrently, so that a step that hangs does not use up the time of the others.
     let steps = async {
         tokio::join!(
             past.end(),

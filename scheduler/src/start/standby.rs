@@ -1,4 +1,5 @@
-//! What a standby does while it waits for the lock: it rehearses a takeover, and reports the result.
+//! The work of a standby scheduler while it waits for the lock: it checks whether a takeover would
+//! succeed, and reports the result.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -33,19 +34,21 @@ use crate::http::standby::{self, LockState};
 use crate::options_gate::Binaries;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A validation reads all binaries and lists the backups.
+/// How often a ready standby repeats its validation. This is infrequent, because a validation reads
+/// all binaries and lists the backups.
 const VALIDATE_INTERVAL: Duration = Duration::from_secs(60);
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
 const LOGIN_WITHIN: Duration = Duration::from_secs(6);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Fails as a takeover would, for the files that do not depend on the stored options.
+/// Checks the Mesos CA file and the state directory, which do not depend on the stored options.
+/// Fails with the error that a takeover would fail with.
 pub(super) fn validate_files(options: &Options) -> Result<(), StartError> {
     masters::authorities(options)?;
     Ok(Store::check_directory(&options.scheduler.state_dir)?)
 }
 
-/// Serves and reports until it is dropped.
+/// Serves the standby's API and reports its readiness, until the future is dropped.
 pub(super) async fn serve(
     started: &StartOptions,
     credentials: &Credentials,
@@ -59,7 +62,8 @@ pub(super) async fn serve(
             let url = doors.web_url.clone();
             (Some(doors), Ok(url))
         }
-        // The active scheduler may be on the same host.
+        // A port that is in use is not fatal, because the active scheduler may run on the same
+        // host.
         Err(StartError::Listen { address, source })
             if source.kind() == ErrorKind::AddrInUse =>
         {
@@ -91,14 +95,15 @@ pub(super) async fn serve(
     std::future::pending().await
 }
 
-/// Its methods block.
+/// Validates the standby's setup periodically, and publishes the result in ZooKeeper. Its methods
+/// block, so it runs on a thread of its own.
 struct Reporter {
     started: StartOptions,
     credentials: Credentials,
     place: ZooKeeperPlace,
     login: Option<MesosLogin>,
     readiness: watch::Sender<Readiness>,
-    /// Or why the standby does not listen.
+    /// The URL of this standby, or the reason why it does not listen.
     url: Result<String, String>,
     lock: watch::Sender<LockState>,
     manifests: Arc<Known>,
@@ -128,13 +133,14 @@ impl Reporter {
         }
     }
 
-    /// Returns whether the scheduler still stands by.
+    /// Sleeps for one poll interval, and returns whether this scheduler is still a standby.
     fn pause(&self) -> bool {
         std::thread::sleep(POLL_INTERVAL);
         !self.lock.is_closed()
     }
 
-    /// Reports until the session fails or the scheduler takes over.
+    /// Keeps validating and reporting until the ZooKeeper session fails or this scheduler takes
+    /// over.
     fn observe(&mut self, store: &Store) -> Result<(), StoreError> {
         let mut due = Instant::now();
         let (mut validated, mut files) =
@@ -214,7 +220,7 @@ impl Reporter {
         Ok(())
     }
 
-    /// What is known without asking any server.
+    /// Returns the part of the standby's report that is known without contacting any server.
     fn own_report(&self) -> StandbyReport {
         let problems = self
             .url
@@ -236,7 +242,8 @@ impl Reporter {
         }
     }
 
-    /// Returns the options that a takeover would begin with.
+    /// Checks everything that a takeover needs, and adds the problems to `report`. Returns the
+    /// options that a takeover would start with.
     fn validate(
         &self,
         store: &Store,
@@ -286,7 +293,8 @@ impl Reporter {
         validate_files(&self.started.options).map(|()| options)
     }
 
-    /// Returns the binaries, if they can be used.
+    /// Checks the CA key, the backup store, the certificates and the binaries, and adds the
+    /// problems to `report`. Returns the binaries if they are usable.
     fn validate_options(
         &self,
         options: &Options,

@@ -15,13 +15,14 @@ use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::zookeeper_place::place;
 
-/// Without an answer, a standby's place in the queue ends with its session.
+/// How long a stopping standby waits to leave the queue for the lock. If ZooKeeper does not answer
+/// in time, the standby's entry disappears when its session expires.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Opens the state store where the options say. ZooKeeper is waited for elsewhere than on a
-/// thread of the runtime.
+/// Opens the state store that the options name. The wait for ZooKeeper runs on a blocking thread,
+/// so that it does not stall the async runtime.
 ///
 /// # Errors
 ///
@@ -31,8 +32,9 @@ pub(crate) async fn open_store(options: &Options) -> Result<Store, StoreError> {
     Ok(open(options, place, None).await?.with_unsupervised_tasks())
 }
 
-/// Opens the store for a scheduler that is about to run. A standby also waits for ZooKeeper itself. `None` if the
-/// scheduler is stopped first.
+/// Opens the state store and acquires its lock, for a scheduler that is about to become active. A
+/// standby also keeps waiting while ZooKeeper is unavailable. Returns `None` if the scheduler is
+/// shut down first.
 pub(super) async fn acquire(
     started: &StartOptions,
     credentials: &Credentials,
@@ -76,7 +78,7 @@ pub(super) async fn acquire(
     ended
 }
 
-/// Returns when the scheduler has to stand by again.
+/// Waits until this scheduler can no longer be sure that it holds the lock, and returns the error.
 pub(super) async fn end_of_term(store: &Store) -> StoreError {
     loop {
         if let Err(error) = store.check_term() {
@@ -123,8 +125,9 @@ async fn place_of_start(
         credentials.revoked.clone(),
     );
     match place(options, &secrets).await {
-        // A service that never started for lack of its credentials must still be removable. ZooKeeper keeps this
-        // scheduler out of a state that has them.
+        // A service that never started because its ZooKeeper credentials are missing must still be
+        // removable. Connecting without them is safe, because ZooKeeper denies access to a state
+        // that is protected by credentials.
         Err(error) if marathon.removes_service => {
             tracing::warn!(%error, "uninstalling without the ZooKeeper credentials");
             let mut options = options.clone();

@@ -1,4 +1,4 @@
-//! How the scheduler proves to the masters who it is, and subscribes.
+//! Authenticates to the Mesos masters, and subscribes as a framework.
 
 use std::sync::Arc;
 
@@ -23,21 +23,21 @@ use crate::cycle::effects::{self, MesosJob};
 use crate::http::ApiState;
 use crate::state::facts::{Fact, FactSender};
 
-/// What a subscription needs beside the options.
+/// The inputs of the Mesos subscription, other than the options.
 pub(super) struct Subscriber {
     pub(super) masters: Masters,
     pub(super) credential: Option<Credential>,
-    /// Mesos links to the web UI.
+    /// The URL of the web UI, to which Mesos links.
     pub(super) web_url: String,
     pub(super) lost_state: watch::Receiver<LostState>,
     pub(super) fetch_errors: watch::Sender<FetchErrors>,
-    /// The session ends when it is cancelled.
+    /// Cancelling this token ends the Mesos session.
     pub(super) unsubscribe: CancellationToken,
 }
 
 impl Subscriber {
-    /// Registers the tasks that talk to the master. Without a state, the master is
-    /// asked first whether the service runs already.
+    /// Spawns the tasks that talk to the Mesos master. If the scheduler has no persisted state, it
+    /// asks the master whether the service is already running before it subscribes.
     pub(super) async fn subscribe(
         self,
         api: &ApiState,
@@ -47,7 +47,7 @@ impl Subscriber {
     ) -> Result<(), StartError> {
         let access = self.access(api, supervisor).await?;
         let operator_client = || OperatorClient::new(self.masters.clone(), &access);
-        // It is set only here.
+        // This cannot fail, because `api.master` is set only here.
         let _ = api.master.set(operator_client()?);
         supervisor.spawn(
             "agent-list",
@@ -88,7 +88,8 @@ impl Subscriber {
         Ok(())
     }
 
-    /// How the scheduler proves to the masters who it is, and how they prove it.
+    /// Returns the credential with which the scheduler authenticates to the masters, and the CAs
+    /// with which it verifies them.
     async fn access(
         &self,
         api: &ApiState,
@@ -121,7 +122,8 @@ impl Subscriber {
         }
     }
 
-    /// Subscribes, and carries calls and events between the master and the event loop until that ends.
+    /// Subscribes, and forwards calls and events between the master and the event loop until the
+    /// event loop ends.
     async fn run_session(
         &self,
         api: &ApiState,
@@ -149,7 +151,9 @@ impl Subscriber {
     }
 }
 
-/// The event loop decides what follows from a failed subscription. It would not notice one that ends without a word.
+/// Forwards the events of the Mesos session to the event loop, which decides how to handle a failed
+/// subscription. Panics if the session ends without a `Failed` event, because the event loop would
+/// not notice that.
 async fn forward_events(
     mut session: mpsc::Receiver<SessionEvent>,
     facts: &FactSender,
@@ -185,7 +189,7 @@ async fn watch_agents_and_tasks(
         api.published,
         api.facts.clone(),
     );
-    // Each ends only with the event loop.
+    // None of these futures completes before the event loop has ended.
     tokio::select! {
         () = agents => {}
         () = tasks => {}

@@ -1,8 +1,9 @@
 //! Owns the scheduler's long-lived tasks, so that none ends unnoticed.
 //!
-//! A scheduler without its event loop, Mesos session, lock or HTTP server is of no use, and a new process or a standby
-//! does better. So the failure of such an *essential* task ends the process. Any other task is restarted with backoff,
-//! and is a fault in `status` meanwhile: a bug in backups must not stop the repair of a member.
+//! The event loop, the Mesos session, the lock and the HTTP server are *essential* tasks. A
+//! scheduler cannot work without them, so their failure ends the process, and a new process or a
+//! standby takes over. Any other task is restarted with backoff, and `status` reports a fault in
+//! the meantime: a bug in the backups must not stop the repair of a member.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -22,11 +23,13 @@ use crate::controllers::findings::CrashedTasks;
 use crate::cycle::failpoint;
 
 const RESTART_BACKOFF: Backoff = Backoff::from_secs(1, 60);
-/// The fault stays until the task has run for so long, or monitors would miss one that crashes soon after each start.
+/// How long a restarted task must run before its fault is cleared. Without this delay, monitoring
+/// would miss a task that crashes soon after each start.
 const FAULT_ENDS_AFTER: Duration = Duration::from_secs(30);
-/// A task that has run for so long starts over with the shortest backoff.
+/// How long a task must run before its backoff is reset to the shortest delay.
 const BACKOFF_ENDS_AFTER: Duration = Duration::from_secs(600);
-/// Many tasks return when the event loop has ended, which is just before the shutdown begins.
+/// How long to wait before a task that has returned counts as failed. Many tasks return when the
+/// event loop ends, which is just before the shutdown begins.
 const SHUTDOWN_BEGINS_WITHIN: Duration = Duration::from_secs(1);
 
 /// How an essential task has failed.
@@ -35,7 +38,7 @@ enum Failure {
     Panic(Box<dyn Any + Send>),
 }
 
-/// Dropping it ends all tasks.
+/// Runs the scheduler's long-lived tasks. Dropping the supervisor aborts all of them.
 pub(crate) struct Supervisor {
     tasks: Mutex<JoinSet<()>>,
     faults: watch::Sender<CrashedTasks>,
@@ -121,18 +124,20 @@ impl Supervisor {
         }
     }
 
-    /// The tasks that are being restarted, for `status`.
+    /// Returns the channel with the names of the tasks that have crashed recently, which `status`
+    /// reports.
     pub(crate) fn faults(&self) -> watch::Sender<CrashedTasks> {
         self.faults.clone()
     }
 
-    /// Restarts no task from now on. Those that run continue, since the shutdown needs some of them.
+    /// Stops restarting tasks. Running tasks continue, because the shutdown needs some of them.
     pub(super) fn begin_shutdown(&self) {
         self.shutdown.cancel();
     }
 }
 
-/// Runs an essential task in its caller's task, which so gets its result or its panic.
+/// Runs an essential task inline instead of spawning it, so that the caller gets its result or its
+/// panic.
 pub(super) fn run_essential<F: Future>(
     name: &'static str,
     task: F,
@@ -140,7 +145,7 @@ pub(super) fn run_essential<F: Future>(
     failpoint::panic_on_request(name, Box::pin(task))
 }
 
-/// The restarts of one task.
+/// The restart loop of one non-essential task.
 struct Restarts {
     name: &'static str,
     faults: watch::Sender<CrashedTasks>,
@@ -178,7 +183,8 @@ impl Restarts {
         }
     }
 
-    /// The text of a panic may have any data, so only the log has it.
+    /// Logs the task's failure, and records it as a fault. The fault has only the task's name,
+    /// because a panic message may contain sensitive data.
     fn report(&self, failures: u32) {
         let name = self.name;
         error!(

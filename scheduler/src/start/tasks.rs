@@ -1,4 +1,5 @@
-//! Every task that the supervisor restarts, by name. `mod.rs` has the essential ones.
+//! Spawns all tasks that the supervisor restarts after a failure. The essential tasks, whose
+//! failure ends the process, are in `mod.rs`.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::told::statsd;
 use etcd_backup_service::BackgroundTask;
 use etcd_planner::status::facts::PROBER_TASK;
 
-/// What a state store in ZooKeeper needs beside its lock.
+/// Spawns the tasks that a state store in ZooKeeper needs besides its lock.
 pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
     if let Some(holder) = store.lock_holder() {
         supervisor.spawn("standby-list", &holder, LockHolder::watch_standbys);
@@ -32,7 +33,8 @@ pub(super) fn register_store(supervisor: &Supervisor, store: &Store) {
     }
 }
 
-/// The tasks of the backup service, and those that connect it to the planner and to operators.
+/// Spawns the tasks of the backup service, and those that connect it to the planner, the events and
+/// the metrics.
 pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
     let (backups, published, facts) = (&api.backups, &api.published, &api.facts);
     for (name, task) in BackgroundTask::ALL {
@@ -72,7 +74,8 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
     );
 }
 
-/// What a scheduler after this one needs: keys, revoked secrets, copies of the state, and events.
+/// Spawns the tasks that maintain what a later scheduler needs: the CA key, revoked secrets, copies
+/// of the state, and events.
 pub(super) fn register_state(
     supervisor: &Supervisor,
     api: &ApiState,
@@ -92,7 +95,7 @@ pub(super) fn register_state(
     supervisor.spawn("state-file", &Arc::new(state_file), StateFileWatcher::run);
 }
 
-/// What asks the members, and tells the event loop.
+/// Spawns the tasks that query the etcd members and report to the event loop.
 pub(super) fn register_members(supervisor: &Supervisor, api: &ApiState) {
     let links = (
         api.members.clone(),

@@ -9,7 +9,8 @@ use crate::adapters::store::{Store, StoreError};
 use crate::controllers::options::startup::InitialState;
 use crate::state::clock;
 
-/// Gives the service a new framework ID if Mesos has refused the old one and an operator has named it.
+/// Gives the service a new framework ID, if Mesos has refused the current ID as removed and the
+/// operator has confirmed that ID in `service.replace_framework`.
 pub(super) fn replace_framework(
     store: &Store,
     beginning: &mut InitialState,

@@ -1,8 +1,9 @@
-//! The options with which DC/OS starts the scheduler for an uninstall.
+//! Loads the options with which DC/OS starts the scheduler for an uninstall.
 //!
-//! Cosmos checks only the schema, so it installs options with which the scheduler never starts. It
-//! deletes the app only after the scheduler has reported its uninstall. So that start must not fail
-//! on options, or the package could be neither used nor removed.
+//! Cosmos checks only the schema, so it can install options with which the scheduler never starts.
+//! Cosmos also deletes the app only after the scheduler has reported a complete uninstall. A start
+//! for an uninstall must therefore not fail on invalid options, or the package could be neither
+//! used nor removed.
 
 use etcd_config::load::{self, LoadError, LoadErrors, Loaded, Sources};
 use etcd_config::{OptionRow, Options, PACKAGE_DCOS_URL, Warning};
@@ -11,9 +12,12 @@ use super::command_line::CommandLine;
 use super::masters;
 use crate::adapters::marathon::Marathon;
 
-/// The options that say which state and which reservations belong to the service. A default in
-/// place of one of them could name those of another service, so nothing is destroyed then.
-/// Without its CA, the scheduler cannot tell the masters from anybody who wants its credential.
+/// The options that determine which state and which reservations belong to the service.
+///
+/// If one of them is invalid, the uninstall destroys nothing, because the default value could point
+/// to the state or the reservations of another service. `scheduler.mesos_ca` is included because,
+/// without that CA, the scheduler cannot distinguish the masters from an impostor that wants its
+/// credential.
 const IDENTITY: [&str; 8] = [
     "service.name",
     "service.role",
@@ -27,13 +31,14 @@ const IDENTITY: [&str; 8] = [
 
 const MESOS_CA: &str = "scheduler.mesos_ca";
 
-/// What an uninstall starts with.
+/// The options of a scheduler that is started for an uninstall.
 #[derive(Debug)]
 pub(crate) struct UninstallOptions {
-    /// The options, with a warning for each that is refused. An uninstall launches no member, so
-    /// they need not go together.
+    /// The options, with a warning for each invalid one. They need not be consistent with each
+    /// other, because an uninstall launches no member.
     pub(crate) loaded: Loaded,
-    /// The refused options that identify the service. If there are any, only the app is removed.
+    /// The invalid options among those that identify the service. If there are any, only the
+    /// Marathon app is removed.
     pub(crate) refused_identity: Vec<&'static str>,
 }
 
@@ -78,7 +83,8 @@ impl UninstallOptions {
     }
 }
 
-/// Every start needs some etcd, even if it launches none. Without these options, that is the package's.
+/// Resets incomplete options for the etcd download to their defaults, which select the package's
+/// etcd. Every start needs an etcd binary, even an uninstall that launches no member.
 fn use_package_etcd(options: &mut Options, marathon: &Marathon) {
     let etcd = &options.etcd;
     let is_complete =
@@ -88,7 +94,8 @@ fn use_package_etcd(options: &mut Options, marathon: &Marathon) {
     }
 }
 
-/// The API never listens beyond loopback without authentication, unless the operator has said so.
+/// Falls back to DC/OS authentication if the API would otherwise listen beyond loopback without it,
+/// unless the operator has set `scheduler.insecure_api`.
 fn require_tokens(options: &mut Options) {
     let scheduler = &mut options.scheduler;
     let is_exposed = !scheduler.listen.ip().is_loopback();

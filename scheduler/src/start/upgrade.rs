@@ -1,4 +1,5 @@
-//! Checks the first start after an upgrade, while the earlier release can still open the state.
+//! Checks that run at the first start after a scheduler upgrade, before the state is converted, so
+//! that the previous release can still open it.
 
 use mesos_v1::Masters;
 
@@ -12,8 +13,11 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::StartupError;
 use etcd_backup_service::read_credentials;
 
-/// Fails unless this release can work with the members' executors and with the secrets. Any later start would run on
-/// and report an unusable secret, but this one would convert the state. The options gate checks the options.
+/// Fails unless this release can work with the members' executors and can use the secrets.
+///
+/// Any later start would keep running and only report an unusable secret. This start must fail
+/// instead, because it would convert the state, which the previous release could then no longer
+/// open. The options are checked separately, in `options_gate.rs`.
 pub(super) async fn validate(
     started: &StartOptions,
     credentials: &Credentials,

@@ -1,4 +1,5 @@
-//! The event loop's queue of facts: everything that it learns, other than commands.
+//! The event loop's queue of facts: all inputs other than operator commands, such as Mesos events,
+//! probe results and the results of effects.
 
 use etcd_planner::Event;
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -9,7 +10,7 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::task::spawn_detached;
 
-/// This many facts may wait for the event loop. The sender of a further one waits for capacity.
+/// The capacity of the queue. When it is full, senders wait.
 const QUEUE_LENGTH: usize = 2048;
 
 /// Something that has happened, and that the event loop cannot refuse.
@@ -17,15 +18,17 @@ const QUEUE_LENGTH: usize = 2048;
 pub(crate) enum Fact {
     /// The Mesos session has connected, disconnected, or received an event.
     Session(SessionEvent),
-    /// The planner gets an event, such as the result of an effect.
+    /// An event for the planner, such as the result of an effect.
     Event(Event),
-    /// Something was observed, in requests that began at this time.
+    /// An observation, with the time at which the requests that made it were sent.
     Observation(MonotonicTime, Observation),
-    /// A controller has ended the job of this operation.
+    /// A controller has finished the background job of this operation, with this result.
     JobEnded(OperationId, Result<(), String>),
-    /// The running partial restore has ended. The scheduler that ends it may not know the operation's ID.
+    /// The running partial restore has ended. The fact has no operation ID, because the scheduler
+    /// that ends the restore may not know it.
     PrefixRestoreEnded {
-        /// The time that identifies the restore, unless its record cannot be read.
+        /// The start time, which identifies the restore. `None` if the restore's stored progress
+        /// cannot be read.
         begun_at_ms: Option<u64>,
         result: OperationResult,
     },
@@ -53,7 +56,7 @@ impl FactSender {
         channel().0
     }
 
-    /// Waits while the queue is full.
+    /// Sends a fact, and waits while the queue is full.
     pub(crate) async fn send(&self, fact: Fact) -> Result<(), LoopEnded> {
         self.0.send(fact).await.map_err(|_| LoopEnded)
     }
@@ -62,7 +65,8 @@ impl FactSender {
         self.send(Fact::Event(event)).await
     }
 
-    /// Sends an observation whose requests began `at` that time. It is dropped if the event loop has ended.
+    /// Sends an observation. `at` is the time at which its requests were sent. The observation is
+    /// dropped if the event loop has ended.
     pub(crate) async fn observe(&self, at: MonotonicTime, observation: Observation) {
         let _ = self.send(Fact::Observation(at, observation)).await;
     }
@@ -72,7 +76,8 @@ impl FactSender {
         let _ = self.0.try_send(fact);
     }
 
-    /// Sends a fact without waiting. If the queue is full, a task of its own waits for capacity.
+    /// Sends a fact without waiting. If the queue is full, a spawned task waits for capacity and
+    /// sends the fact.
     pub(crate) fn send_detached(&self, fact: Fact) {
         if let Err(TrySendError::Full(fact)) = self.0.try_send(fact) {
             let sender = self.clone();

@@ -1,7 +1,7 @@
-//! The members' health in the published state expires when it is read.
+//! Expires stale member health when the published state is read.
 //!
-//! The event loop publishes nothing new while it waits for its store or is suspended. Its last assessment would then
-//! call members healthy that may have failed long ago.
+//! The event loop publishes nothing while it waits for the state store or the process is suspended.
+//! Without expiry, readers would see members as healthy that may have failed long ago.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,20 +14,23 @@ use super::clock;
 use super::published::{Published, PublishedReceiver};
 
 impl Published {
-    /// Lets the members' health expire. `at` is the time of the pass that this state was made of.
+    /// Records the time of the planner pass that produced this state. The members' health expires
+    /// relative to that time.
     pub(crate) fn assessed_at(mut self, at: MonotonicTime) -> Self {
         self.assessed_at = Some(at);
         self
     }
 
-    /// The time since the members were assessed, if an answer has expired meanwhile.
+    /// Returns the time since the members' health was assessed, or `None` if no probe result has
+    /// expired since then.
     fn expired_age(&self, now: MonotonicTime) -> Option<Duration> {
         let age = now.since(self.assessed_at?);
         health::expired(&self.model, age).next().map(|_| age)
     }
 
     fn awaits_probes(&self, now: MonotonicTime) -> bool {
-        // No probe is taken in until the store responds.
+        // Waiting is pointless while the state store fails, because the event loop processes no
+        // probe results until the store responds.
         if self.assessed_at.is_none() || self.store_failure().is_some() {
             return false;
         }
@@ -37,13 +40,15 @@ impl Published {
     }
 }
 
-/// The latest cluster state, in which each member whose answer has expired is unknown.
+/// Returns the latest cluster state, in which the health of each member whose probe result has
+/// expired is unknown.
 pub(crate) fn current(receiver: &PublishedReceiver) -> Arc<Published> {
     let latest = Arc::clone(&receiver.borrow());
     expire(latest, clock::monotonic_time())
 }
 
-/// Waits until each member has been probed since the scheduler's start or pause, for at most 10 s.
+/// Waits, for at most 10 s, until each member has been probed since the scheduler started or
+/// resumed from a pause.
 pub(crate) async fn wait_for_probes(receiver: &PublishedReceiver) {
     let mut receiver = receiver.clone();
     let probed =

@@ -2,10 +2,11 @@
 
 use tokio::task::JoinHandle;
 
-/// Starts a task whose end nobody has to notice. Controllers use the supervisor instead.
+/// Spawns a task whose end nobody has to notice. Controllers use the supervisor instead.
 ///
-/// Clippy has one lint for all banned methods. A module that waived it for `tokio::spawn` could also delete a backup without
-/// a permit, so this is the only place that does.
+/// Clippy has a single lint for all banned methods. A module that allowed the lint in order to call
+/// `tokio::spawn` could also call the banned method that deletes a backup without a permit. So this
+/// function is the only place that allows it for spawning.
 #[expect(clippy::disallowed_methods, reason = "its callers own their tasks")]
 pub(crate) fn spawn_detached<F>(task: F) -> JoinHandle<F::Output>
 where
@@ -28,7 +29,8 @@ mod tests {
         }
     }
 
-    /// The path of a file for each time that it has this text, apart from this file.
+    /// Returns a file's path once for each occurrence of `text` in it, for all of the scheduler's
+    /// source files except this one.
     fn occurrences(text: &str) -> Vec<String> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let mut found = Vec::new();
@@ -56,7 +58,8 @@ mod tests {
     fn long_lived_work_is_not_detached() {
         let mut callers = occurrences("spawn_detached");
         callers.retain(|path| {
-            // The task of a fact ends as soon as the queue has taken it.
+            // `state/facts.rs` is allowed because its task ends as soon as the queue has accepted
+            // the fact.
             let owners = ["adapters/", "api/", "cycle/", "http/", "state/facts.rs"];
             !owners.iter().any(|owner| path.starts_with(owner))
         });

@@ -1,5 +1,5 @@
-//! How the service was in the last day, for plots. The samples are in memory that does not grow, and
-//! `past` brings them to the next scheduler.
+//! Samples of the service's health and load over the last day, for the web UI's plots. They are
+//! kept in a bounded buffer in memory, and the module `past` persists them for the next scheduler.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,50 +18,53 @@ use crate::state::published::{Published, PublishedReceiver};
 use crate::state::{clock, freshness};
 
 const EVERY: Duration = Duration::from_secs(30);
-/// A day of them, in about 0.1 MB.
+/// The samples of one day, which take about 0.1 MB.
 const KEPT: usize = 2880;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// Each write waits until it is in the logs of a majority.
+/// etcd's metric of WAL fsync latency. Each client write waits until it is in the WAL of a
+/// majority.
 const LOG_WRITES: &str = "etcd_disk_wal_fsync_duration_seconds";
-/// A disk is slow if its mean write takes as long as etcd's usual heartbeat.
+/// The mean WAL fsync time from which a disk counts as slow. It equals etcd's default heartbeat
+/// interval.
 const SLOW_SECONDS: f64 = 0.1;
-/// Writes must also have waited so long in all. An idle member has too few for a mean.
+/// The total WAL fsync time between two samples that is also required before a disk counts as slow.
+/// An idle member has too few writes for a meaningful mean.
 const WAITED_SECONDS: f64 = 1.0;
 
-/// How the service was at a moment. It is stored: see `past`.
+/// The service's health and load at one point in time. Samples are persisted by the module `past`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sample {
-    /// When.
     pub(crate) at: Timestamp,
-    /// The fewest healthy voters since the sample before.
+    /// The lowest number of healthy voters since the previous sample.
     pub(crate) healthy: u32,
     /// The size of the largest database, in bytes.
     pub(crate) database_bytes: u64,
-    /// How long a write to the log took since the sample before: the mean of the slowest member, in
-    /// microseconds.
+    /// The mean WAL fsync time of the slowest member since the previous sample, in microseconds.
     pub(crate) log_write_us: Option<u32>,
-    /// Key-value requests a second to all members, including health probes.
+    /// Key-value requests per second, summed over all members, including health probes.
     #[serde(default, rename = "rate", skip_serializing_if = "Option::is_none")]
     pub(crate) requests_per_s: Option<u32>,
 }
 
-/// The newest samples.
+/// The samples of the last day, and the measurements for the next sample.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
-    /// What each member wrote to its log between the last two samples.
+    /// The number and total duration of each member's WAL fsyncs between the last two samples.
     written: Mutex<Writes>,
-    /// The fewest healthy voters since the last sample. `None` until all members have been probed.
+    /// The lowest number of healthy voters since the last sample. `None` until all members have
+    /// been probed.
     fewest_healthy: Mutex<Option<u32>>,
 }
 
 type Writes = BTreeMap<SlotName, Total>;
 
 impl History {
-    /// Goes on from the samples of the scheduler before.
+    /// Creates a history that continues the samples of the previous scheduler.
     pub(super) fn continuing(mut samples: Vec<Sample>, now: Timestamp) -> Self {
-        // Its host may have had another clock.
+        // Drop samples from the future, since the previous scheduler's host may have had a
+        // different clock.
         samples.retain(|sample| sample.at < now);
         History {
             samples: Mutex::new(samples.into()),
@@ -75,7 +78,8 @@ impl History {
         samples.iter().copied().collect()
     }
 
-    /// The same. The last one is of this picture.
+    /// Returns all samples, oldest first, followed by a sample of the current state `now`. A drop
+    /// in healthy voters since the last regular sample gets an extra sample.
     pub(crate) fn up_to(&self, now: &Published) -> Vec<Sample> {
         let mut samples = self.all();
         let (current, fewest) = (sample(now, None), *self.fewest_healthy());
@@ -89,11 +93,13 @@ impl History {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
-    /// A scheduler that has just started knows nothing of the members.
+    /// Whether there is anything to sample. A scheduler that has just started knows nothing about
+    /// the members.
     fn is_known(&self, now: &Published) -> bool {
         self.fewest_healthy().is_some() || !now.probes.is_empty()
     }
-    /// An outage can be shorter than the time between two samples.
+    /// Tracks the lowest number of healthy voters between samples, because an outage can be shorter
+    /// than the sample interval.
     fn observe(&self, now: &Published) {
         let mut fewest = self.fewest_healthy();
         let is_probed = || {
@@ -107,7 +113,8 @@ impl History {
         }
     }
 
-    /// How long a write to the log of a pod took of late, if its disk is slow.
+    /// Returns the pod's mean WAL fsync time between the last two samples, or `None` unless its
+    /// disk counts as slow.
     pub(crate) fn slow_write_ms(&self, pod: SlotName) -> Option<u64> {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let Total { sum, count } = *written.get(&pod)?;
@@ -115,7 +122,7 @@ impl History {
         (mean >= SLOW_SECONDS && sum >= WAITED_SECONDS).then_some((mean * 1e3) as u64)
     }
 
-    /// Takes a sample, with the writes since the last one.
+    /// Records a sample. `written` has each member's WAL fsyncs since the previous sample.
     pub(crate) fn note_writes(
         &self,
         now: &Published,
@@ -177,13 +184,15 @@ impl History {
     }
 }
 
-/// The sum of all members' rates.
+/// Returns the requests per second, summed over all members.
 fn rate(requests: &Writes) -> Option<u32> {
     let rates = requests.values().map(|it| it.sum / it.count);
     rates.reduce(|a, b| a + b).map(|it| it.round() as u32)
 }
 
-/// Each member's WAL writes, and its requests with the time in seconds as their count.
+/// Fetches two cumulative counters from each running member: its WAL fsyncs, and its requests. For
+/// the requests, `count` holds the current time in seconds, so that a difference of `sum` divided
+/// by a difference of `count` is a rate.
 async fn totals(published: &Published, tls: &MemberTls) -> (Writes, Writes) {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
@@ -200,18 +209,19 @@ async fn totals(published: &Published, tls: &MemberTls) -> (Writes, Writes) {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// The writes between two looks, of members that had some.
+/// Returns how much each member's counters have grown between two polls. Members whose `count` has
+/// not grown are left out.
 fn between(before: &Writes, now: &Writes) -> Writes {
     let written = now.iter().filter_map(|(pod, now)| {
         let before = before.get(pod)?;
         let (sum, count) = (now.sum - before.sum, now.count - before.count);
-        // A member that was restarted counts from 0.
+        // A negative difference means that the member has restarted, which resets its counters.
         (count > 0.0 && sum >= 0.0).then_some((*pod, Total { sum, count }))
     });
     written.collect()
 }
 
-/// The mean of the slowest member, in microseconds.
+/// Returns the mean WAL fsync time of the slowest member, in microseconds.
 fn slowest(written: &Writes) -> Option<u32> {
     written
         .values()
@@ -259,7 +269,7 @@ mod tests {
                 .map(|sample| sample.healthy)
                 .collect::<Vec<_>>()
         };
-        // Before the first probes, nothing is known.
+        // This state has no probe results yet, so it does not count as an outage.
         history.observe(&down);
         history.observe(&up);
         history.note_writes(&up, Writes::new(), None);

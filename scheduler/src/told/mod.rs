@@ -1,4 +1,4 @@
-//! What operators and their tools are told: events, metrics, what became of offers.
+//! What the scheduler reports to operators and their tools: events, metrics and the offer history.
 
 pub(crate) mod events;
 pub(crate) mod history;

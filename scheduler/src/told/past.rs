@@ -1,8 +1,9 @@
-//! The newest events and samples outlive the scheduler. It writes them beside the state from time to
-//! time and when it ends, and the next scheduler goes on from there. On DC/OS, each change of options is a
-//! restart.
+//! Persists the newest events and samples across scheduler restarts, which on DC/OS happen with
+//! every change of options. The scheduler writes them to the state store periodically and at
+//! shutdown, and the next scheduler continues from them.
 //!
-//! No decision depends on them. What cannot be read or written is lost, with a warning.
+//! No decision depends on this data. If it cannot be read or written, it is lost, and a warning is
+//! logged.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -24,39 +25,43 @@ mod redaction;
 
 const FORMAT: u32 = 1;
 
-/// After an event. More often follow soon.
+/// How long a write is delayed after an event, since more events often follow soon.
 const WRITTEN_AFTER: Duration = Duration::from_secs(10);
 
-/// Between two writes. ZooKeeper keeps all of them in its log for a while.
+/// The pause after each write. It limits the write rate, because ZooKeeper keeps every write in its
+/// transaction log for a while.
 const PAUSE: Duration = Duration::from_secs(50);
 
-/// For samples, if nothing happens.
+/// How often the samples are written when there are no new events.
 const SAMPLES_EVERY: Duration = Duration::from_secs(600);
 
-/// Without compression. A thousand events with the longest texts have less.
+/// The size limit of the uncompressed JSON. A thousand events with the longest texts stay below it.
 const LARGEST_BYTES: usize = 16 * 1024 * 1024;
 
-/// What a scheduler leaves for the next one.
+/// The events and samples that a scheduler stores for its successor.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Past {
     format: u32,
-    /// From this event on, none is missing. None while the scheduler runs, because it may be killed.
+    /// The sequence number from which no event is missing. It is written only at a clean shutdown,
+    /// and is `None` otherwise, because a scheduler that is killed loses its latest events.
     whole_from: Option<u64>,
-    /// False if a release before 2.0.0 has written the events, which may then have secrets.
+    /// False if the events were written by a release before 2.0.0, in which case they may contain
+    /// secrets.
     #[serde(default)]
     is_redacted: bool,
     events: Vec<Event>,
     samples: Vec<Sample>,
 }
 
-/// Read first, and alone: the rest may have any form.
+/// Only the format version, which is parsed first because the other fields may differ between
+/// formats.
 #[derive(Deserialize)]
 struct FormatOnly {
     format: u32,
 }
 
 impl Past {
-    /// Begins to read what the scheduler before has left.
+    /// Starts reading the previous scheduler's events and samples on a blocking thread.
     pub(crate) fn read(store: &Arc<Store>) -> JoinHandle<Past> {
         let store = Arc::clone(store);
         task::spawn_blocking(move || {
@@ -69,7 +74,8 @@ impl Past {
         })
     }
 
-    /// The lists of a scheduler that starts now.
+    /// Returns the event log and the sample history of a scheduler that starts at `now`, continuing
+    /// the stored ones.
     #[must_use]
     pub(crate) fn continued(
         self,
@@ -81,7 +87,8 @@ impl Past {
         (Arc::new(events), Arc::new(history))
     }
 
-    /// As it is stored. If it is too large, the oldest events are left out.
+    /// Serializes and compresses the events and samples for the store. If the result is too large,
+    /// the oldest events are left out.
     fn packed(mut self) -> io::Result<Vec<u8>> {
         loop {
             let json = serde_json::to_vec(&self)?;
@@ -104,7 +111,7 @@ impl Past {
             return Err(io::Error::other(why));
         }
         let mut past: Past = serde_json::from_slice(&json)?;
-        // Newer releases know more kinds of events.
+        // Drop the events of kinds that only newer releases know.
         past.events.retain(|event| event.what != What::Unknown);
         if !past.is_redacted {
             past.events.iter_mut().for_each(redaction::redact_event);
@@ -113,26 +120,23 @@ impl Past {
     }
 }
 
-/// Writes the past down for the next scheduler.
+/// Writes the events and samples to the state store, for the next scheduler.
 #[derive(Clone)]
 pub(crate) struct Keeper {
-    /// Where.
     pub(crate) store: Arc<Store>,
-    /// What happened.
     pub(crate) events: Arc<EventLog>,
-    /// How the service was.
     pub(crate) history: Arc<History>,
-    /// Tells whether the service is removed.
+    /// Used to check whether the service has been uninstalled.
     pub(crate) published: PublishedReceiver,
 }
 
 impl Keeper {
-    /// Writes from time to time, in case the scheduler is killed.
+    /// Writes the events and samples periodically, so that few are lost if the scheduler is killed.
     pub(crate) async fn keep(self) {
         let (mut news, mut failed) = (self.events.news(), false);
         loop {
             if !failed {
-                // It is the same whether something happened or the time is over.
+                // A write follows both after a new event and after the timeout.
                 let _ = time::timeout(SAMPLES_EVERY, news.changed()).await;
             }
             time::sleep(WRITTEN_AFTER).await;
@@ -142,16 +146,17 @@ impl Keeper {
         }
     }
 
-    /// Writes all at a clean end.
+    /// Writes the events and samples for the last time, at a clean shutdown.
     pub(crate) async fn end(&self) {
         self.write(true, true).await;
     }
 
-    /// Whether it was written. Warns if it was not, and if that is news.
+    /// Writes the events and samples, and returns whether that succeeded. A failure is logged only
+    /// if `is_news` is set, so that repeated failures cause one warning.
     async fn write(&self, has_ended: bool, is_news: bool) -> bool {
         let uninstall = self.published.borrow().state.uninstall().cloned();
         if uninstall.is_some_and(|uninstall| uninstall.complete) {
-            // The state is being deleted.
+            // Write nothing, because the uninstall is deleting the state.
             return true;
         }
         let (events, whole_from) = self.events.all();
@@ -190,7 +195,8 @@ mod tests {
 
     const START: Timestamp = Timestamp(1_763_700_000_000);
 
-    /// Numbers that do not compress well.
+    /// Returns a pseudo-random number, so that the test data does not compress unrealistically
+    /// well.
     fn noise(seed: u64) -> u64 {
         seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31)
     }
@@ -308,7 +314,7 @@ mod tests {
         let text = |text: &str| zstd::bulk::compress(text.as_bytes(), 0).unwrap();
         assert_eq!(events(Some(&text("{"))).await, 1);
         assert_eq!(events(Some(&text(r#"{"format": 2, "x": 1}"#))).await, 1);
-        // Kinds of events that only newer releases know.
+        // An event of a kind that only a newer release knows is dropped, and the others are kept.
         let unknown = r#"{"format": 1, "whole_from": 1, "samples": [], "new": 1, "events": [
             {"sequence": 1, "at_ms": 1, "what": {"kind": "new"}, "text": "x"},
             {"sequence": 2, "at_ms": 1, "what": {"kind": "subscription_lost"}, "text": "x"}]}"#;

@@ -12,7 +12,7 @@ async fn no_event_or_sample_of_1_7_0_is_lost() {
     let past = Past::read(&state.open()).await.unwrap();
     let (events, history) = past.continued("next", Timestamp(1_799_162_000_000));
 
-    // An event of an unknown kind would be dropped without a word, so they are counted.
+    // Count the events, because an event of an unknown kind would be dropped silently.
     let (mut events, _) = events.all();
     let start = events.pop().unwrap();
     assert_eq!(start.why, None, "1.7.0 has shut down cleanly");

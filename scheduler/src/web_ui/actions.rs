@@ -1,5 +1,6 @@
-//! What operators can do from here. An action is shown before it is done: whether it is accepted now,
-//! and what comes first. The event loop judges it both times, as it does for the rest of the API.
+//! The actions that operators can trigger in the web UI. Each action first gets a preview, which
+//! shows whether it would be accepted now and what has to happen first. The event loop validates
+//! both the preview and the submitted action, as it does for the rest of the API.
 
 use axum::extract::{Extension, Form, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -19,19 +20,19 @@ use crate::api::refusal::{Refusal, Refused};
 use crate::api::{ApiState, Authorized, asking, backup_previews, backups, commands};
 use crate::state::commands::{Actor, Command};
 
-/// What is asked for, as forms name it.
+/// The form fields that identify an action.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Asked {
     #[serde(rename = "do")]
     action: String,
-    /// A pod, an agent, a plan or a backup.
+    /// The name of the pod, agent, plan or backup that the action applies to.
     #[serde(default)]
     on: String,
-    /// The operator knows what becomes of the data.
+    /// Set if the operator has ticked the checkbox that confirms the action's effect on data.
     sure: Option<String>,
 }
 
-/// A button that leads to the preview of an action. Those who may only read see none.
+/// Renders a button that leads to the preview of an action. Renders nothing for read-only users.
 pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Markup {
     html! {
         @if scope >= Scope::Operate {
@@ -44,9 +45,9 @@ pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Marku
     }
 }
 
-/// What would come of an action.
+/// The expected outcome of an action.
 pub(super) struct Preview {
-    /// The remarks for the operator, or the refusal.
+    /// The remarks for the operator, or the reason why the action would be refused.
     pub(super) result: Result<Vec<String>, String>,
     pub(super) details: Markup,
 }
@@ -60,7 +61,8 @@ impl Preview {
     }
 }
 
-/// The whole command for each flag that `text` names, since the web UI has no such flags.
+/// Renders a complete CLI command for each flag that `text` mentions, since the web UI has no
+/// equivalent of those flags.
 fn command_lines(action: &Action, text: &str) -> Markup {
     let Some(cli) = &action.cli else {
         return html! {};
@@ -77,7 +79,7 @@ fn command_lines(action: &Action, text: &str) -> Markup {
     }
 }
 
-/// The action, if whoever asks may do it.
+/// Parses the requested action, and fails unless `scope` allows it.
 fn judged(asked: &Asked, scope: Scope) -> Result<Action, Refusal> {
     let unknown = || Refusal::NoSuchPath(format!("This action on {}", asked.on));
     let action = Action::parse(&asked.action, &asked.on).ok_or_else(unknown)?;
@@ -85,7 +87,7 @@ fn judged(asked: &Asked, scope: Scope) -> Result<Action, Refusal> {
     Ok(action)
 }
 
-/// Shows what would come of an action.
+/// Serves the preview of an action, with a form to confirm it.
 pub(super) async fn ask(
     Authorized(PreviewAction { action, on }): Authorized<PreviewAction>,
     State(state): State<ApiState>,
@@ -160,7 +162,7 @@ fn confirmation(asked: &Asked, action: &Action) -> Markup {
     }
 }
 
-/// Does what was shown.
+/// Executes an action that the operator has confirmed in its preview.
 pub(super) async fn carry_out(
     _: Authorized<SubmitAction>,
     State(state): State<ApiState>,

@@ -1,4 +1,4 @@
-//! The backups in the store, and the way back to them.
+//! The web UI's list of backups, with buttons to download and restore them.
 
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, Version};
@@ -30,7 +30,8 @@ pub(super) async fn download(
     }
 }
 
-/// Asks the store each time, so the document does not follow by itself.
+/// Serves the list of backups. The page does not refresh automatically, because each request lists
+/// the backup store.
 pub(super) async fn show(
     _: Authorized<BackupsPage>,
     State(state): State<ApiState>,

@@ -31,26 +31,30 @@ const RESTORE_FLAGS: &[&str] = &[
 /// The action of a button.
 pub(super) struct Action {
     pub(super) title: String,
-    /// The first paragraph says what the action is for.
+    /// The help text. Its first paragraph states the purpose of the action, and is shown in the
+    /// preview.
     pub(super) description: String,
-    /// The scope of the API request that does the same.
+    /// The scope that the action requires, which is that of the equivalent API request.
     pub(super) scope: Scope,
-    /// What becomes of data. The operator has to confirm it.
+    /// The action's effect on data, which the operator has to confirm. `None` if no confirmation is
+    /// needed.
     pub(super) risk: Option<&'static str>,
-    /// `None` for a backup, in which the event loop has no part.
+    /// The command for the event loop. `None` for a backup, which does not go through the event
+    /// loop.
     pub(super) command: Option<Command>,
-    /// The CLI's command, if it has flags that a preview or a refusal may advise.
+    /// The equivalent CLI command, if it has flags that a preview or a refusal may recommend.
     pub(super) cli: Option<CliCommand>,
 }
 
-/// A command of the CLI, with those of its flags that no button has.
+/// A CLI command, with the flags for which the web UI has no button.
 pub(super) struct CliCommand {
     pub(super) command: String,
     pub(super) flags: &'static [&'static str],
 }
 
 impl Action {
-    /// `name` is the button's, and `on` a pod, an agent, a plan or a backup. `None` if either is invalid.
+    /// Returns the action of the button `name`, applied to the pod, agent, plan or backup `on`.
+    /// Returns `None` if either is invalid.
     pub(super) fn parse(name: &str, on: &str) -> Option<Self> {
         let pod = || Pod::try_from(on.to_owned()).ok().map(|pod| pod.0);
         let target = (!on.is_empty()).then(|| on.to_owned());
@@ -206,7 +210,8 @@ impl Action {
     }
 }
 
-/// `request` is a backup's ID with the suffixes of the operator's choices, for which the CLI has flags.
+/// Returns the CLI command for a restore. `request` is a backup ID with suffixes that encode the
+/// operator's choices about users and leases, which become flags.
 fn restore_command(request: &str) -> String {
     let (id, users) = backup_id::split_user_choice(request);
     let (id, with_leased) = backup_id::split_with_leased(id);

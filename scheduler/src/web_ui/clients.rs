@@ -1,4 +1,4 @@
-//! Where clients connect.
+//! The section of the overview that lists the etcd client endpoints.
 
 use maud::{Markup, html};
 
@@ -9,7 +9,7 @@ use crate::state::published::Published;
 
 pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
     let endpoint = endpoint(published, &state.options);
-    // While TLS is switched, the scheme that all members accept.
+    // While TLS is being switched on or off, show the scheme that all members accept.
     let has_tls = published
         .state
         .slots()

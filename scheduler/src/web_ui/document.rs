@@ -1,4 +1,5 @@
-//! What a browser gets: documents with the same frame, and the files that they need.
+//! The web UI's HTTP responses: the layout that all HTML pages share, error pages, and static
+//! files.
 
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
@@ -13,40 +14,41 @@ use super::session;
 use crate::api::Authorized;
 use crate::api::refusal::{Refusal, Refused};
 
-/// Only files of this page are loaded, and nothing in a document can run. Names and log lines
-/// are text in any case.
+/// The Content Security Policy. It allows only the web UI's own files, and no inline scripts. This
+/// is a second line of defence, since names and log lines are escaped anyway.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
 
-/// A document is asked for again whenever it is shown, and never taken from a cache.
+/// The `Cache-Control` value of HTML pages, which are never cached.
 const NEVER_KEPT: &str = "no-store";
-/// A file is kept, but the browser asks each time whether it has changed.
+/// The `Cache-Control` value of static files, which are cached but revalidated on each use.
 const ASKED_FOR: &str = "no-cache";
 
 const STYLE: &str = include_str!("files/style.css");
 const SCRIPT: &str = include_str!("files/script.js");
 const ICON: &str = include_str!("files/icon.svg");
 
-/// What is around the content of a document.
+/// The layout around the content of a page: title, navigation and footer.
 #[derive(Clone, Copy)]
 pub(super) struct Frame<'a> {
-    /// The name of the service.
     pub(super) service: &'a str,
-    /// What it is about.
     pub(super) title: &'a str,
-    /// The link of the tab that it belongs to.
+    /// The `href` of the navigation tab to highlight.
     pub(super) tab: &'a str,
-    /// What whoever looks may do.
+    /// The permissions of the user who views the page.
     pub(super) scope: Scope,
-    /// When the scheduler has seen what is shown. The document follows, if this is given.
+    /// When the scheduler observed the state that the page shows. If set, the page refreshes
+    /// automatically.
     pub(super) seen_ms: Option<u64>,
 }
 
 impl Frame<'_> {
-    /// The whole document. If the browser has the same content already, only that is said.
+    /// Returns the whole page with `content` inside the layout, or 304 Not Modified if the browser
+    /// already has that content.
     pub(super) fn around(self, asked: &HeaderMap, content: &Markup) -> Response {
-        // The time of the last look is in the frame, so it makes no new content.
+        // The ETag covers only the content, so that the changing timestamp in the footer does not
+        // count as a change.
         let tag = tag(&content.0);
         let text = document(self.title, "", self.seen_ms.is_some(), &self.body(content));
         sent(asked, "text/html; charset=utf-8", NEVER_KEPT, &tag, text.0)
@@ -81,7 +83,8 @@ impl Frame<'_> {
     }
 }
 
-/// `root` leads from the document to the directory of the pages.
+/// Renders a complete HTML document. `root` is the relative path from the document to the web UI's
+/// base directory.
 fn document(title: &str, root: &str, is_live: bool, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -111,17 +114,19 @@ fn scope_text(scope: Scope) -> &'static str {
     }
 }
 
-/// Where a browser is among the pages. All links are relative, since a proxy may add a path.
+/// The browser's current position in the web UI, from which links are built. All links are
+/// relative, since a proxy may add a path prefix.
 #[derive(Default)]
 pub(crate) struct Location {
-    /// The way from here to the directory of the pages.
+    /// The relative path from the current page to the web UI's base directory.
     pub(super) root: &'static str,
-    /// The page to which a sign-in returns, with its query. The overview's is empty.
+    /// The page to return to after signing in, with its query. Empty for the overview.
     pub(super) page: String,
 }
 
 impl Location {
-    /// The location of a request. A browser cannot repeat a submitted form, so its sign-in returns to the overview.
+    /// Returns the location of a request. After a submitted form, signing in returns to the
+    /// overview, because a redirect cannot repeat the submission.
     pub(crate) fn of(method: &Method, uri: &Uri) -> Self {
         let path = uri.path_and_query().map_or("", PathAndQuery::as_str);
         match path.strip_prefix(super::PATH) {
@@ -141,19 +146,19 @@ impl Location {
         }
     }
 
-    /// The API's refusal as a document.
+    /// Renders an API refusal as an error page.
     pub(super) async fn explain(&self, refused: Refused) -> Response {
         let (status, words) = refused.in_text().await;
         refused_at(self, &words, status.into_response())
     }
 }
 
-/// A refusal as a document beside the other pages.
+/// Renders an error page for a request whose path is directly in the web UI's base directory.
 pub(crate) fn refused(words: &str, answer: Response) -> Response {
     refused_at(&Location::default(), words, answer)
 }
 
-/// A refusal as a document. Whoever is not known can sign in there.
+/// Replaces the body of `answer` with an error page, or with the sign-in form if its status is 401.
 pub(crate) fn refused_at(
     location: &Location,
     words: &str,
@@ -219,7 +224,7 @@ fn sent(
         (header::CACHE_CONTROL, kept),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // Requests of this page name it, others hear nothing of it.
+        // Send the referrer only with requests to the web UI's own origin.
         (header::REFERRER_POLICY, "same-origin"),
     ];
     let headers = (fixed, [(header::ETAG, tag.to_owned())]);

@@ -1,4 +1,5 @@
-//! What happened, the newest first. A request and what it has led to are one line that opens.
+//! The web UI's event list, newest first. An operator request and the events that it caused form
+//! one expandable line.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ use super::quantities::{moment, since, with_code};
 use crate::api::{ApiState, Authorized};
 use crate::told::events::{EVENTS_KEPT, EventLog};
 
-/// Events on one page.
+/// The number of events on one page.
 const MANY: usize = 200;
 
-/// Which events are shown.
+/// A filter for the event list.
 #[derive(Default)]
 pub(super) struct Wanted {
-    /// Lines that began before this sequence.
+    /// Show only lines whose first event has a lower sequence number than this.
     before: Option<u64>,
-    /// Those of this pod, and of its old member.
+    /// Show only the events of this pod, including those of its leaving member.
     pod: Option<String>,
 }
 
@@ -41,7 +42,7 @@ impl Wanted {
     }
 }
 
-/// An event, and those that it has led to, the oldest first.
+/// One line of the event list: an event, and the events that it caused, oldest first.
 struct Line<'a> {
     event: &'a Event,
     led_to: Vec<&'a Event>,
@@ -54,7 +55,9 @@ pub(super) fn newest(log: &EventLog) -> Vec<Arc<Event>> {
     events
 }
 
-/// Since when a pod, or the service, has waited for this reason. `events` has the newest first.
+/// Returns when the pod, or the service for `None`, began to wait for the reason `code`, in
+/// milliseconds. Returns `None` if its latest waiting reason is a different one. `events` must be
+/// ordered newest first.
 pub(super) fn waits_since(
     events: &[Arc<Event>],
     pod: Option<&str>,
@@ -70,7 +73,7 @@ pub(super) fn waits_since(
     (newest == Some(code)).then_some(at_ms)
 }
 
-/// The page behind the link `Older events`.
+/// Serves the page behind the button "Older events".
 pub(super) async fn older(
     Authorized(EventsPage { before, pod }): Authorized<EventsPage>,
     State(state): State<ApiState>,
@@ -93,7 +96,8 @@ pub(super) async fn older(
     frame.around(&asked, &content)
 }
 
-/// The newest lines, until they have [`MANY`] events. No request is divided.
+/// Renders the newest lines, until there are `most_lines` of them or they contain [`MANY`] events.
+/// The events of one request are never split across pages.
 pub(super) fn list(
     events: &[Arc<Event>],
     wanted: &Wanted,
@@ -126,7 +130,8 @@ pub(super) fn list(
     }
 }
 
-/// Both lists have the newest first. Events whose request is no longer kept stand alone.
+/// Groups events under the requests that caused them. Both `events` and the result are ordered
+/// newest first. An event whose request has dropped out of the log gets a line of its own.
 fn lines<'a>(events: &'a [Arc<Event>], wanted: &Wanted) -> Vec<Line<'a>> {
     let mut lines: BTreeMap<u64, Line<'a>> = BTreeMap::new();
     for event in events.iter().rev() {
@@ -146,7 +151,8 @@ fn lines<'a>(events: &'a [Arc<Event>], wanted: &Wanted) -> Vec<Line<'a>> {
     lines.into_values().rev().filter(is_wanted).collect()
 }
 
-/// By its id, the script keeps a line open while newer ones come.
+/// Renders one line of the event list. The page's script uses the line's `id` to keep it expanded
+/// when newer lines arrive.
 fn one(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
     html! {
         li id={ "event-" (event.sequence) } {

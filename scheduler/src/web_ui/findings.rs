@@ -1,4 +1,4 @@
-//! The production check.
+//! The production check on the overview, which lists the findings of `dcos-etcd doctor`.
 
 use etcd_api::doctor::{DoctorReport, Severity};
 use maud::{Markup, html};

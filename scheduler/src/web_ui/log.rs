@@ -1,12 +1,14 @@
-//! The last lines of a member's log. etcd writes JSON, and people read the time and the message first.
+//! Renders the last lines of a member's log. etcd logs JSON, which is reformatted so that the time
+//! and the message come first.
 
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 
-/// Fields that are shown apart, or that only help those who work on etcd.
+/// The JSON fields that are left out of a line's details, because they are shown separately or help
+/// only etcd's developers.
 const NO_DETAILS: [&str; 6] = ["level", "ts", "msg", "caller", "logger", "stacktrace"];
 
-/// The newest first, as the events are.
+/// Renders the log lines newest first, like the event list.
 pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
     html! {
         @match log {
@@ -17,14 +19,16 @@ pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
     }
 }
 
-/// What is no JSON, such as the last words of a crash, stays as it is.
+/// Renders one log line. A line that is not JSON, such as the output of a crash, is shown
+/// unchanged.
 fn readable(line: &str) -> Markup {
     let fields: Map<String, Value> = serde_json::from_str(line).unwrap_or_default();
     let text = |name| fields.get(name).and_then(Value::as_str);
     let (Some(at), Some(message)) = (text("ts"), text("msg")) else {
         return html! { code { (line) } };
     };
-    // An agent may have another zone than UTC.
+    // Shorten the timestamp to the time of day only if it is in UTC, since an agent may use another
+    // time zone.
     let clock = at.get(11..19).filter(|_| at.ends_with('Z')).unwrap_or(at);
     let level = text("level").filter(|it| !["info", "debug"].contains(it));
     let details = fields.iter();
@@ -53,7 +57,7 @@ fn plain(value: &Value) -> String {
 mod tests {
     use super::*;
 
-    /// Without tags, and with one blank for each gap.
+    /// Returns the rendered line as plain text, with tags removed and whitespace collapsed.
     fn read(line: &str) -> String {
         let shown = readable(line).into_string();
         let parts = shown

@@ -1,4 +1,5 @@
-//! Which member is where: zones, their agents, and the pods and kept volumes there.
+//! The overview's section on members: the zones, their agents, and the pods and retained volumes on
+//! each agent.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use super::remedies::unlisted_reason;
 use crate::api::agents::agents;
 use crate::state::published::Published;
 
-/// Members answer at different moments, and clients write in between.
+/// The lag, in Raft entries, below which a member is shown as in sync. Some lag is normal, because
+/// members are probed at different times and clients write in between.
 const IN_SYNC_WITHIN: u64 = 1000;
 
 pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -> Markup {
@@ -27,7 +29,7 @@ pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -
     let placed = |pod: &&PodStatus| pod.host.is_none();
     let without_agent: Vec<&PodStatus> = status.pods.iter().filter(placed).collect();
     for agents in zones.values_mut() {
-        // Those with only old volumes come last.
+        // Agents that have only retained volumes and no pod come last.
         agents.sort_by_key(|agent| (agent.pods.is_empty(), agent.pods.first().cloned()));
     }
     html! {
@@ -46,7 +48,8 @@ pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -
     }
 }
 
-/// The zone that an agent was in when a pod got its place there.
+/// Returns the zone that the agent was in when a reservation was made on it, or an empty string if
+/// that is unknown.
 fn zone_of(published: &Published, agent: &Agent) -> String {
     let pods = published.state.slots().values();
     let kept = published
@@ -99,12 +102,13 @@ fn on_agent(
     }
 }
 
-/// Without a healthy member there is no quorum, and the quorum guard refuses every stop.
+/// Whether to show the buttons that stop members. Without a healthy member there is no quorum, and
+/// the quorum guard refuses every stop.
 pub(super) fn can_stop_members(status: &ServiceStatus) -> bool {
     status.pods.iter().any(|pod| pod.healthy)
 }
 
-/// What a pod is in the cluster.
+/// Returns the label for the pod's role in the etcd cluster.
 pub(super) fn role(pod: &PodStatus) -> &'static str {
     match pod.role {
         _ if pod.leader => "leader",
@@ -117,7 +121,7 @@ pub(super) fn role(pod: &PodStatus) -> &'static str {
     }
 }
 
-/// How a pod is, as a colour and in words.
+/// Returns the CSS class and the label for the pod's health.
 fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
     match pod.role {
         _ if pod.healthy && !pod.alarms.is_empty() => ("bad", "refuses writes"),
@@ -129,13 +133,14 @@ fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
     }
 }
 
-/// Whether a pod is healthy, also without colours.
+/// Renders the pod's health as a coloured label, whose text is clear without the colour.
 pub(super) fn health(pod: &PodStatus) -> Markup {
     let (tone, words) = health_of(pod);
     html! { span class={ "mark " (tone) } { (words) } }
 }
 
-/// How far a member is behind the one that has the most. Without a leader, nobody is in sync.
+/// Describes how far the member's Raft index is behind the highest one in the cluster. Returns
+/// `None` without a leader, since no member is in sync then.
 pub(super) fn lag(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
     status.leader.as_ref()?;
     let newest = status.pods.iter().filter_map(|pod| pod.raft_index).max()?;
@@ -145,7 +150,7 @@ pub(super) fn lag(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
     })
 }
 
-/// For how many days the certificates of a pod are valid.
+/// Returns the number of days until the first of the pod's certificates expires.
 pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option<u64> {
     let days = published.days_left();
     let own = days.filter(|(index, ..)| index.to_string() == pod.name);
@@ -182,7 +187,7 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Marku
     }
 }
 
-/// A size, and how much of the quota it is.
+/// Renders a database size, with a bar that shows its share of the quota.
 pub(super) fn database(size: u64, quota: Option<u64>) -> Markup {
     let quota = quota.filter(|quota| *quota > 0);
     let share = quota.map(|quota| (size.saturating_mul(100) / quota).min(100));

@@ -1,22 +1,23 @@
-//! The page for operators: is the cluster safe, and what does the scheduler wait for?
+//! The web UI, which shows operators whether the cluster is safe and what the scheduler is waiting
+//! for.
 //!
-//! It is rendered here, from what the API answers, and works without JavaScript. Everything lies below
-//! `/page/`, and all links are relative. So it also works behind a proxy that adds a path, as DC/OS'
-//! Admin Router does.
+//! It is rendered on the server from the API's data, and works without JavaScript. All pages are
+//! below `/page/`, and all links are relative, so it also works behind a proxy that adds a path
+//! prefix, as DC/OS' Admin Router does.
 //!
-//! | question | file |
+//! | topic | file |
 //! |---|---|
-//! | how safe is the cluster, and what is under way? | `overview.rs` |
-//! | what should an operator do first? | `next_step.rs` |
-//! | what has become of each command? | `operations.rs` |
-//! | which member is where? | `members.rs` |
-//! | what is known of one pod? | `pod.rs`, `log.rs` |
-//! | how far are plans, and what happened? | `plans.rs`, `events.rs` |
-//! | how was the service in the last hours? | `plots.rs` |
-//! | what can operators do, and what would come of it? | `actions.rs`, `restore_preview.rs`, `options.rs`, `option_form.rs`, `backups.rs` |
-//! | who looks, and does this page send the request? | `session.rs` |
-//! | how are times, sizes and commands written? | `quantities.rs` |
-//! | what does a browser get? | `document.rs`, `files/` |
+//! | the cluster's health, and the work in progress | `overview.rs` |
+//! | the operator's most urgent next step | `next_step.rs` |
+//! | running operations and their results | `operations.rs` |
+//! | members by zone and agent | `members.rs` |
+//! | the details of one pod | `pod.rs`, `log.rs` |
+//! | plan progress, and events | `plans.rs`, `events.rs` |
+//! | plots of the last hours | `plots.rs` |
+//! | actions and their previews | `actions.rs`, `restore_preview.rs`, `options.rs`, `option_form.rs`, `backups.rs` |
+//! | sign-in, and protection from cross-site requests | `session.rs` |
+//! | formatting of times, sizes and commands | `quantities.rs` |
+//! | page layout and static files | `document.rs`, `files/` |
 
 mod actions;
 mod backups;
@@ -53,10 +54,10 @@ use crate::api::routes::Routes;
 pub(crate) use document::{Location, refused, refused_at};
 pub(crate) use session::{is_foreign, is_own, token};
 
-/// What the paths of the page begin with, except for the one that leads there.
+/// The prefix of all paths of the web UI, except for `/`, which redirects to it.
 const PATH: &str = "/page/";
 
-/// Whether a route belongs to the page.
+/// Whether a route belongs to the web UI.
 pub(crate) fn has(route: &str) -> bool {
     route.starts_with(PATH)
 }
@@ -80,10 +81,11 @@ pub(crate) fn routes() -> Routes {
         .add(document::file)
 }
 
-/// Mesos and DC/OS link to the address of the scheduler without a path.
+/// Redirects to the web UI, because Mesos and DC/OS link to the scheduler's address without a path.
 ///
-/// Admin Router adds no last slash to a name in a folder, so a relative path would lose that name.
-/// It does put the service's prefix before an absolute path, which other proxies may not.
+/// On DC/OS the redirect is absolute. Admin Router adds no trailing slash to the name of a service
+/// in a folder, so a relative redirect would lose that name, but it does prepend the service's
+/// prefix to an absolute path. Other proxies may not, so the redirect is relative elsewhere.
 async fn lead(
     _: Authorized<OpenWebUi>,
     State(state): State<ApiState>,

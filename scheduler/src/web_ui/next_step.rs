@@ -1,4 +1,5 @@
-//! What an operator should do first, in the words of `dcos-etcd status`.
+//! The overview's "Next step": what the operator should do first, in the same words as `dcos-etcd
+//! status`.
 
 use etcd_api::requests::Scope;
 use etcd_conditions::{
@@ -11,19 +12,23 @@ use super::actions::button;
 use super::buttons;
 use super::remedies::Remedies;
 
-/// If these plans continue, they shut out clients or delete a volume.
+/// The plans that get no one-click "Continue" button as the next step, because continuing them can
+/// lock out clients or delete a volume.
 const NEED_A_DECISION: [PlanName; 3] = [
     PlanName::SwitchTls,
     PlanName::RotateCa,
     PlanName::Decommission,
 ];
 
-/// Without quorum no voter is healthy, so the headline has this condition's count of those that are up.
+/// Whether the condition is a loss of quorum, which replaces the overview's usual headline. No
+/// voter is healthy without a quorum, so this condition's count of running voters is more useful
+/// than the count of healthy ones.
 pub(super) fn is_headline(condition: &Condition) -> bool {
     condition.code == Code::NoQuorum && condition.subject == Subject::Service
 }
 
-/// The accepted remedies of a condition. Its cause is in the headline or in the list of conditions.
+/// Renders the remedies of a condition that the scheduler would accept, with their buttons. The
+/// cause is not repeated, since it is in the headline or in the list of conditions.
 pub(super) fn shown(
     condition: &Condition,
     advice: &mut Remedies,
@@ -42,7 +47,8 @@ pub(super) fn shown(
     }
 }
 
-/// The copies that the operator has to choose from, if there is a choice.
+/// Renders a table of the data copies that the operator can recover from, if there is a choice to
+/// make.
 fn candidates(rows: &[Candidate]) -> Markup {
     html! {
         @if rows.iter().any(|row| row.action.is_some()) {
@@ -58,8 +64,9 @@ fn candidates(rows: &[Candidate]) -> Markup {
     }
 }
 
-/// A button that leads to the preview of a command, or a link to what the command shows. Commands
-/// that give up the data of a member get none: only the operator knows their precondition.
+/// Returns a button that leads to the preview of a remedy's command, or a link to the page that
+/// shows the same as the command. Commands that discard a member's data get no button, because only
+/// the operator knows whether their precondition holds.
 fn way_to(action: &Action, scope: Scope) -> Option<Markup> {
     let (name, on) = match action {
         Action::ShowLogs {

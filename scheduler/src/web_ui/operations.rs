@@ -1,4 +1,4 @@
-//! Each operation until it has its result, and then that result.
+//! The overview's list of running operations and recent results.
 
 use etcd_api::backups::BackupState;
 use etcd_api::operations::{Operation, OperationState};
@@ -18,7 +18,7 @@ const RESULT_SHOWN_FOR_MS: u64 = 24 * 3600 * 1000;
 /// The operations that the overview shows.
 pub(super) struct Operations {
     running: Vec<Operation>,
-    /// The newest result is the first.
+    /// The recently ended operations, newest first.
     ended: Vec<Operation>,
     /// The ID of a running backup that no operator has asked for.
     scheduled_backup: Option<String>,

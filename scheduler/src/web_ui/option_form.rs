@@ -1,4 +1,4 @@
-//! The options of the service as a form, with each mistake beside its field.
+//! Renders the service's options as a form, with each validation error next to its field.
 
 use etcd_api::configurations::ChangeReason;
 use etcd_config::{ChangeClass, Kind, OptionRow, Options, Value, option_table, redact};
@@ -13,7 +13,7 @@ pub(super) const SHOWN_TARGET: &str = "shown";
 const SECTIONS: [&str; 4] = ["service", "node", "etcd", "backup"];
 const ONLY_AT_START: &str = "the scheduler reads this option only when it starts";
 
-/// What was sent with the form, and was refused.
+/// The values of a submitted form that is shown again, with the validation errors in them.
 #[derive(Default)]
 pub(super) struct Entered<'a> {
     pub(super) fields: &'a [(String, String)],
@@ -34,7 +34,7 @@ impl Entered<'_> {
     }
 }
 
-/// Why the form cannot change an option.
+/// Returns why the form cannot change this option, or `None` if it can.
 fn why_fixed(row: &OptionRow) -> Option<&'static str> {
     match row.change.class {
         ChangeClass::Refused { reason } => Some(reason),
@@ -45,12 +45,13 @@ fn why_fixed(row: &OptionRow) -> Option<&'static str> {
     }
 }
 
-/// Options that a running service can change.
+/// Returns the options that can be changed with the form.
 pub(super) fn changeable() -> impl Iterator<Item = &'static OptionRow> {
     option_table().filter(|row| why_fixed(row).is_none())
 }
 
-/// An option's value as its field holds it. A field that keeps this text is not sent, so a hidden value stays in force.
+/// Returns an option's value as the text of its form field, with secrets redacted. A field whose
+/// text is unchanged is left out of the update, so a redacted value is never written back.
 pub(super) fn written(row: &OptionRow, options: &Options) -> String {
     match redact(row.name, &(row.value)(options)) {
         Value::Text(text) => text,
@@ -60,7 +61,8 @@ pub(super) fn written(row: &OptionRow, options: &Options) -> String {
     }
 }
 
-/// Browsers would tell one mistake at a time, so the fields have no limits of their own.
+/// Renders the whole form. The fields have no client-side validation, because browsers would report
+/// only one error at a time.
 pub(super) fn all(
     shown: &TargetId,
     present: &Options,
@@ -104,7 +106,8 @@ fn mistakes(mistakes: &[ChangeReason]) -> Markup {
     }
 }
 
-/// Options that cannot be changed here come last. A section is open if something was typed into it.
+/// Renders one collapsible section of options, with the read-only options last. After a refused
+/// submission, the sections with changed or invalid fields are expanded.
 fn section(name: &str, present: &Options, entered: &Entered<'_>) -> Markup {
     let rows = option_table().filter(|row| row.name.split('.').next() == Some(name));
     let mut rows: Vec<&OptionRow> = rows.collect();

@@ -1,4 +1,5 @@
-//! Changes of options. What a change means, or all that is wrong with it, is shown before it begins.
+//! The web UI's page for changing options. Before an update starts, the page shows either its
+//! effects or all validation errors.
 
 use axum::body::to_bytes;
 use axum::extract::{Extension, Form, State};
@@ -23,16 +24,19 @@ use crate::api::refusal::Refused;
 use crate::api::{ApiState, Authorized};
 use crate::state::commands::Actor;
 
-/// Field names of the second form. Options have a dot in their names.
+/// Field names of the confirmation form. They cannot clash with option names, which contain a dot.
 const CHANGES: &str = "changes";
 const TARGET: &str = "target";
-/// In place of changes. Its value says whether the operator has seen what the step back means.
+/// The field that requests a rollback to the previous options. The value `SHOW` asks for the
+/// preview, and any other value confirms the rollback.
 const PREVIOUS: &str = "previous";
 const SHOW: &str = "show";
-/// The button "Back" of a preview sends this with all that was typed.
+/// The field that a preview's "Back" button sends, along with all entered values, to return to the
+/// form.
 const EDIT: &str = "edit";
 
-/// A field as an options file holds it. What is no number is refused there.
+/// Converts the text of a form field to the JSON value that an options file would have. An invalid
+/// number stays a string, which the validation of the options then refuses.
 fn read(kind: Kind, text: &str) -> serde_json::Value {
     let text = text.trim();
     match kind {
@@ -44,7 +48,8 @@ fn read(kind: Kind, text: &str) -> serde_json::Value {
     }
 }
 
-/// The target whose options a form shows. A submitted form names it, since the current one may be another by then.
+/// Returns the ID of the target configuration that the form shows. A submitted form carries this
+/// ID, because the current target may have changed since the form was rendered.
 fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
     match fields.iter().find(|(name, _)| name == SHOWN_TARGET) {
         Some((_, id)) => TargetId(id.clone()),
@@ -52,7 +57,7 @@ fn shown_target(state: &ApiState, fields: &[(String, String)]) -> TargetId {
     }
 }
 
-/// The fields that differ from the options that the form has `shown`, as an options file.
+/// Returns the fields that differ from the `shown` options, in the JSON format of an options file.
 pub(crate) fn changed(shown: &Options, fields: &[(String, String)]) -> serde_json::Value {
     let mut changes = json!({});
     for row in changeable() {
@@ -75,7 +80,8 @@ pub(super) async fn show(
     form(&state, scope, &asked, &Entered::default()).await
 }
 
-/// The form, with what was typed into it and what is wrong there.
+/// Serves the options form, with the values that the operator has entered and their validation
+/// errors.
 async fn form(
     state: &ApiState,
     scope: Scope,
@@ -130,7 +136,8 @@ fn framed(
     frame.around(asked, content)
 }
 
-/// First shows what a change means. The second form starts it.
+/// Handles both steps of an update: the options form gets a preview of the change, and the
+/// preview's confirmation form starts the update.
 pub(super) async fn change(
     _: Authorized<SubmitOptions>,
     State(state): State<ApiState>,
@@ -189,8 +196,9 @@ pub(super) async fn change(
     }
 }
 
-/// A change is judged in stages, and the first one with a mistake ends it. So the rest is judged again
-/// without the wrong options, until nothing more is found.
+/// Collects all validation errors of a refused change. Validation runs in stages and stops at the
+/// first stage that fails, so this function repeats it without the invalid options until no new
+/// error is found.
 async fn all_mistakes(
     state: &ApiState,
     by: &Actor,
@@ -243,7 +251,8 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
     }]
 }
 
-/// `again` is the field by which the second form repeats the request.
+/// Renders the preview of a change. `again` is the name and value of the hidden field with which
+/// the confirmation form repeats the request.
 fn preview(
     preview: &ChangePreview,
     again: (&str, &str),

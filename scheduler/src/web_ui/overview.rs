@@ -1,4 +1,4 @@
-//! The first page: how safe the cluster is, what is under way, and where the members are.
+//! The web UI's start page: the cluster's health, the work in progress, and the members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,11 @@ use crate::api::{ApiState, Authorized, doctor, status};
 use crate::state::published::Published;
 use etcd_backup_service::BackupService;
 
-/// The event loop looks at everything every five seconds.
+/// The age of the published state beyond which the page warns that it is stale. The event loop
+/// normally publishes every five seconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Lines of events on the overview.
+/// The number of lines in the overview's event list.
 const NEWEST_EVENTS: usize = 20;
 
 pub(super) async fn show(
@@ -52,7 +53,8 @@ pub(super) async fn show(
         summary.health = capitalized(first_line.reason);
     }
     summary.activity = first_line.activity;
-    // The faults are under "Now".
+    // Leave current faults and waiting reasons out of the production check, since the section "Now"
+    // shows them.
     conditions.retain(|condition| !condition.is_current());
     let report = DoctorReport::of(conditions, doctor::CLI);
     let mut remedies = Remedies::default();
@@ -102,7 +104,7 @@ pub(super) async fn show(
     frame.around(&asked, &content)
 }
 
-/// The sentence on top, and what to do about it.
+/// Renders the header: the verdict, the headline, the age of the last backup, and the next step.
 fn safety(
     summary: &Summary,
     status: &ServiceStatus,
@@ -158,7 +160,8 @@ fn safety(
     }
 }
 
-/// What is shown may be old, if the event loop hangs.
+/// Renders a warning that the page is out of date, if the event loop has published nothing
+/// recently.
 fn hangs(published: &Published) -> Markup {
     let silent = published.taken.elapsed();
     html! {
@@ -171,7 +174,8 @@ fn hangs(published: &Published) -> Markup {
     }
 }
 
-/// What the scheduler does, and what is waited for since when.
+/// Renders the section "Now": the current activity, faults, waiting reasons, operations and
+/// warnings.
 fn under_way(
     summary: &Summary,
     in_headline: Option<&Condition>,
@@ -204,11 +208,13 @@ fn under_way(
     }
 }
 
-/// The faults and then the waits, without those whose cause another one has.
+/// Returns the faults followed by the waiting reasons, without the conditions that only repeat the
+/// cause of another.
 fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
     let (faults, waits) = status.faults_and_waits();
     let mut all = [faults, waits].concat();
-    // The next step may be about a slow start, which is neither.
+    // Include the condition behind the next step. It may be a slow start, which is neither a fault
+    // nor a waiting reason.
     if let Some(next) = most_urgent(&status.conditions)
         && !all.contains(next)
     {
@@ -222,20 +228,21 @@ fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
             .any(|pod| pod.name == name && pod.probe_error.is_some())
     };
     let repeats = |condition: &Condition, other: &Condition| match condition.code {
-        // The fault of a member that answers says the same. For a silent one, only the wait has the probe's error.
+        // If the member answers probes, its fault already gives the same cause. If it does not,
+        // `NotHealthy` stays, because only this condition has the probe's error.
         Code::NotHealthy => {
             other.is_fault()
                 && other.code != condition.code
                 && other.subject == condition.subject
                 && !has_probe_error(condition)
         }
-        // Each pod that a paused plan holds has the plan's reason.
+        // Each pod that waits for a paused plan repeats the plan's cause.
         Code::Interrupted => {
             condition.pod().is_some()
                 && other.pod().is_none()
                 && other.cause == condition.cause
         }
-        // The plan has the reason of the pod on which it has failed.
+        // A failed update plan repeats the cause of the pod on which it failed.
         Code::UpdateFailed => {
             condition.pod().is_none()
                 && other.pod().is_some()

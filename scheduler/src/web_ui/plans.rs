@@ -12,7 +12,7 @@ use super::quantities::with_code;
 use super::remedies::unlisted_reason;
 use crate::state::published::Published;
 
-/// Those that have something to do, and below them the others in short.
+/// Renders the active plans in full, followed by a collapsed list of the other plans.
 pub(super) fn all(published: &Published, scope: Scope) -> Markup {
     let (active, others): (Vec<_>, Vec<_>) = published
         .status
@@ -83,7 +83,7 @@ fn one(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
     }
 }
 
-/// Whether the plan, or one of its phases, goes on only if an operator says so.
+/// Whether the plan, or one of its phases, is waiting for an operator to resume it.
 fn waits_for_operator(plan: &PlanView) -> bool {
     let phases = plan
         .phases
@@ -104,7 +104,8 @@ fn phase_of(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup 
 }
 
 fn step_of(published: &Published, step: &StepView) -> Markup {
-    // The SDK has no status for a step that a fault holds up.
+    // The step statuses come from the DC/OS SDK, which has none for a step that is blocked by a
+    // fault.
     let is_blocked = matches!(step.status, Status::Starting | Status::Started)
         && published.status.faults_of(step.pod).next().is_some();
     html! {
@@ -116,7 +117,7 @@ fn step_of(published: &Published, step: &StepView) -> Markup {
     }
 }
 
-/// The status as a word that also tells it without colours.
+/// Renders a status as a coloured label, whose text is clear without the colour.
 fn mark(status: Status) -> Markup {
     let tone = match status {
         Status::Complete => "good",

@@ -1,4 +1,5 @@
-//! How the service was in the last hours, with what happened marked on the time line.
+//! Plots of the service's health and load over the last hours, with operator requests and leader
+//! changes marked on the time axis.
 
 use std::sync::Arc;
 
@@ -8,17 +9,20 @@ use maud::{Markup, html};
 use super::quantities::{bytes, moment};
 use crate::told::history::Sample;
 
-/// Of the drawing, in units of its own.
+/// The size of a plot, in SVG user units.
 const WIDTH: u64 = 720;
 const HEIGHT: u64 = 48;
-/// Of samples that are nearer than this, only the lowest and the highest are drawn.
+/// The width of a bucket of samples, in SVG user units. Only the lowest and the highest sample in
+/// each bucket are drawn.
 const STEP: u64 = 3;
 
-/// After this time without a sample, the line has a gap. The scheduler was away.
+/// The line is interrupted where samples are further apart than this, which means that the
+/// scheduler was down.
 const GAP_MS: u64 = 100_000;
 
 const HOUR_MS: u64 = 3_600_000;
-/// The shortest one that has all samples is shown.
+/// The time ranges that a plot can show, with their headings. The shortest range that contains all
+/// samples is used.
 const SPANS: [(u64, &str); 4] = [
     (HOUR_MS / 6, "The last 10 minutes"),
     (HOUR_MS, "The last hour"),
@@ -26,7 +30,7 @@ const SPANS: [(u64, &str); 4] = [
     (24 * HOUR_MS, "The last 24 hours"),
 ];
 
-/// The time that is shown.
+/// The time range that the plots show.
 #[derive(Clone, Copy)]
 struct Span {
     from_ms: u64,
@@ -40,7 +44,7 @@ impl Span {
     }
 }
 
-/// The name of the time that is shown, and the plots.
+/// Returns the heading for the time range, such as "The last hour", and the plots.
 pub(super) fn all(
     samples: &[Sample],
     events: &[Arc<Event>],
@@ -137,7 +141,8 @@ fn plot(
     }
 }
 
-/// The line through the values. It has a gap where samples are missing.
+/// Returns the SVG path through the points. The line is interrupted where two points are more than
+/// `longest_gap` apart.
 fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
     let mut path = String::new();
     let mut last = None;
@@ -156,7 +161,7 @@ fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
             kept
         });
     for (place, value) in extremes {
-        // Somebody may have set the clock back.
+        // The subtraction saturates, because the clock may have been set back between two samples.
         let gap = last.map(|last| place.saturating_sub(last));
         let height = HEIGHT - 2 - value * (HEIGHT - 4) / highest.max(1);
         let command = if gap.is_some_and(|gap| gap <= longest_gap) {

@@ -1,4 +1,4 @@
-//! One pod: what it waits for, what happened to it, and what it has.
+//! The web UI's page for one pod: its waiting reason, actions, events, details and log.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use super::{events, log, members};
 use crate::api::{ApiState, Authorized, logs, status};
 use crate::state::published::Published;
 
-/// Lines with events. Few enough that the facts and the log are near.
+/// The number of lines in the pod's event list. It is small so that the details and the log stay
+/// near the top.
 const NEWEST: usize = 12;
 
 pub(super) async fn show(
@@ -29,7 +30,8 @@ pub(super) async fn show(
     Extension(scope): Extension<Scope>,
     asked: HeaderMap,
 ) -> Response {
-    // First, since all else has to be of now.
+    // Fetch the log first, so that the state that is read afterwards is still current when the page
+    // is rendered.
     let lines = logs::newest(&state, &name).await;
     let published = state.published();
     let status = status::whole(&state);
@@ -44,7 +46,8 @@ pub(super) async fn show(
     };
     let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
         let content = no_such_pod(&name, &events);
-        // The status must not turn a 304 without a body into a 404.
+        // Ignore the request's `If-None-Match`, or a 304 without a body would be sent as an empty
+        // 404.
         return (
             StatusCode::NOT_FOUND,
             frame.around(&HeaderMap::new(), &content),
@@ -72,7 +75,7 @@ pub(super) async fn show(
     frame.around(&asked, &content)
 }
 
-/// What can be done with a pod. One that leaves is left alone.
+/// Renders the action buttons of a pod. The slot of a leaving member has none.
 fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
     let mut pods = published.state.slots().iter();
     let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
@@ -99,7 +102,7 @@ fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
     }
 }
 
-/// A pod that has left, or never was there.
+/// Renders the page for a pod that has left the cluster or never existed.
 fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Markup {
     let has_events = events
         .iter()

@@ -1,4 +1,4 @@
-//! Times, sizes and commands, as operators read them.
+//! Formatting of times, sizes and commands for the web UI.
 
 pub(super) use etcd_api::summary::bytes;
 use etcd_api::summary::duration;
@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
 
-/// A moment in UTC. The day is left out if it is that of `now`.
+/// Renders a timestamp in UTC. The date is left out if it is the same as that of `now_ms`.
 pub(super) fn moment(at_ms: u64, now_ms: u64) -> Markup {
     let seconds = at_ms / 1000;
     let at = i64::try_from(seconds).unwrap_or_default();
@@ -22,7 +22,7 @@ pub(super) fn moment(at_ms: u64, now_ms: u64) -> Markup {
     }
 }
 
-/// The time since a moment, in one unit.
+/// Formats the time from `at_ms` to `now_ms` in a single unit, such as "2 min".
 pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
     duration(now_ms.saturating_sub(at_ms))
 }
@@ -32,12 +32,13 @@ pub(super) fn copyable(text: &str) -> Markup {
     html! { span.copy { code tabindex="0" { (text) } button.plain type="button" { "Copy" } } }
 }
 
-/// A sentence whose commands stand between backticks.
+/// Renders `text`, with the parts between backticks as code.
 pub(super) fn with_code(text: &str) -> Markup {
     with_commands(text, |_| None)
 }
 
-/// The same, where a command whose whole line is known can be copied.
+/// Renders `text`, with the parts between backticks as code. If `command_line` returns a complete
+/// command for a part, that command is shown instead, with a copy button.
 pub(super) fn with_commands(
     text: &str,
     command_line: impl Fn(&str) -> Option<String>,

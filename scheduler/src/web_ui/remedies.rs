@@ -8,14 +8,15 @@ use maud::{Markup, html};
 use super::quantities::{with_code, with_commands};
 use crate::api::doctor::CLI;
 
-/// The advice that a page has so far.
+/// The remedies that have already been rendered on a page.
 #[derive(Default)]
 pub(super) struct Remedies {
     shown: BTreeSet<String>,
 }
 
 impl Remedies {
-    /// As [`etcd_conditions::advice`], without what was rendered before. `None` if nothing is left.
+    /// Renders remedies like [`etcd_conditions::advice`], but skips those that the page already
+    /// shows. Returns `None` if none is left.
     pub(super) fn render(&mut self, remedies: &[Remedy]) -> Option<Markup> {
         let mut sentences = Vec::new();
         for remedy in remedies {
@@ -29,7 +30,8 @@ impl Remedies {
             }
             let commands: String =
                 remedy.actions.iter().map(ToString::to_string).collect();
-            // Conditions may introduce the same commands in other words.
+            // Compare remedies by their commands, since different conditions may describe the same
+            // commands in different words.
             let key = if commands.is_empty() {
                 remedy.text.clone()
             } else {
@@ -51,7 +53,8 @@ fn with_command_lines(remedy: &Remedy) -> Markup {
     })
 }
 
-/// A waiting reason of a pod or plan, unless the list of conditions shows it.
+/// Renders the waiting reason of a pod or plan, or returns `None` if the list of conditions already
+/// shows it.
 pub(super) fn unlisted_reason(
     conditions: &[Condition],
     subject: &str,

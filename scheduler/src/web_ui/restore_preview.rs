@@ -1,4 +1,5 @@
-//! The preview of a restore. It makes the checks of `restore --dry-run`, and has buttons for that command's choices.
+//! The preview of a restore. It runs the same checks as `restore --dry-run`, and has buttons for
+//! the choices about leased keys and users.
 
 use axum::body::Body;
 use etcd_api::backup_id::{self, UNLEASED, UserChoice, WITH_LEASED};
@@ -14,7 +15,8 @@ use crate::api::{ApiState, backups, diagnostic};
 use crate::state::clock;
 use crate::state::commands::Actor;
 
-/// `request` is a backup's ID, with the suffixes of the operator's choices.
+/// Returns the preview of a restore. `request` is a backup ID with suffixes that encode the
+/// operator's choices about users and leases.
 pub(super) async fn preview(
     state: &ApiState,
     by: Actor,
@@ -41,7 +43,8 @@ pub(super) async fn preview(
         Err(refused) => Err(Refused::in_text(refused).await.1),
     };
     let published = state.published();
-    // A refusal may ask for one of the choices, so it has their buttons too.
+    // Show the buttons for the choices after a refusal too, since the refusal may ask the operator
+    // to make one of them.
     let details = html! {
         (contents(&backup))
         p.panel { (diagnostic::staging(&published).outage(Some(backup.database_bytes))) }

@@ -1,8 +1,9 @@
-//! Signing in: a cookie carries the token to the page, and to nothing else.
+//! Sign-in for the web UI. The API token is stored in a cookie that browsers send only to the web
+//! UI.
 //!
-//! The cookie names no path. So browsers bind it to the directory of the page, whatever a proxy
-//! puts before that. It holds the token itself: it works as long as the token does, also after the
-//! scheduler was restarted.
+//! The cookie has no `Path` attribute, so browsers restrict it to the web UI's directory, whatever
+//! prefix a proxy adds. It contains the token itself, so it works as long as the token does, even
+//! across scheduler restarts.
 
 use axum::extract::{Form, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -18,10 +19,11 @@ use super::document::Location;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, Authorized};
 
-/// For a long shift, in seconds.
+/// The lifetime of the cookie in seconds, which is enough for a long shift.
 const VALID_FOR: u32 = 12 * 3600;
 
-/// Other schedulers on the same host have other ports, which browsers do not tell apart.
+/// Returns the name of the cookie. The name includes the port, because browsers share cookies
+/// between all ports of a host, where other schedulers may listen.
 fn cookie(headers: &HeaderMap) -> String {
     let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
     let port = host.and_then(|host| host.rsplit_once(':'));
@@ -29,7 +31,7 @@ fn cookie(headers: &HeaderMap) -> String {
     format!("etcd-token{}", port.map_or("", |(_, port)| port))
 }
 
-/// The token of whoever has signed in.
+/// Returns the API token from the sign-in cookie, if the request has one.
 pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
     let wanted = cookie(headers);
     let cookies = headers.get_all(header::COOKIE).iter();
@@ -41,16 +43,18 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
     String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(value).ok()?).ok()
 }
 
-/// Browsers say in it where a request comes from, over HTTPS and to this machine.
+/// The header in which browsers report where a request originates. They send it only over HTTPS and
+/// to localhost.
 const SITE: &str = "sec-fetch-site";
 
-/// Whether the browser says that a page of another site sends the request.
+/// Whether the browser reports that the request comes from a page of another site.
 pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
     headers.get(SITE).is_some_and(|site| site == "cross-site")
 }
 
-/// Whether the browser says that a document of this scheduler sends the request. If it does not name
-/// the site, it names the origin of all that change something.
+/// Whether the browser reports that the request comes from this scheduler's own web UI. Without
+/// `Sec-Fetch-Site`, this compares `Host` with `Origin`, which browsers send with every
+/// state-changing request.
 pub(crate) fn is_own(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get(SITE) {
         return site == "same-origin";
@@ -67,7 +71,7 @@ pub(crate) fn is_own(headers: &HeaderMap) -> bool {
 #[derive(Deserialize)]
 pub(super) struct Credentials {
     token: String,
-    /// The page to return to.
+    /// The page to return to after signing in.
     #[serde(default)]
     page: String,
 }
@@ -96,7 +100,7 @@ pub(super) async fn sign_out(_: Authorized<SignOut>, headers: HeaderMap) -> Resp
     back_with(&headers, "", "", 0)
 }
 
-/// Leads to a page, and sets the cookie.
+/// Returns a redirect to `page` that sets the sign-in cookie to `value`.
 fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Response {
     let origin = headers.get(header::ORIGIN);
     let is_secure = origin.is_some_and(|it| it.as_bytes().starts_with(b"https:"));
@@ -105,7 +109,7 @@ fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Resp
         cookie(headers),
         if is_secure { "; Secure" } else { "" }
     );
-    // After `./`, no text names another site.
+    // The redirect target starts with `./`, so `page` cannot lead to another site.
     let page = if page.bytes().all(|byte| byte.is_ascii_graphic()) {
         page
     } else {
@@ -118,7 +122,7 @@ fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Resp
     (StatusCode::SEE_OTHER, headers).into_response()
 }
 
-/// Where the token is given.
+/// Renders the sign-in form, which asks for an API token.
 pub(super) fn form(location: &Location, words: &str) -> Markup {
     html! {
         h1 { "Sign in to etcd" }

@@ -7,7 +7,8 @@ use super::quantities::moment;
 
 const WIDTH: u64 = 720;
 
-/// Keeps the marks at both ends inside the frame, and the shortest gap visible.
+/// The horizontal margin, which keeps the marks at both ends inside the drawing. It is also the
+/// minimum width of a band, so that a short gap stays visible.
 const MARGIN: u64 = 3;
 
 pub(super) fn render(list: &BackupList, now_ms: u64) -> Markup {

@@ -1,4 +1,5 @@
-//! Which prefixes fill the database. The reader keeps no value for this, so none can be shown.
+//! The web UI's page that shows which key prefixes fill the database. The measurement keeps no
+//! values of keys, so the page cannot reveal any.
 
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -14,7 +15,8 @@ use super::quantities::moment;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
 
-/// Each measurement reads all data of a member, so the document follows only until it has one.
+/// Serves the usage page. It refreshes automatically only until a measurement is available, because
+/// each measurement reads all data of a member.
 pub(super) async fn show(
     Authorized(UsagePage { prefix }): Authorized<UsagePage>,
     State(state): State<ApiState>,

@@ -28,7 +28,7 @@ use crate::start::supervisor::Supervisor;
 
 const MASTERS_WITHIN: Duration = Duration::from_secs(20);
 
-/// What was found, or what is wrong.
+/// The result of one check, as a message for the operator.
 type Outcome = Result<String, String>;
 
 pub(super) struct Checked {
@@ -39,13 +39,14 @@ pub(super) struct Checked {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Installation {
     New,
-    /// ZooKeeper has the service.
+    /// ZooKeeper already has the state of this service.
     Existing,
-    /// Only the backup store has its state.
+    /// ZooKeeper has no state of this service, but the backup store has a copy of it.
     Lost,
 }
 
-/// Prints the outcome of each check.
+/// Checks ZooKeeper, Mesos, the backup store and the etcd binaries, and prints the outcome of each
+/// check.
 pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, InitError> {
     let (state, service) = match state(options).await {
         Ok((access, service)) => (Ok(access), service),
@@ -123,7 +124,8 @@ async fn state(
         return Ok((None, None));
     };
     let credentials = options.scheduler.zookeeper_credentials_file();
-    // `init` may be about to create the file.
+    // Connect without credentials if their file is missing, because `init` may be about to create
+    // it.
     let place = if credentials.is_some_and(|file| !file.exists()) {
         ZooKeeperPlace::new(url, None, options.service.name.as_str()).map(Some)
     } else {
@@ -154,7 +156,7 @@ async fn mesos(
         .as_ref()
         .map(|file| masters::credential(file, &options.service.principal()));
     let credential = credential.transpose().map_err(|error| error.to_string())?;
-    // It follows masters in ZooKeeper until this check has ended.
+    // The supervisor runs the task that tracks the masters in ZooKeeper, until this check returns.
     let supervisor = Supervisor::default();
     let masters =
         masters::of_options(options, &supervisor).map_err(|error| error.to_string())?;
@@ -175,7 +177,8 @@ async fn mesos(
             .await?;
     }
     match login.client.get_agents().await {
-        // Its own members take what is counted.
+        // Skip the capacity check for an installed service, because its own members already use the
+        // resources that would be counted.
         Ok(answer) if is_installed => {
             Ok(format!("the master lists {} agents", answer.agents.len()))
         }
@@ -187,7 +190,8 @@ async fn mesos(
     }
 }
 
-/// Placement constraints and disk profiles are left to the scheduler.
+/// Checks that enough agents have the ports and the free resources for a member. Placement
+/// constraints and disk profiles are not considered here; the scheduler applies them.
 fn capacity(options: &Options, agents: &[Agent]) -> Outcome {
     let agents: Vec<&Agent> = agents.iter().filter(|agent| agent.active).collect();
     let is_own =
@@ -360,7 +364,7 @@ async fn store(options: &Options, files: &Files) -> Outcome {
     }
 }
 
-/// Whether the owner of the state directory surely lacks the permission to write.
+/// Whether the scheduler's user, who owns `state_dir`, certainly cannot write to `directory`.
 fn is_closed_to(directory: &Path, state_dir: &Path) -> bool {
     let (Ok(directory), Ok(owner)) = (directory.metadata(), state_dir.metadata()) else {
         return false;
@@ -368,7 +372,8 @@ fn is_closed_to(directory: &Path, state_dir: &Path) -> bool {
     owner.uid() != 0 && directory.uid() != owner.uid() && directory.mode() & 0o022 == 0
 }
 
-/// Whether the owner of the state directory surely cannot read a file, such as the key of a service account.
+/// Whether the scheduler's user, who owns `state_dir`, certainly cannot read `file`, such as the
+/// key of a service account.
 fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
     let Some(owner) = state_dir.metadata().ok().filter(|owner| owner.uid() != 0) else {
         return false;

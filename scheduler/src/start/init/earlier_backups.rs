@@ -1,4 +1,5 @@
-//! What an earlier installation has left in the backup store, and whether these files open it.
+//! Finds what an earlier installation has left in the backup store, and checks that the keys on
+//! this host can decrypt it.
 
 use etcd_backup::Store;
 use etcd_config::Options;
@@ -10,15 +11,19 @@ use crate::controllers::state_copies;
 use etcd_backup_service::MovedStore;
 
 pub(super) enum EarlierBackups {
-    /// Also if the store does not answer, which another check reports.
+    /// The store has no state to restore, or it does not answer, which another check reports.
     NothingToRestore,
     StateCopy,
-    /// With the advice.
+    /// The keys on this host cannot decrypt the backups or the state copy. Holds the advice for the
+    /// operator.
     Unreadable(&'static str),
     Moved(MovedStore),
 }
 
-/// Fails if a new backup key would be written: an operator who keeps it overwrites the only key of those backups.
+/// Inspects the backup store for data of an earlier installation.
+///
+/// Fails if the store has encrypted backups and `init` would write a new backup key. An operator
+/// who saved that new key would overwrite the only key that decrypts those backups.
 pub(super) async fn find(
     options: &Options,
     files: &Files,

@@ -1,4 +1,5 @@
-//! The files that the options name. Those that are missing are generated in memory, and written after the checks.
+//! The credential and certificate files that the options name. Missing files are generated in
+//! memory, and written only after the checks.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -19,27 +20,28 @@ use etcd_backup_service::read_credentials;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Public,
-    /// The scheduler reads it, and another can take its place.
+    /// A secret that the scheduler reads, and that can be replaced with a new one.
     Secret,
-    /// The scheduler reads it, and the state or the backups are of no use without it.
+    /// A secret that the scheduler reads, and without which the state or the backups are unusable.
     Irreplaceable,
-    /// Only renewals need it.
+    /// The key of the API's CA, which is needed only to renew the API's certificate.
     CaKey,
 }
 
 enum Content {
     Existing,
     New(String),
-    /// It takes the place of an existing file.
+    /// Text that overwrites an existing file.
     Replacement(String),
 }
 
 pub(super) struct Files {
     directory: PathBuf,
     all: Vec<(PathBuf, Kind, Content)>,
-    /// What `backup.credentials` has, or will have.
+    /// The settings that the file `backup.credentials` contains, or will contain once it is
+    /// written.
     pub(super) store_settings: Vec<(String, String)>,
-    /// Whether the backup key among them was generated in this run.
+    /// Whether the backup encryption key in `store_settings` was generated in this run.
     pub(super) has_new_backup_key: bool,
 }
 
@@ -78,7 +80,9 @@ impl Files {
         {
             files.add_api_certificate(init, certificate, key).await?;
         }
-        // Only `update start` may have named a file, and a copy of it belongs to root.
+        // Also include the other secrets (mode 0640) in the directory. A secret may be named only
+        // by an option that was set with `update start`, and a copy from another host belongs to
+        // root, so the scheduler could not read it.
         let copied = fs::read_dir(directory)
             .into_iter()
             .flatten()
@@ -118,7 +122,8 @@ impl Files {
         Ok(files)
     }
 
-    /// Its URLs may have passwords.
+    /// Adds the options file, with `text` if it has to be written. The file counts as a secret,
+    /// because its URLs may contain passwords.
     pub(super) fn add_options(&mut self, path: &Path, text: Option<String>) {
         self.all.retain(|(known, ..)| known != path);
         self.all.push((
@@ -282,7 +287,8 @@ impl Files {
             .find(|path| path.ends_with("api-ca.crt"))
     }
 
-    /// The secrets that an existing service has already, and that `init` would generate again.
+    /// Returns the paths of the irreplaceable secrets that this run has generated. An existing
+    /// service already has its own, and cannot use new ones.
     pub(super) fn new_irreplaceable(&self) -> Vec<String> {
         let new = self.all.iter().filter(|(_, kind, content)| {
             *kind == Kind::Irreplaceable && matches!(content, Content::New(_))
@@ -323,7 +329,9 @@ impl Files {
         steps
     }
 
-    /// The scheduler's user is known by the group of its state directory. It reads the secrets, and cannot change them.
+    /// Writes the files, and sets their owners and modes. When run as root, it gives the secrets to
+    /// root and to the group of `state_dir`, so that the scheduler's user can read them but not
+    /// change them.
     pub(super) fn write(&self, state_dir: &Path) -> Result<(), InitError> {
         let owner = fs::metadata(state_dir)
             .ok()
@@ -342,7 +350,8 @@ impl Files {
                 Content::Replacement(text) => replace(path, text).map(|()| "wrote"),
             };
             print_line(&format!("{:9}{}", verb.map_err(failed)?, path.display()));
-            // Files that the operator keeps elsewhere may serve other programs too.
+            // Leave the permissions of existing files outside the directory alone, since other
+            // programs may use them too.
             if matches!(content, Content::Existing)
                 && (group.is_none() || !path.starts_with(&self.directory))
             {
@@ -362,7 +371,8 @@ impl Files {
     }
 }
 
-/// Follows a link, which a rename would replace.
+/// Replaces the content of the file at `path`. A symbolic link is resolved first, because the
+/// rename would otherwise replace the link itself.
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let target = match fs::canonicalize(path) {
         Ok(target) if target.is_file() => target,
@@ -385,7 +395,7 @@ fn create(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())
         .and_then(|()| file.sync_all())
         .inspect_err(|_| {
-            // The next run would keep the fragment.
+            // Remove the partial file, or the next run of `init` would keep it as an existing one.
             let _ = fs::remove_file(path);
         })
 }

@@ -1,4 +1,5 @@
-//! The options that `init` writes: the production example, the small one, or those that the file already has.
+//! Chooses the options that `init` writes: the production example, the small example, or the
+//! content of an existing options file.
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -16,10 +17,11 @@ const PRODUCTION_EXAMPLE: &str =
     include_str!("../../../../config/examples/production-mesos.json");
 const SMALL_EXAMPLE: &str = include_str!("../../../../config/examples/small-mesos.json");
 const EXAMPLE_DIRECTORY: &str = "/etc/etcd-mesos/";
-/// The file that the Debian package installs. It is the only one that `init` replaces.
+/// The options file that the Debian package installs. `init` starts over from an example only if
+/// the file is missing or has exactly this content.
 const PACKAGED: &str = include_str!("../../../../packages/etcd-mesos/options.json");
 
-/// Returns the options, and the text of their file if it has to be written.
+/// Returns the options, and the new text of the options file if it has to be written.
 pub(super) fn resolve(
     init: &Init,
     file: &Path,
@@ -34,7 +36,8 @@ pub(super) fn resolve(
     }
     let current = load(Some(file), Vec::new())?.options;
     let scheduler = &current.scheduler;
-    // The file was copied from another scheduler's host.
+    // Use this host's address in the listen options, since the file may have been copied from
+    // another scheduler's host.
     if init.address.is_some()
         || init.schedulers.contains(&scheduler.listen.ip())
         || UdpSocket::bind((scheduler.listen.ip(), 0)).is_err()
@@ -88,7 +91,8 @@ pub(super) fn validate_paths(options: &Options) -> Result<(), InitError> {
     }
 }
 
-/// Whether the state would be written among the masters' nodes, or above them.
+/// Whether the scheduler's ZooKeeper path is inside the path of the Mesos masters, or is an
+/// ancestor of it.
 pub(super) fn shares_path_with_masters(options: &Options) -> bool {
     let masters = options.scheduler.masters.join(",");
     let of_masters = masters
@@ -138,7 +142,8 @@ fn flags(init: &Init) -> Vec<Override> {
         .collect()
 }
 
-/// The options of a new installation. Without a backup store, ZooKeeper and standbys, it is the small one.
+/// Returns the options of a new installation. They come from the small example if there is no
+/// backup store, ZooKeeper or standby, and from the production example otherwise.
 fn defaults(
     init: &Init,
     address: IpAddr,
@@ -189,7 +194,8 @@ fn defaults(
     Ok(all)
 }
 
-/// The options of an example, with its files moved to `directory`.
+/// Returns the options of an example file, with the paths below `/etc/etcd-mesos/` moved to
+/// `directory`.
 fn example(text: &str, directory: &Path) -> Vec<Override> {
     let example: Value = serde_json::from_str(text).unwrap_or_default();
     let mut all = Vec::new();

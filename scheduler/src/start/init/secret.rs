@@ -1,4 +1,5 @@
-//! `etcd-scheduler secret`: so that a rotation needs no other tool.
+//! `etcd-scheduler secret`: generates a random secret, so that rotating a secret needs no other
+//! tool.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -18,7 +19,7 @@ pub(crate) struct NewSecret {
 }
 
 impl NewSecret {
-    /// Exits with 71 if it cannot be generated or printed.
+    /// Prints the secret. Exits with 71 if it cannot be generated or printed.
     pub(crate) fn run(&self) -> ExitCode {
         let secret = if self.backup_key {
             let (name, key) = etcd_backup::generate_key();

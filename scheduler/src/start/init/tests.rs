@@ -1,4 +1,5 @@
-//! The files of `init`. Its checks meet real Mesos and ZooKeeper in the system test `runbook::`.
+//! Tests of the files that `init` writes. The system tests `runbook::` run its checks against real
+//! Mesos and ZooKeeper.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +13,7 @@ use crate::http::access::Access;
 
 const FIRST: &str = "--masters zk://127.0.0.1:1/mesos --store file:///backups";
 
-/// `init` without its checks.
+/// Runs `init` without its checks of ZooKeeper, Mesos and etcd.
 async fn initialize(directory: &Path, flags: &str) -> Result<Options, InitError> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let schedulers = if flags.contains("--schedulers") {

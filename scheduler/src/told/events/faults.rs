@@ -9,7 +9,7 @@ use etcd_launch::SlotName;
 use super::NewEvent;
 use crate::state::published::Published;
 
-/// The faults whose beginning has had an event, and whose end has not.
+/// The faults for which a `FaultBegan` event has been emitted, but no `FaultEnded` event yet.
 #[derive(Debug, Default)]
 pub(crate) struct Faults(BTreeSet<(Option<SlotName>, Code)>);
 
@@ -18,7 +18,8 @@ impl Faults {
         self.update_with(&now.status.conditions, now)
     }
 
-    /// The same for a list that the event loop does not have.
+    /// Returns an event for each fault in `conditions` that has begun or ended since the last call.
+    /// Unlike `update`, this can track conditions that are found outside the event loop.
     pub(crate) fn update_with(
         &mut self,
         conditions: &[Condition],
@@ -57,7 +58,9 @@ impl Faults {
     }
 }
 
-/// A condition also leaves the list when a cause hides it, or while its pod is launched again.
+/// Whether the pod, or the service for `None`, is healthy again or no longer exists. A fault ends
+/// only then, because its condition also disappears while another condition explains it, or while
+/// its pod is relaunched.
 fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
     match pod {
         Some(pod) => {
@@ -67,7 +70,9 @@ fn has_recovered(pod: Option<SlotName>, now: &Published) -> bool {
     }
 }
 
-/// The progress of a save replaces the warning about its volume, whose data is in no backup until that save has ended.
+/// Whether the pod's old volume is being saved to a backup. The progress of the save replaces the
+/// condition `VolumeUnread`, but the fault continues, because the data is in no backup until the
+/// save has finished.
 fn is_being_saved(pod: Option<SlotName>, conditions: &[Condition]) -> bool {
     let mut of_pod = conditions.iter().filter(|condition| condition.pod() == pod);
     of_pod.any(|condition| condition.code == Code::SavingReplacedData)

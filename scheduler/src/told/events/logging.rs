@@ -1,4 +1,5 @@
-//! The log lines for faults and waits. Other events are logged where they happen.
+//! Logs the events about faults and waiting reasons. Other events are logged where they happen, and
+//! appear here only at debug level.
 
 use etcd_api::events::{Event, What};
 use etcd_conditions::{Condition, Subject};
@@ -14,7 +15,8 @@ pub(super) fn log_event(event: &Event) {
     }
 }
 
-/// A plan that begins to wait for an operator has no event.
+/// Logs each plan that has begun to wait for an operator. No event is emitted for that, so it would
+/// otherwise be missing from the log.
 pub(super) fn log_paused_plans(before: &[Condition], after: &[Condition]) {
     for condition in after {
         let is_same = |known: &Condition| {

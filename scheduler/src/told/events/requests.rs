@@ -1,6 +1,7 @@
-//! Which request has led to an event.
+//! Attributes each event to the operator request that caused it.
 //!
-//! The page folds such events away. So a trouble that only happens meanwhile belongs to no request.
+//! The web UI collapses these events under their request. A problem that merely happens during a
+//! request is therefore attributed to no request, so that it stays visible.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,15 +15,16 @@ use etcd_planner::model::state::{Slot, Stage};
 use super::NewEvent;
 use crate::state::published::Published;
 
-/// The size of a defragmented database is seen a little later.
+/// How long a request stays open after a defragmentation, since the new size of the database is
+/// measured a little later.
 const MEASURED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The requests that are being carried out, by the sequences of their events.
+/// The operator requests in progress. Each is identified by the sequence number of its event.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// The newest one that is about no single pod, until its work is done.
+    /// The newest request that concerns the whole service, until its work is done.
     of_service: Option<u64>,
-    /// For which one a pod is at work, until the pod is at rest.
+    /// The request that each pod is working on, until the pod is healthy with nothing pending.
     of_pods: BTreeMap<SlotName, u64>,
 }
 
@@ -34,7 +36,8 @@ impl Requests {
         }
     }
 
-    /// Notes in the events of a turn which request they follow.
+    /// Sets `follows` in the events of one planner pass to the request that caused each, and
+    /// forgets the requests that are complete.
     pub(super) fn assign(&mut self, events: &mut [NewEvent], after: &Published) {
         for event in events {
             event.follows = self.of(event, after);
@@ -76,7 +79,8 @@ impl Requests {
                     || matches!(what, What::Defragmented { .. });
                 self.at_work(pod).or(self.of_service.filter(|_| is_fine))
             }
-            // A leader hands over before it stops. One that is down by itself was not asked to.
+            // A leader transfers its leadership before a requested stop. If the old leader is down
+            // without a request, the leader change belongs to no request.
             (What::LeaderMoved { from, .. }, None) => {
                 let name = from.as_deref()?.trim_end_matches("-leaving");
                 let pod = name.parse().ok()?;
@@ -94,7 +98,8 @@ impl Requests {
     }
 }
 
-/// A pod that recovers by itself keeps no request open.
+/// Whether a plan, a replacement or a defragmentation is in progress. The recovery plan does not
+/// count, so that a pod's automatic recovery keeps no request open.
 pub(crate) fn has_work(now: &Published) -> bool {
     let mut plans = now.status.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
@@ -118,7 +123,8 @@ fn is_at_rest(pod: SlotName, now: &Published) -> bool {
         && !is_defragmented(pod, now)
 }
 
-/// Whether the pod's database waits for its defragmentation, or for its new size.
+/// Whether the pod is waiting for its defragmentation, or for the measurement of its database size
+/// afterwards.
 fn is_defragmented(pod: SlotName, now: &Published) -> bool {
     let maintenance = now.state.maintenance();
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
@@ -153,7 +159,8 @@ mod tests {
         model
     }
 
-    /// One turn with one event, after which these pods are down.
+    /// Simulates one planner pass that emits `event` and leaves the pods in `down` unhealthy.
+    /// Returns the request to which the event is attributed.
     fn follows(requests: &mut Requests, event: NewEvent, down: &[u16]) -> Option<u64> {
         let mut events = [event];
         requests.assign(&mut events, &samples::published(&without(down)));

@@ -1,4 +1,5 @@
-//! The text of each event. It says what happens in the terms of etcd and Mesos, and leaves codes to the JSON.
+//! The human-readable text of each event. The text uses the terms of etcd and Mesos; condition
+//! codes appear only in the event's JSON.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +11,7 @@ use etcd_conditions::{Code, Severity};
 use etcd_launch::SlotName;
 use etcd_planner::health::alarms::megabytes;
 
-/// Which of several situations an event is about, where its JSON is the same for all of them.
+/// Distinguishes situations that have the same event JSON, but need different texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Detail {
     Compacting,
@@ -19,7 +20,7 @@ pub(crate) enum Detail {
     VolumeRetained,
 }
 
-/// The event as one sentence for operators.
+/// Returns the event's text, as one sentence for operators.
 pub(crate) fn sentence(
     pod: Option<SlotName>,
     what: &What,
@@ -153,7 +154,8 @@ fn sentence_about(subject: &str, what: &What, detail: Option<Detail>) -> String 
         What::FaultBegan { code, severity } => fault_began(subject, code, *severity),
         What::FaultEnded { code } => fault_ended(subject, code),
         What::WaitingChanged { code: None } => format!("{subject} is ready"),
-        // Only readers make an unknown one.
+        // The scheduler never emits `What::Unknown`. It only results from deserializing an event of
+        // a newer release.
         _ => "unknown event".to_owned(),
     }
 }

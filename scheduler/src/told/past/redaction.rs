@@ -1,7 +1,7 @@
 //! Removes secrets from the events that a release before 2.0.0 has stored.
 //!
-//! Those releases wrote the values of all options into the texts of events. A text cannot be taken apart reliably, so
-//! this removes more than the secrets.
+//! Those releases wrote the values of all options into the texts of events. The texts cannot be
+//! parsed reliably, so this module removes more than just the secrets.
 
 use etcd_api::events::{Event, What};
 use etcd_config::{HIDDEN, find_option, replace_urls};
@@ -14,12 +14,13 @@ pub(super) fn redact_event(event: &mut Event) {
     {
         event.why = None;
     }
-    // A refused start and a failed fetch have quoted values too.
+    // Other events can quote option values too, such as those about a refused start or a failed
+    // fetch.
     event.text = hide_file_urls(&event.text);
     event.why = event.why.as_deref().map(hide_file_urls);
 }
 
-/// Hides the URLs that have a path or a query. Those of members have neither.
+/// Hides the URLs that have a path or a query. Member URLs have neither, so they stay.
 fn hide_file_urls(text: &str) -> String {
     replace_urls(text, |url| {
         let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);

@@ -17,7 +17,9 @@ fn events_with(code: &str) -> [What; 4] {
     ]
 }
 
-/// A name of one word, such as `paused`, is also English. It could show as a code only in parentheses.
+/// An event's text must not contain a condition code. The test checks for underscores and
+/// parentheses: a one-word code such as `paused` is also plain English, and would read as a code
+/// only in parentheses.
 #[test]
 fn no_text_has_the_name_of_a_code() {
     let names = Code::ALL.iter().map(|code| code.name());
