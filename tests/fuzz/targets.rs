@@ -50,7 +50,7 @@ fn scratch() -> Scratch {
     }
 }
 
-/// The reader and writer of pages behind compacted copies and recovery points.
+/// Fuzzes the bbolt page reader and writer, which produce compacted copies and recovery points.
 fn rewrite(data: &[u8]) {
     let path = std::env::temp_dir().join("fuzzed.db");
     std::fs::write(&path, data).unwrap();
@@ -61,7 +61,8 @@ fn rewrite(data: &[u8]) {
     );
 }
 
-/// A segment of the continuous backup that begins at revision 1.
+/// Fuzzes the parser of continuous backup segments, treating the input as a segment that begins at
+/// revision 1.
 fn segment(data: &[u8]) {
     let Some(batch) = (1..=4).find_map(|last| Batch::read(data, 1, last).ok()) else {
         return;
@@ -85,7 +86,8 @@ fn wal(data: &[u8]) {
     let _ = etcd_admin::wal::bytes_read_at_start(&directory, 0);
 }
 
-/// The records must not depend on how the stream is cut into chunks.
+/// Fuzzes the RecordIO decoder. The decoded records must not depend on how the stream is split into
+/// chunks.
 fn recordio(data: &[u8]) {
     let records = |chunk_size| {
         let (mut decoder, mut records) = (RecordDecoder::new(1000), Vec::new());
@@ -105,7 +107,8 @@ fn archive(data: &[u8]) {
     let _ = io::copy(&mut Unpacked::new(data).take(1 << 22), &mut io::sink());
 }
 
-/// What is printed must parse again, since the scheduler stores it.
+/// Fuzzes the parser of placement constraints. A parsed constraint must survive being printed and
+/// parsed again, since the scheduler stores the printed form.
 fn constraints(data: &[u8]) {
     match String::from_utf8_lossy(data).parse::<PlacementConstraints>() {
         Ok(parsed) => assert_eq!(parsed.to_string().parse().ok(), Some(parsed)),

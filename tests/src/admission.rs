@@ -1,7 +1,8 @@
-//! How many tests of the whole system run at once.
+//! Limits how many system tests run at once.
 //!
-//! A cluster takes a tenth of a core at rest, and a third under clients, for as long as its test lasts.
-//! So once all cores are busy, one more test makes all others last longer and cost more.
+//! A test cluster uses a tenth of a core when idle, and a third under client load, for as long as
+//! its test lasts. Once all cores are busy, one more test makes all the others take longer and use
+//! more CPU time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -10,26 +11,30 @@ use std::{fs, thread};
 
 use crate::scheduler::PATIENCE;
 
-/// So many tests for each core run however busy the machine is. Others may keep it busy.
+/// The number of tests per core that are admitted however busy the machine is, since other
+/// processes may keep it busy.
 const ALWAYS_FOR_EACH_CORE: usize = 2;
 
-/// One more test begins if the cores were idle for this share of a look.
+/// A further test is admitted if the cores were idle for at least this share of one measurement
+/// interval.
 const IDLE_SHARE: f64 = 0.2;
 const A_LOOK: Duration = Duration::from_secs(1);
 
-/// Tests begin one after the other, so that each sees the work of the one before.
+/// Admits tests one at a time, so that each measurement includes the load of the test admitted
+/// before.
 static DOOR: Mutex<()> = Mutex::new(());
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-/// A test that runs. Each test has a thread, which ends with it.
+/// Counts a test as running until it is dropped. It is stored in a thread-local, because each test
+/// has its own thread, which ends with the test.
 struct Admitted;
 
 thread_local! {
     static THIS_TEST: Admitted = Admitted::wait();
 }
 
-/// Blocks until the machine has room for this test, [`PATIENCE`] at most once it is next. A test that
-/// was let in is not held up again.
+/// Blocks until the machine has CPU capacity for the calling test. A test that is next in line
+/// waits for at most [`PATIENCE`]. Further calls from an admitted test return at once.
 pub fn wait_for_room() {
     THIS_TEST.with(|_| ());
 }
@@ -55,7 +60,8 @@ impl Drop for Admitted {
     }
 }
 
-/// Looks at the cores for a while. `None` if the kernel does not tell.
+/// Measures the share of idle CPU time over one interval. Returns `None` if `/proc/stat` is
+/// unavailable.
 fn idle_share() -> Option<f64> {
     let read = || fs::read_to_string("/proc/stat").ok();
     let before = read()?;
@@ -63,7 +69,8 @@ fn idle_share() -> Option<f64> {
     idle_between(&before, &read()?)
 }
 
-/// The first line of `/proc/stat` has ticks by their use. The fourth and fifth are idle ones.
+/// Returns the share of idle CPU time between two readings of `/proc/stat`. Its first line counts
+/// ticks by category, of which the fourth (idle) and the fifth (iowait) count as idle.
 fn idle_between(before: &str, after: &str) -> Option<f64> {
     let ticks = |stat: &str| {
         let words = stat.split_whitespace().skip(1).take(8);

@@ -1,8 +1,9 @@
-//! A real browser without a window, driven over WebDriver. Debian's packages `chromium` and
-//! `chromium-driver` have it.
+//! A headless Chromium, driven over WebDriver. It comes from Debian's packages `chromium` and
+//! `chromium-driver`.
 //!
-//! The protocol takes only `ask` and `find` here. `fantoccini` would replace those, but needs about as much code for
-//! Chromium's emulation commands, and adds more than 20 crates to the build, among them ICU and a second `http`.
+//! The WebDriver protocol needs only two methods here, `ask` and `find`. The crate `fantoccini`
+//! would replace them, but needs about as much code for Chromium's emulation commands, and adds
+//! more than 20 crates to the build, among them ICU and a second version of `http`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -17,10 +18,10 @@ use serde_json::{Value, json};
 use crate::programs;
 use crate::scheduler::{LOOK_AGAIN, PATIENCE};
 
-/// The name under which WebDriver gives an element.
+/// The JSON key under which WebDriver returns an element's ID.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
-/// A window of the browser. It ends when it is dropped.
+/// A browser session. Dropping it terminates the browser.
 pub struct Browser {
     driver: Child,
     client: reqwest::Client,
@@ -29,7 +30,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it with an empty profile.
+    /// Starts the browser with an empty profile.
     pub async fn start() -> Result<Self> {
         let mut driver = Command::new(programs::own_program("etcd-local")?)
             .args(["guard", "--die-with", &std::process::id().to_string()])
@@ -63,7 +64,8 @@ impl Browser {
             // Tests create their own CAs.
             "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments},
-            // The driver's own 30 s are too few for a long script beside other clusters.
+            // The driver's default of 30 s is too short for a long script while other test clusters
+            // are running.
             "timeouts": {"script": PATIENCE.as_millis()},
         });
         let wanted = json!({"capabilities": {"alwaysMatch": options}});
@@ -87,30 +89,29 @@ impl Browser {
         Ok(answer["value"].take())
     }
 
-    /// Goes to an address.
     pub async fn open(&self, url: &str) -> Result<()> {
         self.ask(Method::POST, "/url", &json!({"url": url})).await?;
         Ok(())
     }
 
-    /// Runs a script in the document, and gives what it returns. It can return a promise.
+    /// Runs JavaScript in the current page, and returns its result. A returned promise is awaited.
     pub async fn run(&self, script: &str) -> Result<Value> {
         let body = json!({"script": script, "args": []});
         self.ask(Method::POST, "/execute/sync", &body).await
     }
 
-    /// What a person would read.
+    /// Returns the visible text of the page.
     pub async fn text(&self) -> Result<String> {
         let text = self.run("return document.body.innerText").await?;
         Ok(text.as_str().unwrap_or_default().to_owned())
     }
 
-    /// Waits until a person would read this.
+    /// Waits until the visible text of the page contains `wanted`.
     pub async fn wait_for(&self, wanted: &str) -> Result<()> {
         let started = Instant::now();
         let mut last = String::new();
         while started.elapsed() < PATIENCE {
-            // Between two documents there is none.
+            // Reading the text fails while the browser navigates between two pages.
             last = self.text().await.unwrap_or(last);
             if last.contains(wanted) {
                 return Ok(());
@@ -148,7 +149,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Ticks the only box.
+    /// Ticks the page's only checkbox.
     pub async fn tick(&self) -> Result<()> {
         let found = self.find("//input[@type='checkbox']").await?;
         self.ask(Method::POST, &format!("{found}/click"), &json!({}))
@@ -156,7 +157,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Types into the field with this name, in the place of what was there.
+    /// Replaces the content of the input field `name` with `text`.
     pub async fn fill(&self, name: &str, text: &str) -> Result<()> {
         let found = self.find(&format!("//input[@name='{name}']")).await?;
         self.ask(Method::POST, &format!("{found}/clear"), &json!({}))
@@ -167,7 +168,7 @@ impl Browser {
         Ok(())
     }
 
-    /// Asks for a dark or a light document of this width.
+    /// Emulates a colour scheme, `dark` or `light`, and a window size.
     pub async fn show_as(&self, scheme: &str, width: u32, height: u32) -> Result<()> {
         let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
         let size = json!({
@@ -183,18 +184,18 @@ impl Browser {
         Ok(())
     }
 
-    /// What is wider than the window or than the part around it, with all folded parts open.
+    /// Returns the HTML of the elements that overflow the window or their parent, with all
+    /// `<details>` expanded.
     pub async fn sticking_out(&self) -> Result<Vec<String>> {
         Ok(serde_json::from_value(self.run(STICKING_OUT).await?)?)
     }
 
-    /// A picture of the window, as PNG.
+    /// Returns a screenshot of the window, as PNG.
     pub async fn picture(&self) -> Result<Vec<u8>> {
         let picture = self.ask(Method::GET, "/screenshot", &Value::Null).await?;
         Ok(BASE64_STANDARD.decode(picture.as_str().unwrap_or_default())?)
     }
 
-    /// Ends the browser.
     pub async fn close(self) -> Result<()> {
         self.ask(Method::DELETE, "", &Value::Null).await?;
         Ok(())
@@ -216,7 +217,8 @@ const STICKING_OUT: &str = "
 
 const ARGUMENTS: [&str; 9] = [
     "--headless",
-    // The browser ends when this pipe closes, however its driver has ended.
+    // The browser exits when this pipe closes, so it cannot outlive its driver, even if the driver
+    // is killed.
     "--remote-debugging-pipe",
     "--disable-gpu",
     "--disable-quic",

@@ -1,16 +1,17 @@
-//! The operations that the mission test and `make test-cluster` share, each with its check.
+//! The operations that the end-to-end test `mission` and `make test-cluster` share. Each one checks
+//! its own result.
 
 use anyhow::{Result, ensure};
 use etcd_api::ServiceStatus;
 
 use crate::service::{member_ids, task_ids};
 
-/// Somebody with the CLI.
+/// Operates a service through the CLI.
 pub trait Operator {
     /// Runs the CLI with these arguments, and returns its progress lines.
     fn operate(&self, arguments: &str) -> Result<String>;
 
-    /// Waits for so many healthy members.
+    /// Waits until the service has exactly `members` members, all of them healthy.
     fn wait_until_healthy(&self, members: usize) -> Result<ServiceStatus>;
 
     /// Replaces the last member.

@@ -9,11 +9,12 @@ use anyhow::{Result, ensure};
 /// Release 2.0.0.
 pub const COMMIT: &str = "f0d8dbfe";
 
-/// The oldest release whose state we open.
+/// The commit of the oldest release whose state the scheduler can still open.
 pub const RELEASE_1_7_0: &str = "a8e300e0";
 
-/// `$1` is the commit, `$2` the directory for its binaries. The build shares the compiled
-/// dependencies of this checkout: it takes our profiles, and naming a test gives them the same features.
+/// The script that builds debug binaries of a release. `$1` is the commit, and `$2` the output
+/// directory. To reuse this checkout's compiled dependencies, it copies our Cargo profiles, and
+/// also builds a test so that the dependencies get the same features.
 const BUILD: &str = r#"
     unset $(env | sed -n 's/^\(CARGO_\(PKG\|MANIFEST\)_[A-Z_]*\)=.*/\1/p') LD_LIBRARY_PATH
     export CARGO_BUILD_BUILD_DIR="$PWD/target" CARGO_INCREMENTAL=0
@@ -29,7 +30,8 @@ const BUILD: &str = r#"
     mv built "$2"; rm -rf "$2.source"
 "#;
 
-/// The same arguments. These are the binaries as they were shipped.
+/// The script that builds the binaries of a release as they were shipped. `$1` is the commit, and
+/// `$2` the output directory.
 const BUILD_AS_SHIPPED: &str = r#"
     rm -rf "$2.source"; mkdir "$2.source"
     git archive --output "$2.source/source.tar" "$1"
@@ -44,7 +46,8 @@ pub fn binaries() -> Result<PathBuf> {
     binaries_of(COMMIT)
 }
 
-/// The directory with the binaries of the release at `commit`, for a test of what only that release has written.
+/// Returns the directory with the binaries of the release at `commit`, for tests of data that only
+/// that release writes.
 pub fn binaries_of(commit: &str) -> Result<PathBuf> {
     build(commit, &format!("release-{commit}"), BUILD)
 }

@@ -1,11 +1,13 @@
-//! Imports run one way: a module uses only those below it in its table of ARCHITECTURE.md.
+//! Architecture rules, checked against the source text. The main rule is that a module imports only
+//! the modules below it in its layer table in ARCHITECTURE.md.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 
-/// The module paths in the first column of a section's table, from the top.
+/// Returns the module paths in the first column of the table under `heading` in ARCHITECTURE.md,
+/// from top to bottom.
 fn layers(heading: &str) -> Vec<String> {
     let section = ARCHITECTURE.split(heading).nth(1).unwrap();
     let section = section.split("\n## ").next().unwrap();
@@ -26,8 +28,8 @@ fn sources(path: PathBuf) -> Vec<PathBuf> {
     }
 }
 
-/// Modules outside the table stand above it, so nothing in the table may use them. Test code may
-/// use any module.
+/// Asserts that no module in `directory` imports from a higher layer of the table under `heading`.
+/// Modules that are not in the table count as above all layers. Test code may import any module.
 fn check(heading: &str, directory: &str) {
     let layers = layers(heading);
     let depth = |path: &str| {
@@ -94,7 +96,7 @@ fn cli() {
     check("## CLI layers", "crates/cli/src");
 }
 
-/// The production code of a directory, by the paths of its files.
+/// Returns the path and the non-test code of each Rust file in a directory.
 fn production_code(directory: &str) -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("..")
@@ -111,7 +113,8 @@ fn production_code(directory: &str) -> Vec<(String, String)> {
     files
 }
 
-/// One probe does not say whether a member serves, so decisions use the assessment of `health/`.
+/// A single probe does not show whether a member serves, so the planner's decisions must use the
+/// assessment in `health/`.
 #[test]
 fn only_health_reads_single_probes() {
     for (path, code) in production_code("crates/planner/src") {
@@ -131,7 +134,9 @@ fn only_health_reads_single_probes() {
     }
 }
 
-/// A component that made a condition would bypass the simulation, and one that read a condition would steer by advice.
+/// A condition that was created outside `status` would not be covered by the simulation. Conditions
+/// are advice for operators, so only the API, the web UI, the events and the metrics may read them,
+/// and no decision may depend on them.
 #[test]
 fn only_status_makes_conditions_and_only_interfaces_read_them() {
     let makes = |code: &str| {
@@ -155,8 +160,8 @@ fn only_status_makes_conditions_and_only_interfaces_read_them() {
     }
 }
 
-/// These calls would resolve host names with libc, which asks all name servers at once in the
-/// release binaries.
+/// Production code must resolve host names with `etcd_resolver`. The calls listed here would use
+/// libc, which in the release binaries queries all name servers at once.
 #[test]
 fn connections_use_our_resolver() {
     const CALLS: [&str; 6] = [
@@ -196,7 +201,8 @@ fn connections_use_our_resolver() {
     }
 }
 
-/// The client applies the lock check, the breaker, the version rules and the check of the cluster ID.
+/// Only `adapters/members/client` may connect to etcd members, because it applies the lock check,
+/// the circuit breaker, the version rules and the check of the cluster ID.
 #[test]
 fn only_the_client_connects_to_members() {
     const WAYS_TO_A_MEMBER: [&str; 6] = [
@@ -207,7 +213,7 @@ fn only_the_client_connects_to_members() {
         "etcd_resolver::connect",
         "tonic::",
     ];
-    // None of these calls a member.
+    // These files may create HTTP clients, because none of them calls an etcd member.
     const OTHER_HTTP_CLIENTS: [&str; 3] = [
         "adapters/secrets.rs",
         "adapters/service_account.rs",
@@ -260,7 +266,8 @@ fn the_backup_service_passes_by_no_gate() {
         waivers.extend(code.matches("disallowed_methods").map(|_| path.clone()));
     }
     waivers.sort();
-    // The first is for tests, and the last for the cache of built snapshots.
+    // The waiver in `lib.rs` is for tests, and the one in `snapshots.rs` for the cache of built
+    // snapshots.
     assert_eq!(
         waivers,
         [
@@ -272,10 +279,12 @@ fn the_backup_service_passes_by_no_gate() {
     );
 }
 
-/// Code reads conditions, and never takes their sentences or commands apart.
+/// Code must read the typed fields of conditions, and never parse their sentences or commands by
+/// splitting strings.
 #[test]
 fn no_message_is_split() {
-    // They lay out an option's help, and set commands in a code font.
+    // These files may split text: one shortens an option's help, and the other renders commands as
+    // code.
     const RENDERERS: [&str; 2] = ["web_ui/option_form.rs", "web_ui/quantities.rs"];
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let parts = [

@@ -1,4 +1,5 @@
-//! The verdict of `tests/compare-decisions`, in a repository whose simulation is a shell script.
+//! Tests the exit code and output of the script `tests/compare-decisions`, in a scratch repository
+//! where a shell script stands in for the simulation.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! A new command or option needs a row in the tables of the long tier.
+//! Checks that each CLI command and each option is covered by the tables of the long-running system
+//! tests, or is listed here as an exception.
 
 #[path = "../system/aged/changes.rs"]
 mod aged;
@@ -13,7 +14,8 @@ use etcd_config::ChangeClass;
 use self::aged::CHANGES;
 use self::update_wait::{MEMBERSHIP, RESOURCES, SECURITY, TUNING, VERSIONS};
 
-/// Changes that cannot be undone, that stop the clients, that need a running plan or TLS, or that are steps of the history.
+/// The state-changing commands that the test `aged` does not repeat after each step. They cannot be
+/// undone, interrupt clients, need a running plan or TLS, or are themselves steps of that test.
 const NOT_REPEATED: [&str; 21] = [
     "backup save",
     "debug reservations",
@@ -59,7 +61,9 @@ fn every_command_that_changes_something_is_classified() {
     }
 }
 
-/// These need special agents or files. Each shares its change rule, and so its plan, with a row above.
+/// The options that have no row in the tables of the test `update_wait`, because they need special
+/// agents or files. Each has the same change rule, and so the same plan, as an option that has a
+/// row.
 const WITHOUT_A_ROW: &[&str] = &[
     "service.virtual_network_enabled",
     "service.virtual_network_name",

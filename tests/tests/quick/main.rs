@@ -1,4 +1,5 @@
-//! The system tests of `make test`. They are a binary of their own, so that it need not compile the others.
+//! The system tests that `make test` runs. They are a separate test binary, so that `make test`
+//! need not compile the other system tests.
 
 mod compare_decisions;
 mod coverage;

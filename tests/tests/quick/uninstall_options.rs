@@ -1,5 +1,6 @@
-//! The real scheduler with random options that the package's schema accepts, as Cosmos renders them.
-//! It loads them or names an option, and its uninstall ends in any case.
+//! Runs the real scheduler with random options that the package's schema accepts, rendered as
+//! Cosmos would. The scheduler must either load them or name the invalid option, and its uninstall
+//! must complete in both cases.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,7 +20,7 @@ use tokio::process::Command;
 
 const RANDOM_CASES: usize = 25;
 
-/// Nothing listens there. No text below names any other host.
+/// A URL at which nothing listens. No value in `TEXTS` names any other host.
 const NOWHERE: &str = "http://127.0.0.1:1";
 
 const TEXTS: [&str; 10] = [
@@ -37,7 +38,8 @@ const TEXTS: [&str; 10] = [
 
 fn random_value(random: &mut fastrand::Rng, row: &OptionRow) -> Value {
     match row.kind {
-        // Marathon refuses an app with any other of the texts as its ID, so Cosmos does not install it.
+        // Use only valid app IDs as names. Marathon refuses the other values of `TEXTS`, so Cosmos
+        // would not install the package.
         _ if row.name == "service.name" => {
             json!(random.choice(["a", "team/etcd", "3.5.21"]))
         }
@@ -82,7 +84,7 @@ fn cases() -> Vec<Value> {
     cases
 }
 
-/// The real package, of stand-ins for the binaries.
+/// Builds the real DC/OS package, with placeholder files instead of the binaries.
 fn package(directory: &Path) -> Package {
     let etcd = directory.join("etcd-v3.6.17-linux-amd64.tar.gz");
     for file in ["etcd-scheduler", "etcd-executor", "dcos-etcd"]

@@ -1,5 +1,5 @@
-//! Tests that take minutes. Tests start in the order of their names, so that these come first and
-//! the others run beside them.
+//! Tests that take minutes. Tests start in alphabetical order, so this module's name makes them
+//! start first, and the shorter tests run alongside them.
 
 mod dcos;
 pub(super) mod etcd_versions;

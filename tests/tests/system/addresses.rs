@@ -13,7 +13,8 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::hidden_faults::wait_for_advice;
 use crate::shell::Shell;
 
-/// A stand-in for one port of a NAT gateway. Like one, it changes the source address.
+/// Forwards one TCP port from `public` to `private`, as a stand-in for a NAT gateway. Like a
+/// gateway, it changes the source address.
 async fn forward(public: Ipv4Addr, private: Ipv4Addr, port: u16) -> JoinHandle<()> {
     let listener = TcpListener::bind(SocketAddrV4::new(public, port))
         .await
@@ -75,7 +76,7 @@ async fn on_ipv6_while_tls_is_enabled() {
     let shell = Shell::for_service(&service, "");
     shell.healthy(3);
     shell.run("etcdctl --endpoints 'http://[::1]:2379' put over ipv6");
-    // Each step waits until the peers have connected.
+    // Each step of the switch to TLS waits until the peers have connected.
     shell.run("dcos-etcd update start --set etcd.tls_enabled=true --wait || true");
     wait_for_advice(&mut service, "`plan resume switch-tls`").await;
     service

@@ -1,4 +1,4 @@
-//! The state store is lost while the members run: the next scheduler takes them over.
+//! The state store is lost while the members are running, and the next scheduler adopts them.
 
 use etcd_api::ServiceStatus;
 use etcd_tests::service::{is_healthy, member_ids, task_ids};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::neighbours::beside;
 
-/// Everything that the scheduler had on its host is gone.
+/// Kills the scheduler, deletes everything that it stored on its host, and starts it again.
 pub(crate) fn lose_state(service: &mut Service) {
     service.kill_scheduler().unwrap();
     std::fs::remove_dir_all(service.root().join("scheduler")).unwrap();
@@ -47,7 +47,7 @@ async fn at_rest_beside_a_second_service_in_the_same_role() {
         |status: &ServiceStatus| has_another_member(status, "etcd-1", &before);
     let what = "etcd-1 is replaced";
     service.wait_for(what, is_replaced).await.unwrap();
-    // The others start again on their own volumes.
+    // Restart the two members that were not replaced. They must come back on their own volumes.
     let restart = "plan start rolling-restart";
     service.dcos_etcd(restart).await.unwrap();
     let is_known = |status: &ServiceStatus| is_healthy(status) && !was_taken_over(status);
@@ -89,7 +89,8 @@ async fn volumes_are_taken_back_after_a_teardown() {
     service.wait_for(what, is_replaced).await.unwrap();
 }
 
-/// Whatever was under way, the service is sane afterwards, and the next command works.
+/// The state is lost in the middle of a replacement, a rolling restart and a restore. Each time,
+/// the service must become healthy again and accept the next command.
 #[tokio::test]
 async fn in_the_middle_of_a_change() {
     let mut service = Service::on_agents(4).await.unwrap();
@@ -106,13 +107,14 @@ async fn in_the_middle_of_a_change() {
         .unwrap();
     let three = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
     for (command, failpoint) in [
-        // The new member runs, and does not vote yet.
+        // The state is lost while the new member is running but is not a voter yet.
         ("pod replace etcd-1", "after-launch"),
-        // The old member has left, and still runs.
+        // The state is lost while the old member has been removed from the cluster but is still
+        // running.
         ("pod replace etcd-1", "after-remove-member"),
-        // One member is stopped.
+        // The state is lost while one member is stopped.
         ("plan start rolling-restart", "before-launch"),
-        // All members are stopped.
+        // The state is lost while all members are stopped.
         ("restore latest --yes", "before-launch"),
     ] {
         println!("{command}, {failpoint}");

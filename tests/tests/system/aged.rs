@@ -1,5 +1,5 @@
-//! One service with a history. It goes through the large operations in a seeded order, and after each of
-//! them every request has to work. `ETCD_AGED_SEED=n` chooses another order.
+//! Takes one service through all major operations in a seeded random order, and checks after each
+//! of them that every API request still works. `ETCD_AGED_SEED=n` chooses another order.
 
 mod changes;
 mod requests;
@@ -47,7 +47,8 @@ fn restart_scheduler(service: &mut Service) {
     service.start_scheduler(None).unwrap();
 }
 
-/// Waits until the status advises a command that starts so, and runs it.
+/// Waits until the status recommends a command that begins with `start`, and runs it with `flags`
+/// appended.
 pub(crate) async fn obey(service: &mut Service, start: &str, flags: &str) {
     let advised = |status: &ServiceStatus| {
         let advice = status.next_step()?.advice;
@@ -63,7 +64,8 @@ pub(crate) async fn obey(service: &mut Service, start: &str, flags: &str) {
     run(service, &format!("{} {flags}", advised(&status).unwrap())).await;
 }
 
-/// Switches off the hosts of etcd-1 and etcd-2, tells Mesos that they are gone, and adds two others.
+/// Powers off the hosts of etcd-1 and etcd-2, marks their agents as gone in Mesos, and adds two new
+/// agents.
 pub(crate) async fn lose_two_hosts(service: &mut Service, status: &ServiceStatus) {
     let mut ids = Vec::new();
     for pod in &status.pods[1..] {
@@ -82,7 +84,7 @@ pub(crate) async fn lose_two_hosts(service: &mut Service, status: &ServiceStatus
     }
 }
 
-/// A client of etcd-0 with a token.
+/// Returns a client of etcd-0 that has logged in as `root`, and so holds an auth token.
 async fn log_in(status: &ServiceStatus) -> Client {
     let (urls, started) = (&client_urls(status)[..1], Instant::now());
     loop {
@@ -156,7 +158,8 @@ async fn take(step: Step, service: &mut Service, before: &ServiceStatus) {
                     .await
                     .unwrap();
             } else {
-                // Adopted members get the options only with this restart, as `status` says.
+                // Adopted members get the configured options only with a rolling restart, as
+                // `status` advises.
                 at_rest(service).await;
                 run(service, "plan start rolling-restart").await;
                 run(service, "plan watch rolling-restart").await;
@@ -177,7 +180,8 @@ async fn every_request_works_after_every_operation() {
         Step::StateLoss,
     ];
     fastrand::Rng::with_seed(seed).shuffle(&mut steps);
-    // Authentication needs TLS, and is worth most before a restore.
+    // Enable authentication right after TLS, which it requires. Authentication matters most during
+    // a restore, so one more restore comes last.
     steps.insert(
         steps.iter().position(|it| *it == Step::Tls).unwrap() + 1,
         Step::Auth,

@@ -1,4 +1,5 @@
-//! A scheduler fetches the backups of an earlier sandbox from a real agent, which demands a credential.
+//! A restarted scheduler fetches the backups from its previous sandbox, through a real agent that
+//! requires authentication.
 
 use etcd_api::backups::BackupList;
 use etcd_local::cluster::{ClusterOptions, MesosTls};

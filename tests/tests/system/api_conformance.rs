@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::shell::Shell;
 
-/// Real names, so that requests get beyond 404.
+/// A `schemathesis` configuration with the names of existing objects, so that requests do not all
+/// end in 404.
 const KNOWN_OBJECTS: &str = r#"
 [parameters]
 "path.pod" = "etcd-0"
@@ -28,7 +29,7 @@ async fn no_answer_is_undocumented() {
     let shell = Shell::for_service(&service, "");
     shell.healthy(1);
     shell.run("dcos-etcd backup create");
-    // `/v1/events?follow` and `/page/news` never end.
+    // `/v1/events` and `/page/news` are excluded, because their responses can be endless streams.
     for objects in ["", KNOWN_OBJECTS] {
         fs::write(shell.0.join("schemathesis.toml"), objects).unwrap();
         let report = shell.run(&format!(

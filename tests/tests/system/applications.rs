@@ -1,4 +1,5 @@
-//! Real Patroni, PostgreSQL, HAProxy and Go clients, set up by the code blocks of the guide.
+//! Tests with real Patroni, PostgreSQL, HAProxy and Go clients, which are set up by the code blocks
+//! of `docs/operations/connect.md`.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -13,7 +14,8 @@ use crate::shell::Shell;
 const GUIDE: &str = include_str!("../../../docs/operations/connect.md");
 const PRIMARY_WITHIN: Duration = Duration::from_secs(60);
 
-/// What the guide leaves to Patroni's own manual. Its timeouts are the defaults.
+/// The part of Patroni's configuration that our guide leaves to Patroni's own manual. Patroni's
+/// timeouts keep their defaults.
 const POSTGRESQL: &str = "\
 bootstrap: {dcs: {postgresql: {use_pg_rewind: true}}, initdb: [data-checksums, no-sync, {locale: C}]}
 postgresql:
@@ -33,7 +35,8 @@ struct Site {
 }
 
 impl Site {
-    /// The first code block of the guide that contains these words.
+    /// Returns the first code block of the guide that contains `words`, with the example address
+    /// replaced by the test's.
     fn block(&self, words: &str) -> String {
         let block = GUIDE
             .split("```")
@@ -73,7 +76,8 @@ impl Site {
         ))
     }
 
-    /// Waits for the next commit, and asserts that none has failed and that the primary is the first one.
+    /// Waits for the next PostgreSQL commit, and asserts that no commit has failed and that the
+    /// first node is still the primary.
     #[track_caller]
     fn assert_undisturbed(&self, step: &str) {
         let before = self.shell.run("wc -l <committed");
@@ -90,7 +94,8 @@ impl Site {
 
     fn assert_primary_returns(&self, step: &str) {
         let started = Instant::now();
-        // Only the holder of the leader key writes it.
+        // Only the Patroni node that holds the leader key writes the status key, so a change shows
+        // that there is a leader.
         let before = self.shell.run("etcdctl get /service/pg/status");
         self.shell
             .wait_for("etcdctl get /service/pg/status", |now| {
@@ -112,7 +117,8 @@ impl Site {
         println!("passed: {step}");
     }
 
-    /// A lock holder and a watcher know only the gRPC proxy.
+    /// Moves all members to new hosts, and checks that a lock holder and a watcher that know only
+    /// the gRPC proxy are not disturbed.
     fn replace_all_hosts(&mut self) {
         let before = self.shell.healthy(3);
         let proxy = format!("ETCDCTL_ENDPOINTS={}:23791 etcdctl", self.address);
@@ -173,7 +179,8 @@ impl Site {
         assert!(lock.try_wait().unwrap().is_none());
     }
 
-    /// What the guide asks for while a plan is paused.
+    /// Gives the clients new certificates while `plan` is paused, as the guide describes, and then
+    /// resumes the plan.
     fn move_clients(&self, plan: &str) {
         let shell = &self.shell;
         shell.wait_for(&format!("dcos-etcd plan status {plan}"), |it| {

@@ -1,6 +1,8 @@
-//! In the production example with enforced limits, connections are cut, processes are killed and frozen,
-//! clients write bursts, and operators type commands, all at random and under checking clients.
-//! `make chaos SECONDS=3600` does it for an hour. `ETCD_CHAOS_SEED` repeats the choices.
+//! A chaos test of the production example, with resource limits enforced. At random, connections
+//! are cut, processes are killed and frozen, clients write bursts, and operator commands are run,
+//! while other clients check etcd's answers.
+//!
+//! `make chaos SECONDS=3600` runs it for an hour. `ETCD_CHAOS_SEED` reproduces the random choices.
 
 mod load;
 
@@ -25,19 +27,22 @@ use crate::production::site::{
 };
 
 const AGENTS: u8 = 4;
-/// Of a run by `make test`.
+/// The duration of the test unless `ETCD_CHAOS_SECONDS` is set.
 const SECONDS: u64 = 45;
-/// Faults of one round overlap. Then all is mended, and the clients are asked what they saw.
+/// The maximum number of overlapping faults in one round. After each round, all faults are repaired
+/// and the clients' observations are checked.
 const FAULTS_AT_MOST: usize = 4;
 const BETWEEN_FAULTS: Duration = Duration::from_secs(4);
-/// Often longer than a ZooKeeper session.
+/// The upper bound of the random wait after a round's last fault, chosen so that the wait often
+/// exceeds the ZooKeeper session timeout.
 const LAST_FAULT_STAYS: Duration = Duration::from_secs(25);
 const ONE_ACTIVE_WITHIN: Duration = Duration::from_secs(60);
-/// What an executor logs before it preempts an OOM kill, and what an agent logs after one.
+/// A command that searches for the messages that an executor logs before it preempts an OOM kill,
+/// and that an agent logs after one.
 const MEMORY_RESTARTS: &str = "grep -rsE 'fills the memory|Memory limit exceeded' ../mesos-agent-* \
     --include '*log' --include 'stderr*' || true";
 
-/// What was broken, and can be mended.
+/// An injected fault, which is repaired at the end of the round.
 enum Broken {
     /// The first address of each pair cannot send to the second one.
     Cut(Vec<(Ipv4Addr, Ipv4Addr)>),
@@ -46,7 +51,7 @@ enum Broken {
     SchedulerIsDown(usize),
 }
 
-/// What happened when.
+/// A timestamped log of the test, printed to stdout and optionally written to a file.
 struct Report {
     started: Instant,
     file: Option<File>,
@@ -67,7 +72,7 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text}")))
 }
 
-// The shell blocks, so the clients need a thread of their own.
+// Shell commands block the test's thread, so the clients need a worker thread of their own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn nothing_is_lost_and_nothing_stays_open() {
     Isolation::Linux.check().unwrap();
@@ -118,7 +123,8 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         testimony.check().unwrap();
         assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
     }
-    // Either is refused while an automatic one runs. The second also compares the segments with the cluster.
+    // Retry both commands, since each is refused while an automatic backup or verification runs.
+    // `verify` also compares the continuous backup's segments with the cluster.
     for command in ["create", "verify latest"] {
         site.shell
             .wait_for(&format!("dcos-etcd backup {command}"), |text| {
@@ -129,7 +135,8 @@ async fn nothing_is_lost_and_nothing_stays_open() {
     assert_eq!(site.shell.run(MEMORY_RESTARTS), "");
 }
 
-/// Deletes the keys of the last witness, and compacts the history once it is large.
+/// Deletes the keys that the previous round's checking clients wrote, and compacts the history once
+/// it is large.
 async fn clear(client: &Client) {
     const HISTORY_BYTES: i64 = 400 << 20;
     let all = || Some(DeleteOptions::new().with_prefix());
@@ -137,7 +144,7 @@ async fn clear(client: &Client) {
         patiently(async || client.kv_client().delete(PREFIX, all()).await).await;
     let status = patiently(async || client.maintenance_client().status().await).await;
     if status.raft_used_db_size() > HISTORY_BYTES {
-        // The next round tries again.
+        // Ignore a failed compaction, because the next round tries again.
         let _ = client
             .kv_client()
             .compact(deleted.header().unwrap().revision(), None)
@@ -223,7 +230,9 @@ fn break_cluster(
     }
 }
 
-/// The master, the store and the clients are on this machine, whose routes stay as they are.
+/// Cuts the network from the host `from` to one or all of the hosts that it talks to, in one or
+/// both directions. Traffic from the test machine, which runs the master, the backup store and the
+/// clients, is never cut, so that its routes stay unchanged.
 fn cut_something(
     service: &mut Service,
     from: Ipv4Addr,
@@ -245,14 +254,14 @@ fn cut_something(
     }
     to.retain(|other| *other != from);
     if dice.bool() {
-        // Else to all of them.
+        // In half of the cases, cut the link to only one host instead of all.
         to = vec![to[dice.usize(..to.len())]];
     }
     let both_ways = dice.bool();
     let back = to.iter().filter(|to| both_ways && **to != this_machine);
     let mut cuts: Vec<_> = back.map(|to| (*to, from)).collect();
     cuts.extend(to.iter().map(|to| (from, *to)));
-    // It may have been cut off before.
+    // Keep only the cuts that succeed. An earlier fault of this round may already have cut a link.
     cuts.retain(|(from, to)| cut(service, *from, *to).is_ok());
     let how = if both_ways {
         "is cut off from"
@@ -277,7 +286,7 @@ fn signal(
     let Ok(pid) = service.process_on(program, agent) else {
         return (format!("no {program} runs on host {host}"), None);
     };
-    // It may just have ended.
+    // Ignore errors, because the process may just have exited.
     let _ = service.signal(pid, signal);
     let what = format!("{program} on host {host} gets {signal:?}");
     (

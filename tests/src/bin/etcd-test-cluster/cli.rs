@@ -1,4 +1,4 @@
-//! The CLI, which finds the service by its usual environment variables.
+//! Runs the `dcos-etcd` CLI, which finds the service through its usual environment variables.
 
 use std::fs;
 use std::process::{Command, Output, Stdio};
@@ -20,7 +20,7 @@ pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(900);
 
 #[derive(Clone, Default)]
 pub(crate) struct Cli {
-    /// The service's name, and the `dcos` client through which an operator's commands go.
+    /// In a package test, the service name and the `dcos` client that runs the operator's commands.
     package: Option<(String, Arc<Dcos>)>,
 }
 
@@ -35,7 +35,7 @@ impl Cli {
         self.output_in(".".as_ref(), arguments)
     }
 
-    /// `file` replaces the argument FILE.
+    /// Runs `dcos-etcd`, with `file` substituted for the word `FILE` in `arguments`.
     fn output_in(&self, file: &std::path::Path, arguments: &str) -> Result<Output> {
         self.run(
             Command::new(programs::own_program("dcos-etcd")?),
@@ -44,7 +44,8 @@ impl Cli {
         )
     }
 
-    /// Runs an operator's command: for a package as `dcos etcd`. `file` replaces the argument FILE.
+    /// Prints and runs an operator's command, through `dcos etcd` in a package test. `file` is
+    /// substituted for the word `FILE` in `arguments`.
     pub(crate) fn operate_with(
         &self,
         file: &std::path::Path,
@@ -99,7 +100,8 @@ impl Cli {
             .with_context(|| format!("dcos-etcd {arguments}"))
     }
 
-    /// As `root`, if clients need certificates. Its key is not left on the disk.
+    /// Returns the TLS options for an etcd client, or `None` if TLS is disabled. If mTLS is
+    /// required, this issues a client certificate for `root`, and does not leave its key on disk.
     pub(crate) fn tls(&self) -> Result<Option<TlsOptions>> {
         let status: etcd_api::tls::TlsStatus = self.json("tls status")?;
         if !status.enabled {
@@ -119,7 +121,8 @@ impl Cli {
         ))))
     }
 
-    /// Whether the agents have capacity for five members. The service must have three.
+    /// Whether the agents have capacity for five members. The service must currently have three
+    /// members.
     pub(crate) fn can_grow(&self) -> Result<bool> {
         let warnings = |count: u8| {
             let arguments = format!("update start --set node.count={count} --dry-run");
@@ -130,14 +133,14 @@ impl Cli {
     }
 }
 
-/// With `--json`, the CLI prints its errors as JSON too.
+/// Extracts the error message from the CLI's stderr, which is JSON if the command had `--json`.
 fn error_message(stderr: &[u8]) -> String {
     let error: serde_json::Value = serde_json::from_slice(stderr).unwrap_or_default();
     let text = String::from_utf8_lossy(stderr);
     error["message"].as_str().unwrap_or(text.trim()).to_owned()
 }
 
-/// Repeats the check for as long as an operation may take.
+/// Retries `check` until it succeeds or `TIME_LIMIT` has passed.
 pub(crate) fn wait_for<T>(check: impl Fn() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {

@@ -17,16 +17,18 @@ pub(crate) struct Dcos {
     url: Url,
     token: String,
     client: PathBuf,
-    /// The client's configuration and subcommands, so that those of the user stay as they are.
+    /// A temporary directory for the `dcos` client's configuration and subcommands, so that the
+    /// user's own stay untouched.
     home: TempDir,
-    /// The client's `core.ssl_verify`.
+    /// The value of the `dcos` client's setting `core.ssl_verify`.
     ssl_verify: String,
     http: reqwest::Client,
     runtime: Runtime,
 }
 
 impl Dcos {
-    /// Reads the CLI's variables, and installs the Python client into the cache if it is not there.
+    /// Reads the `DCOS_*` environment variables, and installs the Python `dcos` client into the
+    /// cache if it is missing.
     pub(crate) fn from_environment() -> Result<Self> {
         let required = |name: &str| env::var(name).with_context(|| format!("set {name}"));
         let (url, token) = (required("DCOS_URL")?.parse()?, required("DCOS_ACS_TOKEN")?);
@@ -68,7 +70,8 @@ impl Dcos {
             .env("PATH", path.unwrap_or_default())
             .env("DCOS_DIR", self.home.path())
             .env("DCOS_SSL_VERIFY", &self.ssl_verify)
-            // Its libraries are older than this Python.
+            // Silence Python's warnings, because the client's libraries are older than the
+            // interpreter.
             .env("PYTHONWARNINGS", "ignore")
             .env_remove("DCOS_CONFIG")
             .env_remove("DCOS_CLUSTER")
@@ -89,7 +92,8 @@ impl Dcos {
         Ok(())
     }
 
-    /// The body of a successful response.
+    /// Sends a request through Admin Router, and returns the response body. Fails on an error
+    /// status.
     pub(crate) fn request(&self, method: Method, path: &str) -> Result<Vec<u8>> {
         let request = self.http.request(method, self.url.join(path)?);
         let request = request.header("Authorization", format!("token={}", self.token));
@@ -104,12 +108,13 @@ impl Dcos {
             .with_context(|| path.to_owned())
     }
 
-    /// Serves `text` until the test ends, at this host's address towards the cluster. Returns its URL,
-    /// whose path cannot be guessed.
+    /// Serves `text` over HTTP until the test ends, on the local address that routes to the
+    /// cluster. Returns the URL, whose path cannot be guessed.
     pub(crate) fn serve(&self, text: String) -> Result<String> {
         let cluster = self.url.socket_addrs(|| None)?;
         let socket = UdpSocket::bind("0.0.0.0:0")?;
-        // This sends nothing: it only asks the routing table.
+        // Connecting a UDP socket sends nothing. It only selects the local address from the routing
+        // table.
         socket.connect(&cluster[..])?;
         let address = (socket.local_addr()?.ip(), 0);
         let listener = self

@@ -1,4 +1,4 @@
-//! A client of etcd that writes new keys, and checks that each acknowledged one is there.
+//! An etcd client that writes new keys, and checks that no acknowledged write is lost.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -21,7 +21,7 @@ pub(crate) struct Keys {
     runtime: Runtime,
     options: ConnectOptions,
     urls: Vec<String>,
-    /// Of the first URL.
+    /// The connection to the first of `urls`, if one is open.
     client: Option<KvClient>,
     attempts: u64,
     pub(crate) acknowledged: BTreeSet<String>,
@@ -50,13 +50,14 @@ impl Keys {
         })
     }
 
-    /// Moves to https, once the members accept it.
+    /// Reloads the TLS settings and drops the connection, so that the client can use HTTPS once the
+    /// members accept it.
     pub(crate) fn reconnect(&mut self) -> Result<()> {
         (self.options, self.client) = (connect_options(&self.cli)?, None);
         Ok(())
     }
 
-    /// One attempt. After a failure, the next one goes to another member.
+    /// Sends a request once. After a failure, the next request goes to another member.
     fn request<T>(
         &mut self,
         send: impl AsyncFn(&mut KvClient) -> Result<T, etcd_client::Error>,
@@ -111,7 +112,7 @@ impl Keys {
             .count())
     }
 
-    /// Fails if an acknowledged key is missing, or somebody else has written one.
+    /// Fails if an acknowledged key is missing, or if another client has written a key.
     pub(crate) fn validate(&mut self) -> Result<()> {
         let found = self.retry(async |client| {
             client

@@ -1,5 +1,5 @@
-//! `make test-cluster`: the main operations on an installed, empty service, through its API and etcd's client port.
-//! `make test-package` is the same binary with `--package`.
+//! `make test-cluster`: tests the main operations on an installed, empty service, through its API
+//! and etcd's client port. `make test-package` runs the same binary with `--package`.
 
 mod cli;
 mod dcos;
@@ -31,7 +31,8 @@ struct Run {
 }
 
 fn main() -> Result<()> {
-    // A second call in the same process only says that it was done.
+    // Install the process-wide TLS provider. The only possible error is that one is already
+    // installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     match std::env::args().nth(1).as_deref() {
         Some("--package") => return package::run(std::env::args().nth(2).as_deref()),
@@ -127,7 +128,8 @@ impl Run {
             options["backup"]["continuous"] != true,
             "the service has a continuous backup. Use one without it"
         );
-        // The test displaces no scheduled backup, and the schedule replaces those that it deletes.
+        // Scheduled backups may exist. The test's own backups do not push them out of retention,
+        // and the schedule replaces any that the cleanup deletes.
         let earlier = backups(cli)?;
         ensure!(
             earlier.iter().all(|backup| backup.is_scheduled),
@@ -185,7 +187,7 @@ impl Run {
             "Restore",
             || cli.restore(members, &backup.id),
             |keys| {
-                // A restore discards later writes on purpose.
+                // A restore is expected to discard the writes after the backup.
                 keys.acknowledged = saved;
                 keys.validate()
             },
@@ -206,7 +208,8 @@ impl Run {
         let mut created = backups(cli)?;
         created.retain(|backup| !self.earlier_backups.contains(&backup.id));
         for Backup { id, state, .. } in created {
-            // The safety backup has what another client wrote just before the restore.
+            // Keep a backup with keys of others. The safety backup of the restore may be the only
+            // copy of what another client wrote just before it.
             let lines = |arguments: String| {
                 anyhow::Ok(
                     cli.output(&arguments)?
@@ -219,7 +222,7 @@ impl Run {
                 || lines(format!("backup keys {id} --json"))?
                     == lines(format!("backup keys {id} {PREFIX} --json"))?;
             ensure!(is_own, "backup {id} has another client's keys, and stays");
-            // A verification may still read it.
+            // Retry the deletion, because a verification may still be reading the backup.
             cli::wait_for(|| cli.output(&format!("backup delete {id} --yes")))?;
         }
         Ok(())

@@ -1,5 +1,6 @@
-//! `make test-package`: the life of the package on a DC/OS cluster, from its installation to its
-//! uninstall. Every command names one of the two services that this test has installed.
+//! `make test-package`: tests the package on a DC/OS cluster, from installation to uninstall. Every
+//! command names one of the two services that this test installs, so other services are not
+//! touched.
 
 use std::fs;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ struct Installation {
     cli: Cli,
 }
 
-/// `options_file` has what the cluster requires, such as a service account.
+/// Runs the package test. `options_file` has the options that the cluster requires, such as a
+/// service account.
 pub(crate) fn run(options_file: Option<&str>) -> Result<()> {
     let options = match options_file {
         Some(file) => {
@@ -36,7 +38,8 @@ pub(crate) fn run(options_file: Option<&str>) -> Result<()> {
         }
         None => json!({}),
     };
-    // These could name the state or the backups of another service.
+    // Refuse a ZooKeeper path and backup options, because they could point to the state or the
+    // backups of another service.
     let zookeeper = options["scheduler"]["zookeeper"]
         .as_str()
         .unwrap_or_default();
@@ -64,7 +67,7 @@ pub(crate) fn run(options_file: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Installs a service, tests it, and uninstalls it also after a failure.
+/// Installs a service, runs `test` on it, and uninstalls it even after a failure.
 fn with_service(
     dcos: &Arc<Dcos>,
     name: &str,
@@ -135,7 +138,8 @@ impl Installation {
         self.back_up_and_restore(steps, members)
     }
 
-    /// The second update comes before the scheduler of the first has passed its health check.
+    /// Starts two updates in a row. The second arrives before the scheduler that was restarted for
+    /// the first has passed its health check.
     fn update_twice(&self) -> Result<()> {
         let before = task_ids(&self.cli.wait_until_healthy(3)?);
         let first = json!({"etcd": {"heartbeat_interval": 99}});
@@ -193,7 +197,9 @@ impl Installation {
         })
     }
 
-    /// The store is the scheduler's sandbox, so the next scheduler has to fetch the backup after the update.
+    /// Takes a backup, updates the service, and restores the backup. The backup store is in the
+    /// scheduler's sandbox, so the scheduler that the update starts has to fetch the backup from
+    /// its predecessor's sandbox.
     fn back_up_and_restore(&self, steps: &mut Steps, members: usize) -> Result<()> {
         let (saved, file) = (
             steps.keys.acknowledged.clone(),
@@ -231,7 +237,7 @@ impl Installation {
             self.cli.wait_until_healthy(members).map(drop)
         };
         steps.step_then("Restore", restore, |keys| {
-            // A restore discards later writes on purpose.
+            // A restore is expected to discard the writes after the backup.
             keys.acknowledged = saved;
             keys.validate()
         })
@@ -241,7 +247,8 @@ impl Installation {
         if !self.has_app()? {
             return Ok(());
         }
-        // Marathon would not restart the scheduler for the uninstall before its first health check.
+        // Wait for the scheduler's first health check. Before it, Marathon would not restart the
+        // scheduler for the uninstall.
         let _ = wait_for(|| {
             let app: Value = self
                 .dcos
@@ -288,7 +295,8 @@ impl Installation {
         Ok(apps.any(|app| app["id"] == format!("/{}", self.name)))
     }
 
-    /// Each reservation has a label with the service's name.
+    /// Whether any agent has a reservation for this service, recognized by a label with the
+    /// service's name.
     fn has_reservations(&self) -> Result<bool> {
         let agents: Value = self.dcos.get("/mesos/master/slaves")?;
         let mut agents = agents["slaves"]

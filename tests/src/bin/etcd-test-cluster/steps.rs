@@ -49,7 +49,8 @@ impl Steps {
         gap.map(drop)
     }
 
-    /// For an operation during which no client can write.
+    /// Adds a result without a write gap to the table, for an operation during which no client can
+    /// write.
     pub(crate) fn record<T>(&mut self, name: &str, started: Instant, result: &Result<T>) {
         let result = if result.is_ok() { "passed" } else { "FAILED" };
         self.table.push(format!(
@@ -63,7 +64,7 @@ impl Steps {
             .push(format!("| {name} | skipped: {reason} | | |"));
     }
 
-    /// The results in Markdown.
+    /// Returns the results as a Markdown table.
     pub(crate) fn table(&self) -> String {
         format!(
             "| Operation | Result | Time | Longest write gap |\n|---|---|---|---|\n{}",

@@ -1,4 +1,5 @@
-//! A newcomer's first hour on what `make up` gives. Each line is typed into a shell as its page has it.
+//! A new user's first hour with the cluster that `make up` starts. The commands are run in a shell
+//! exactly as the documentation gives them.
 
 use std::fs;
 use std::path::Path;
@@ -7,10 +8,11 @@ use std::process::{Command, Stdio};
 use etcd_tests::Machine;
 use etcd_tests::service::PATIENCE;
 
-/// A shell that has served another cluster before.
+/// A user's shell, whose environment still has variables that point to another cluster.
 struct Shell {
     machine: Machine,
-    /// The lines that have set something so far.
+    /// The lines that have defined variables or functions so far. They are run again before each
+    /// command.
     set: String,
 }
 
@@ -32,7 +34,8 @@ impl Shell {
         self.tries(line, expected);
     }
 
-    /// The same for a line of the newcomer's own.
+    /// Runs a command, which need not appear in the documentation, and asserts that it succeeds and
+    /// prints `expected`.
     #[track_caller]
     fn tries(&self, line: &str, expected: &str) {
         let nowhere = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());

@@ -1,5 +1,6 @@
-//! The Debian packages, as the page on installation has it: in a Debian of their own, beside a Mesos.
-//! That Debian has no systemd, so the test starts and stops what the unit names.
+//! Installs the Debian packages as the installation guide describes, in a Debian chroot next to a
+//! Mesos cluster. The chroot has no systemd, so the test itself starts and stops the unit's
+//! command.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use crate::previous_release::{self, VERSIONS, is_well};
 
 const TOKENS: &str = "/etc/etcd-mesos/tokens";
 
-/// A Debian in a directory.
+/// A Debian root file system in a directory, for use with `chroot`.
 struct Debian(PathBuf);
 
 impl Debian {
@@ -27,7 +28,7 @@ impl Debian {
         let say = |step: &str| eprintln!("{step}");
         etcd_local::setup::debian::root_of(release, packages, &cache, &directory, &say)
             .unwrap();
-        // What an operator unpacks there.
+        // Install etcd in `/opt/etcd`, where an operator would unpack it.
         let etcd = directory.join("opt/etcd");
         fs::create_dir_all(&etcd).unwrap();
         for program in ["etcd", "etcdctl", "etcdutl"] {
@@ -37,7 +38,8 @@ impl Debian {
         Debian(directory)
     }
 
-    /// A command inside. Only it sees the system's files there.
+    /// Returns a command that runs in the chroot as `user`. It has its own mount namespace, so only
+    /// it sees the `/proc` that is mounted there.
     fn command(&self, user: &str, words: &[&str]) -> Command {
         let inside = r#"mount --bind /proc "$1/proc"; root=$1; user=$2; shift 2
                         exec chroot --userspec="$user" "$root" "$@""#;
@@ -62,23 +64,25 @@ impl Debian {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Builds both packages of these programs, with this version or that of `Cargo.toml`.
+    /// Builds both Debian packages from the binaries in `programs`. The version defaults to that of
+    /// `Cargo.toml`.
     fn build(&self, programs: &Path, version: Option<&str>) {
         let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let built = Command::new(project.join("packages/build"))
             .arg(programs)
             .arg(self.0.join("tmp"))
             .args(version)
-            // Those of a release are smaller, and take minutes.
+            // Skip the compression, which makes the packages of a release smaller but takes
+            // minutes.
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
             .output()
             .unwrap();
         assert!(built.status.success(), "{built:?}");
     }
 
-    /// Installs both packages.
+    /// Installs the packages `etcd-mesos` and `dcos-etcd` in this version.
     fn install(&self, version: &str) {
-        // What is recommended would come from the internet.
+        // Skip recommended packages, which would have to be downloaded from the internet.
         let install = "apt-get install -y --no-install-recommends";
         let line = format!("{install} /tmp/*_{version}_*.deb");
         self.succeed(&["sh", "-c", &line]);
@@ -90,7 +94,7 @@ impl Debian {
         );
     }
 
-    /// Starts the service with the command line of its unit, and as its user.
+    /// Starts the scheduler with the command line and the user of its systemd unit.
     fn start(&self) -> Running {
         let unit = self.0.join("usr/lib/systemd/system/etcd-mesos.service");
         let unit = fs::read_to_string(unit).unwrap();
@@ -127,7 +131,7 @@ impl Debian {
 struct Running(Child);
 
 impl Running {
-    /// As systemd does.
+    /// Stops the scheduler with SIGTERM, as systemd does, and asserts that it exits successfully.
     fn stop(mut self) {
         kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
         assert!(self.0.wait().unwrap().success());
@@ -136,13 +140,14 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It has usually ended.
+        // Errors are ignored, because the process has usually exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// A service of the release before, with options from its file and from a command.
+/// A service that was installed from the packages of the previous release, with options from both
+/// its options file and `update start`.
 struct Installed {
     scheduler: Option<Running>,
     debian: Debian,
@@ -152,7 +157,8 @@ struct Installed {
 }
 
 impl Installed {
-    /// `previous` has the programs of that release.
+    /// Installs and starts the service. `previous` is the directory with the binaries to package as
+    /// the previous release.
     async fn with(previous: &Path) -> Self {
         admission::wait_for_room();
         let cluster = LocalCluster::start(ClusterOptions::with_agents(3))
@@ -184,7 +190,8 @@ impl Installed {
         }
     }
 
-    /// Installs our version. Members, data and options stay.
+    /// Upgrades to the current version, and checks that the members, the data and the options are
+    /// preserved.
     async fn upgrade(&mut self) -> ServiceStatus {
         self.scheduler.take().unwrap().stop();
         self.debian.install(VERSIONS[1]);
@@ -204,7 +211,7 @@ fn set() -> Value {
     json!({"service": {"replace_after": 3600}})
 }
 
-/// Both versions have the programs of this build, so no member restarts.
+/// Both package versions have the binaries of this build, so no member restarts.
 #[tokio::test]
 async fn installed_started_upgraded_and_removed() {
     let mut installed = Installed::with(&programs::own_directory().unwrap()).await;
@@ -227,7 +234,8 @@ async fn installed_started_upgraded_and_removed() {
     assert!(!debian.0.join(TOKENS.trim_start_matches('/')).exists());
 }
 
-/// Each release has another executor, so the members restart one after the other.
+/// The previous release has a different executor binary, so the upgrade restarts the members one at
+/// a time.
 #[tokio::test]
 async fn from_the_previous_release() {
     let [previous, _] = previous_release::programs();
@@ -242,7 +250,8 @@ async fn from_the_previous_release() {
     testimony.check().unwrap();
 }
 
-/// A static glibc crashed in the NSS module of this package.
+/// The packages of `make dist` must resolve host names when `libnss-myhostname` is installed. A
+/// statically linked glibc crashed in that NSS module.
 #[tokio::test]
 async fn those_of_make_dist_resolve_names_on_debian_13() {
     admission::wait_for_room();

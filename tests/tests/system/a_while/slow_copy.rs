@@ -1,4 +1,5 @@
-//! A copy of the database that takes longer than a learner may stand still.
+//! A learner whose snapshot transfer takes longer than the timeout for stalled learners must not be
+//! replaced.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,8 @@ use etcd_tests::{Service, etcd};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// A learner without progress is replaced after 300 s.
+/// How long the transfer is throttled. It exceeds the 300 s after which a learner without progress
+/// is replaced.
 const SLOW_FOR: Duration = Duration::from_secs(315);
 
 #[tokio::test]
@@ -23,7 +25,8 @@ async fn it_is_not_begun_anew() {
     service.set_option("etcd", "quota", json!(256));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
-    // 80 MB, in more entries than etcd keeps for others.
+    // Write 80 MB, in more Raft entries than etcd retains for followers, so that the learner needs
+    // a snapshot.
     let mut clients = JoinSet::new();
     for number in 0..10 {
         let mut client = etcd::client(&before).await.unwrap();
@@ -53,7 +56,7 @@ async fn it_is_not_begun_anew() {
     let learns = |status: &ServiceStatus| status.pods[0].role == Role::Learner;
     let copying = service.wait_for("the copy begins", learns).await.unwrap();
     let (learner, begun) = (&copying.pods[0].member_id, Instant::now());
-    // In two halves, since one wait ends after 300 s.
+    // Wait in two halves, since a single `wait_for` times out after 300 s.
     for until in [SLOW_FOR / 2, SLOW_FOR] {
         let is_over = |status: &ServiceStatus| !learns(status) || begun.elapsed() > until;
         let status = service.wait_for("time has passed", is_over).await.unwrap();

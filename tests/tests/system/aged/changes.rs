@@ -1,6 +1,7 @@
-//! The commands that the aged cluster gets after each step of its history.
+//! The CLI commands that the test `aged` runs after each major operation.
 
-/// Reversible changes. The service comes to rest after each group.
+/// Groups of reversible commands. After each group, the test waits until the service is healthy and
+/// idle.
 pub(crate) const CHANGES: [&[&str]; 7] = [
     &[
         "backup create",

@@ -1,5 +1,6 @@
-//! Runs every request against a service. A new one is either run as it is, or fails until `changes.rs` or
-//! the quick tests name it.
+//! Runs every API request against a service. A new GET request is included automatically. A new
+//! state-changing command fails the quick test `coverage` until it is listed there or in
+//! `changes.rs`.
 
 use etcd_api::requests::{Method, Route, catalog};
 use etcd_tests::{Service, etcd};
@@ -26,7 +27,7 @@ pub(super) async fn change_and_undo(service: &mut Service) {
     at_rest(service).await;
 }
 
-/// A value for a required argument.
+/// Returns a valid value for a required parameter of a route.
 fn example<'a>(route: &Route, argument: &str, operation: &'a str) -> &'a str {
     match argument {
         "id" if route.path.starts_with("/v1/operations") => operation,
@@ -44,7 +45,7 @@ fn example<'a>(route: &Route, argument: &str, operation: &'a str) -> &'a str {
 }
 
 pub(super) async fn read_all(service: &Service, has_tls: bool) {
-    // An endless stream, and paths that need something that this service does not have.
+    // Skip an endless stream, and the paths that need an object that this service does not have.
     let left_out = [
         "/page/news",
         "/artifacts/",

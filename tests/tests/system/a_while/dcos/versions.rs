@@ -1,4 +1,4 @@
-//! A repository with two versions of the package, and a service that goes from one to the other.
+//! Upgrades and downgrades of a service between two versions of the DC/OS package.
 
 use std::fs;
 use std::path::PathBuf;
@@ -23,7 +23,8 @@ impl Operator {
         serde_json::from_str(&status).unwrap()
     }
 
-    /// Takes the service to a version that is offered as `way`. Members and options stay.
+    /// Moves the service to a package version, and checks that its members and options are
+    /// unchanged. `way` is "upgraded" or "downgraded", as `update package-versions` must offer it.
     async fn go_to(
         &self,
         version: &str,
@@ -43,7 +44,8 @@ impl Operator {
     }
 }
 
-/// Goes to a later version that names a downgrade. It has the programs of this build, so no member restarts.
+/// Upgrades to a made-up later package version that allows a downgrade, and downgrades again. Both
+/// versions have the binaries of this build, so no member restarts.
 pub(super) async fn back_and_forth(operator: &Operator) {
     let (ours, later) = (VERSIONS[1], "99.0.0");
     let releases = operator.repository().join("packages/E/etcd");
@@ -72,7 +74,8 @@ pub(super) async fn back_and_forth(operator: &Operator) {
     );
 }
 
-/// The CLI of the previous release starts and follows the upgrade, and is replaced last.
+/// The CLI of the previous release starts the upgrade and waits for it. The CLI itself is upgraded
+/// last.
 #[tokio::test]
 async fn from_the_previous_release() {
     let [earlier, ours] = VERSIONS;
@@ -108,7 +111,8 @@ async fn from_the_previous_release() {
     operator.says(&cli, &[]).await;
     let both = format!("dcos-etcd {ours}\nscheduler {ours}\n");
     operator.says("etcd version", &[&both]).await;
-    // Not what DC/OS keeps, but what the scheduler works with.
+    // `config target` shows the options that the scheduler uses, as opposed to those that DC/OS has
+    // stored.
     let heartbeat = r#""ETCD_HEARTBEAT_INTERVAL": "120""#;
     operator.says("etcd config target", &[heartbeat]).await;
 
