@@ -37,8 +37,10 @@ pub(super) fn shown(published: &Published, name: &str) -> Option<PlanView> {
 /// Returns the plans that a command addressed to `plan` is sent to. A command for `deploy` goes to
 /// the active rollout, and to `deploy` itself only while that is active too.
 pub(super) fn recipients(published: &Published, plan: PlanName) -> Vec<PlanName> {
-    let rollout = active_rollout(published).filter(|_| plan == PlanName::Deploy);
-    let Some((rollout, _)) = rollout else {
+    if plan != PlanName::Deploy {
+        return vec![plan];
+    }
+    let Some((rollout, _)) = active_rollout(published) else {
         return vec![plan];
     };
     if published

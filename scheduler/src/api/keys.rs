@@ -141,8 +141,10 @@ async fn resolve_complete_backup(
     id: &str,
 ) -> Result<String, BackupError> {
     let backup = state.backups.show(id).await?;
-    let found = backup.content.map(|_| backup.id);
-    found.ok_or_else(|| BackupError::Unknown(id.to_owned()))
+    if backup.content.is_none() {
+        return Err(BackupError::Unknown(id.to_owned()));
+    }
+    Ok(backup.id)
 }
 
 async fn list_keys(

@@ -175,9 +175,11 @@ impl ApiState {
     fn ca_failure(&self) -> Option<String> {
         let published = self.published();
         let is_needed = are_needed(&published.target, &published.state);
-        self.certificates
-            .failure()
-            .filter(|_| is_needed && !published.waits_for_state_copy())
+        let failure = self.certificates.failure()?;
+        if !is_needed || published.waits_for_state_copy() {
+            return None;
+        }
+        Some(failure)
     }
 
     /// Whether the state directory is in a temporary Mesos sandbox, so that the next scheduler will

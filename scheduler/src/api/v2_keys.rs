@@ -73,7 +73,9 @@ async fn write_v3(
     for V2Node { key, value, ttl } in
         nodes.into_iter().filter(|node| node.value.is_some())
     {
-        if let Some(seconds) = ttl.filter(|_| !leases.contains_key(&ttl)) {
+        if let Some(seconds) = ttl
+            && !leases.contains_key(&ttl)
+        {
             leases.insert(ttl, member.grant_lease(seconds).await?);
         }
         let key = format!("{}{key}", prefix.trim_end_matches('/'));

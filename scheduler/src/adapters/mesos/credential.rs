@@ -63,19 +63,18 @@ pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unus
     let unusable = |why| Unusable::new("scheduler.mesos_credential", path.display(), why);
     let text = text_file::read(path).map_err(|why| unusable(why.to_string()))?;
     let lines = text.lines().filter(|line| !line.trim().is_empty());
-    let pairs = parse(&text)
-        .map(|pair| vec![pair])
-        .or_else(|why| {
-            lines
-                .map(parse)
-                .collect::<Result<Vec<_>, _>>()
-                .map_err(|_| why)
-        })
-        .map_err(|why| {
-            unusable(format!(
-                "{why}. Write {{\"principal\": \"...\", \"secret\": \"...\"}}"
-            ))
-        })?;
+    let parsed = match parse(&text) {
+        Ok(pair) => Ok(vec![pair]),
+        Err(why) => lines
+            .map(parse)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|_| why),
+    };
+    let pairs = parsed.map_err(|why| {
+        unusable(format!(
+            "{why}. Write {{\"principal\": \"...\", \"secret\": \"...\"}}"
+        ))
+    })?;
     // Mesos refuses a framework whose principal differs from the principal of its credential.
     if let Some([found, _]) = pairs.iter().find(|[found, _]| found != principal) {
         return Err(unusable(format!(

@@ -45,10 +45,12 @@ pub(crate) async fn watch_fetches(
                 continue;
             };
             let end = launch.end.as_ref();
-            if !end.is_some_and(|end| end.why.contains(FETCH_FAILED))
-                || examined.insert(pod, launch.task_id.clone()).as_ref()
-                    == Some(&launch.task_id)
-            {
+            let has_fetch_failed = end.is_some_and(|end| end.why.contains(FETCH_FAILED));
+            if !has_fetch_failed {
+                continue;
+            }
+            let last_examined = examined.insert(pod, launch.task_id.clone());
+            if last_examined.as_ref() == Some(&launch.task_id) {
                 continue;
             }
             let reader = LogReader {

@@ -130,12 +130,16 @@ impl FromStr for LogCursor {
             return Err(NoLog::BadMark);
         };
         let files = [CURRENT_FILE, ROTATED_FILE];
-        let file = files.into_iter().find(|it| *it == file);
+        let Some(file) = files.into_iter().find(|it| *it == file) else {
+            return Err(NoLog::BadMark);
+        };
         let are_ids_valid = [agent, executor]
             .iter()
             .all(|id| id.chars().all(is_id_char));
-        let place = file.zip(offset.parse().ok()).filter(|_| are_ids_valid);
-        let (file, offset) = place.ok_or(NoLog::BadMark)?;
+        if !are_ids_valid {
+            return Err(NoLog::BadMark);
+        }
+        let offset: u64 = offset.parse().map_err(|_| NoLog::BadMark)?;
         Ok(LogCursor {
             agent: AgentId(agent.to_owned()),
             executor: ExecutorId(executor.to_owned()),

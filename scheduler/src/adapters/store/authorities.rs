@@ -25,10 +25,13 @@ impl Store {
     pub(crate) fn encrypted_cas(&self) -> Result<Vec<String>, StoreError> {
         let first = self.authorities()?;
         let stored: Option<Ciphertexts> = self.value(KEY, WHAT)?;
-        let stored = stored.filter(|stored| {
-            stored.format == FORMAT && stored.all.first() == first.as_ref()
-        });
-        Ok(stored.map_or(Vec::from_iter(first), |stored| stored.all))
+        if let Some(stored) = stored
+            && stored.format == FORMAT
+            && stored.all.first() == first.as_ref()
+        {
+            return Ok(stored.all);
+        }
+        Ok(Vec::from_iter(first))
     }
 
     /// Stores the CAs as one ciphertext per encryption key. This takes two writes, and after a

@@ -102,6 +102,9 @@ pub(super) async fn put(
 }
 
 fn operation_of(published: &Published, change: &TargetChange) -> Option<OperationId> {
+    if change.dry_run {
+        return None;
+    }
     let mut operations = published.state.operations().all().iter();
     let operation = operations.rfind(|operation| {
         let update = operation.update();
@@ -109,9 +112,7 @@ fn operation_of(published: &Published, change: &TargetChange) -> Option<Operatio
             update.from.0 == change.previous_id && update.to.0 == change.target_id
         })
     });
-    operation
-        .filter(|_| !change.dry_run)
-        .map(|operation| operation.id)
+    operation.map(|operation| operation.id)
 }
 
 /// Changes the options, or in a dry run only reports what would change. If an error is returned,

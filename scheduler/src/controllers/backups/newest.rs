@@ -187,9 +187,8 @@ impl NewestFinder {
             is_current(backup) && request.recorder == RecorderStatus::Recording
         };
         for backup in &mut backups {
-            if let Some(last_reported) = self
-                .last_reported(&backup.id)
-                .filter(|_| !is_growing(backup))
+            if let Some(last_reported) = self.last_reported(&backup.id)
+                && !is_growing(backup)
             {
                 (backup.position, backup.read_error) =
                     (last_reported.position, last_reported.read_error);

@@ -58,10 +58,10 @@ impl RestoreSources {
                 // Keep the candidate's path, because the data that the executors have staged is
                 // valid only for the path that they downloaded it from.
                 let is_same = |source: &RestoreSource| matches!(source, RestoreSource::Backup { id, .. } if *id == checked.id);
-                Ok(self
-                    .candidate()
-                    .filter(is_same)
-                    .unwrap_or_else(|| with_new_path(checked)))
+                match self.candidate() {
+                    Some(candidate) if is_same(&candidate) => Ok(candidate),
+                    _ => Ok(with_new_path(checked)),
+                }
             }
             Err(refusal @ BackupError::ReleasedKeys(_)) => {
                 // Remove the key names from the error. It goes into the state, the log and the

@@ -77,12 +77,13 @@ pub(crate) fn find(
         let of = found.framework_id.as_deref();
         let mut removed = known.completed_frameworks.iter();
         let mut registered = known.frameworks.iter();
-        shows_all
-            && found.service == service
-            && of.is_some()
-            && of != own
-            && of != made_for
-            && removed.any(|it| id(&it.framework_info) == of)
+        let is_of_earlier_framework =
+            found.service == service && of.is_some() && of != own && of != made_for;
+        if !shows_all || !is_of_earlier_framework {
+            return false;
+        }
+        let is_listed_as_removed = removed.any(|it| id(&it.framework_info) == of);
+        is_listed_as_removed
             && !registered.any(|it| id(&it.framework_info) != own && is_named(it, found))
     };
     let found = agents.iter().flat_map(idle_reservations);

@@ -190,22 +190,16 @@ impl ZooKeeper {
     }
 
     pub(crate) fn credentials_problem(&self) -> Option<CredentialProblem> {
-        self.place
-            .credentials
-            .as_ref()?
-            .file
-            .failure()
-            .map(CredentialProblem::Unusable)
-            .or_else(|| {
-                let fingerprints = self.place.fingerprints();
-                let mut standbys = self.standby_reports()?;
-                // A standby that is still starting, or is older than 1.3.0, reports no secrets.
-                // Ignore it unless the file has several lines.
-                standbys.retain(|standby| {
-                    fingerprints.len() > 1 || !standby.secrets.is_empty()
-                });
-                StandbyReport::lacking(&standbys, fingerprints.last()?, OPTION)
-            })
+        let credentials = self.place.credentials.as_ref()?;
+        if let Some(failure) = credentials.file.failure() {
+            return Some(CredentialProblem::Unusable(failure));
+        }
+        let fingerprints = self.place.fingerprints();
+        let mut standbys = self.standby_reports()?;
+        // A standby that is still starting, or is older than 1.3.0, reports no secrets.
+        // Ignore it unless the file has several lines.
+        standbys.retain(|standby| fingerprints.len() > 1 || !standby.secrets.is_empty());
+        StandbyReport::lacking(&standbys, fingerprints.last()?, OPTION)
     }
 }
 
