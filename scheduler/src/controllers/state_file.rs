@@ -70,7 +70,10 @@ impl StateFileWatcher {
     pub(crate) fn check(&self) {
         // An uninstall on DC/OS deletes the state file on purpose, which is not a fault.
         let is_uninstalling = self.published.borrow().state.uninstall().is_some();
-        let fault = self.fault().filter(|_| !is_uninstalling);
+        let mut fault = self.fault();
+        if is_uninstalling {
+            fault = None;
+        }
         self.findings.send_modify(|findings| {
             if let (Some(fault), None) = (&fault, &findings.deleted_state) {
                 error!("{fault}");

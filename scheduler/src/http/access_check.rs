@@ -35,15 +35,16 @@ pub(crate) async fn check(
     // The path and headers are cloned, because a `Request` is not `Sync` and so cannot be borrowed
     // while Admin Router is queried.
     let (path, headers) = (request.uri().path().to_owned(), request.headers().clone());
-    let token = given_token(&headers).map(str::to_owned);
-    let token = token.or_else(|| web_ui::token(&headers).filter(|_| is_web_ui));
+    let mut token = given_token(&headers).map(str::to_owned);
+    if token.is_none() && is_web_ui {
+        token = web_ui::token(&headers);
+    }
     let certified_client = request.extensions().get::<Shown>().cloned();
     // If the API requires no authentication, a token does not identify the caller.
     let is_authenticated = !matches!(*access, Access::Open)
         && (certified_client.is_some() || token.is_some());
-    let revocable_token = token
-        .clone()
-        .filter(|_| certified_client.is_none() && access.token_file().is_some());
+    let uses_token_file = certified_client.is_none() && access.token_file().is_some();
+    let revocable_token = if uses_token_file { token.clone() } else { None };
     let authorized = match certified_client {
         _ if needed != Scope::Public && headers.contains_key(PROBE_HEADER) => {
             Err(Refusal::NoSuchPath(path.clone()))
@@ -72,11 +73,11 @@ pub(crate) async fn check(
             request.extensions_mut().insert(actor);
             request.extensions_mut().insert(scope);
             let response = next.run(request).await;
-            match revocable_token.filter(|_| is_event_stream(&response)) {
-                Some(token) => {
+            match revocable_token {
+                Some(token) if is_event_stream(&response) => {
                     end_with(response, wait_until_revoked(access, needed, token))
                 }
-                None => response,
+                _ => response,
             }
         }
         Err(refusal) if is_web_ui => {

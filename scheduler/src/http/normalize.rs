@@ -48,9 +48,10 @@ pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Respons
     let content_type = response.headers().get(header::CONTENT_TYPE);
     let is_text =
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
-    let Some(route) =
-        route.filter(|_| response.status() == StatusCode::BAD_REQUEST && is_text)
-    else {
+    if response.status() != StatusCode::BAD_REQUEST || !is_text {
+        return response;
+    }
+    let Some(route) = route else {
         return response;
     };
     let documents_text = method

@@ -80,7 +80,11 @@ struct LivenessQuery {
 /// Fails the liveness check unless the query has `standby=true`, because the CLI and load balancers
 /// use the plain check to find the active scheduler.
 async fn livez(Query(query): Query<LivenessQuery>) -> Result<&'static str, LockState> {
-    query.standby.then_some("ok").ok_or(LockState::Pending)
+    if query.standby {
+        Ok("ok")
+    } else {
+        Err(LockState::Pending)
+    }
 }
 
 /// Serves an empty list of Prometheus scrape targets if another scheduler is active, because that

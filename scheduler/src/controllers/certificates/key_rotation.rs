@@ -86,7 +86,11 @@ impl Certificates {
                 "encrypted the CAs with each key of the file"
             );
         }
-        let newest = fingerprints.last().filter(|_| keys.len() > 1);
+        let is_rotating = keys.len() > 1;
+        if !is_rotating {
+            return Ok(None);
+        }
+        let newest = fingerprints.last();
         Ok(newest
             .and_then(|key| StandbyReport::lacking(standbys, key, self.sealing.option())))
     }

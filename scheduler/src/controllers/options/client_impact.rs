@@ -23,7 +23,7 @@ pub(crate) async fn of(
     client: &Client,
     published: &Published,
 ) -> Vec<String> {
-    let mut impact = Vec::new();
+    let mut impact: Vec<String> = Vec::new();
     for change in changes
         .iter()
         .filter(|change| affects_members(change, target, published))
@@ -38,7 +38,11 @@ pub(crate) async fn of(
             ("etcd.client_port", _) => client_port_impact(target, published),
             _ => change_impact(change, published),
         };
-        impact.extend(text.filter(|it| !impact.contains(it)));
+        if let Some(text) = text
+            && !impact.contains(&text)
+        {
+            impact.push(text);
+        }
     }
     let replaced = |pod| {
         rollout

@@ -28,10 +28,10 @@ pub(super) fn resolve(
     let (old, asked) = (values(&current), values(&sent));
     // A directory in the request replaces the current archive, and an archive replaces the current
     // directory.
-    let is_other_source = asked.scheduler.etcd_dir.is_some()
-        && asked.scheduler.etcd_dir != old.scheduler.etcd_dir
-        || asked.etcd.uri.is_some() && old.etcd.uri.is_none();
-    if is_other_source {
+    let names_other_directory = asked.scheduler.etcd_dir.is_some()
+        && asked.scheduler.etcd_dir != old.scheduler.etcd_dir;
+    let switches_to_archive = asked.etcd.uri.is_some() && old.etcd.uri.is_none();
+    if names_other_directory || switches_to_archive {
         // A full version such as `3.5.30` describes the old source, so it is dropped. A minor
         // version such as `3.5` is the operator's choice, and stays valid for any directory.
         let is_minor = old

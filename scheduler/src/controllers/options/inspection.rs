@@ -89,8 +89,8 @@ pub(crate) async fn inspect(
             }
         },
         async {
-            if let Some(change) =
-                store_change.filter(|_| Rule::BackupStore.applies_to(kind))
+            if let Some(change) = store_change
+                && Rule::BackupStore.applies_to(kind)
             {
                 findings.unusable_store =
                     check(change, backup_store::test_store(options, access)).await;

@@ -54,10 +54,13 @@ impl StartOptions {
             None => None,
         };
         let mut effective = self.clone();
-        let last = store.start_options()?;
-        let Some(last) = last.filter(|_| self.marathon.app.is_none()) else {
+        let Some(last) = store.start_options()? else {
             return Ok(effective);
         };
+        let is_on_dcos = self.marathon.app.is_some();
+        if is_on_dcos {
+            return Ok(effective);
+        }
         if let (Ok(last), Some((_, stored))) =
             (read_given(&last), target.as_ref().and_then(options_of))
         {

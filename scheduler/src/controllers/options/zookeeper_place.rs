@@ -17,8 +17,10 @@ pub(crate) async fn place(
     };
     let file = scheduler.zookeeper_credentials_file();
     let place = ZooKeeperPlace::new(url, file, options.service.name.as_str())?;
-    let source = scheduler.zookeeper_credentials.as_deref();
-    let Some(source) = source.filter(|_| file.is_none()) else {
+    if file.is_some() {
+        return Ok(Some(place));
+    }
+    let Some(source) = scheduler.zookeeper_credentials.as_deref() else {
         return Ok(Some(place));
     };
     let text = secrets.read_text(source).await;

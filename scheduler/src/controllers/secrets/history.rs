@@ -116,19 +116,16 @@ impl History {
         let is_takeover = std::mem::replace(&mut self.host, host.to_owned()) != host;
         let mut changes = Vec::new();
         for (option, secrets) in new {
-            let Some(old) = self
-                .current
-                .insert(option.clone(), secrets.clone())
-                .filter(|old| *old != secrets)
-            else {
+            let Some(old) = self.current.insert(option.clone(), secrets.clone()) else {
                 continue;
             };
+            if old == secrets {
+                continue;
+            }
             if is_takeover && is_host_specific(&option) {
-                if let Some(kept) = self
-                    .kept
-                    .as_mut()
-                    .and_then(|kept| kept.get_mut(&option))
-                    .filter(|kept| **kept == old)
+                if let Some(kept_files) = &mut self.kept
+                    && let Some(kept) = kept_files.get_mut(&option)
+                    && *kept == old
                 {
                     *kept = secrets;
                 }

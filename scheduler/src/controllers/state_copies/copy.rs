@@ -88,9 +88,13 @@ pub(super) fn choose<'a>(
     let of_this_mesos = candidates
         .iter()
         .filter(|copy| copy.state.masters == masters);
-    of_this_mesos
-        .max_by_key(|copy| copy.id.number)
-        .or(candidates.first().filter(|_| candidates.len() == 1))
+    if let Some(newest) = of_this_mesos.max_by_key(|copy| copy.id.number) {
+        return Some(newest);
+    }
+    match candidates {
+        [only] => Some(only),
+        _ => None,
+    }
 }
 
 /// Returns the copies that no backup needs: those of the installation's `own` copies (oldest first)

@@ -269,12 +269,15 @@ impl StateCopies {
         }
         let catalog = self.backups.facts().catalog;
         let listing = catalog.listing();
-        let oldest = listing
-            .backups
-            .iter()
-            .map(|entry| entry.manifest.begun_at_ms)
-            .min()
-            .filter(|_| listing.has_backups_listed);
+        let oldest = if listing.has_backups_listed {
+            listing
+                .backups
+                .iter()
+                .map(|entry| entry.manifest.begun_at_ms)
+                .min()
+        } else {
+            None
+        };
         for id in copy::expired(&own, oldest.unwrap_or_default()) {
             if let Err(error) = store.delete_state_copy(id).await {
                 warn!(%id, %error, "cannot delete an old copy of the state");

@@ -84,7 +84,11 @@ impl InverseOffers {
         }
         let window = self.unlisted.entry(agent).or_default();
         window.offered_at = now;
-        (window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN).then_some(false)
+        let is_hidden = window.schedules_read >= SCHEDULE_READS_UNTIL_HIDDEN;
+        if is_hidden {
+            return Some(false);
+        }
+        None
     }
 
     /// Whether Mesos sends inverse offers for a maintenance window that the schedule does not show

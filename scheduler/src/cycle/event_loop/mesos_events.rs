@@ -328,9 +328,11 @@ impl EventLoop {
             if status.message().contains(FETCH_FAILED) {
                 let errors = self.wiring.fetch_errors.borrow();
                 let known = pod.and_then(|pod| errors.get(&pod));
-                match known.filter(|(target, _)| *target == self.model.target_id) {
-                    Some((_, error)) => translated.words.clone_from(error),
-                    None => {
+                match known {
+                    Some((target, error)) if *target == self.model.target_id => {
+                        translated.words.clone_from(error);
+                    }
+                    _ => {
                         let files = &self.wiring.files;
                         let url = files.artifacts.key.remove_from(&files.base_url);
                         translated.words += &format!(

@@ -94,9 +94,16 @@ impl EventLoop {
         } else {
             self.apply_command(command, &by)
         };
+        let newest_after = self.newest_operation();
+        let has_started_operation = newest_after != newest;
+        let operation = if has_started_operation {
+            newest_after
+        } else {
+            None
+        };
         self.answers.push(Answer {
             outcome,
-            operation: self.newest_operation().filter(|id| Some(*id) != newest),
+            operation,
             by,
             request,
             about,

@@ -104,7 +104,11 @@ impl StoredService {
 
     /// Returns the current target if its options cannot be read, and `None` otherwise.
     pub(super) fn unreadable_target(&self) -> Option<&StoredTarget> {
-        self.target.as_ref().filter(|_| self.current.is_none())
+        let are_options_readable = self.current.is_some();
+        if are_options_readable {
+            return None;
+        }
+        self.target.as_ref()
     }
 
     pub(super) fn proposal(&self) -> Proposal {
