@@ -115,7 +115,7 @@ fn operation_of(published: &Published, change: &TargetChange) -> Option<Operatio
     operation.map(|operation| operation.id)
 }
 
-/// Changes the options, or in a dry run only reports what would change. If an error is returned,
+/// Changes the options, or in a dry run only reports what would change. If the request is refused,
 /// nothing has changed.
 pub(crate) async fn update(
     state: &ApiState,
