@@ -1,4 +1,5 @@
-//! What the Debian package tells systemd, dpkg and operators.
+//! Tests of the Debian package's systemd unit, and of the error messages of the release and setup
+//! scripts.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +13,8 @@ fn read(name: &str) -> std::io::Result<String> {
 #[test]
 fn the_unit_keeps_backups_and_restarts_after_trouble_with_disks() {
     let unit = read("packages/etcd-mesos/etcd-mesos.service").unwrap();
-    // Both give the service a /var/tmp of its own, which is deleted at each stop.
+    // Either setting would give the service a private /var/tmp, which systemd deletes with any
+    // backups in it at each stop.
     assert!(!unit.contains("PrivateTmp") && !unit.contains("DynamicUser"));
     assert!(unit.contains("\nRestartPreventExitStatus=64 69\n"));
 }

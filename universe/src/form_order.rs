@@ -1,6 +1,7 @@
-//! Writes JSON so that DC/OS' web form opens on the service's name.
+//! Serializes JSON in a key order that makes DC/OS' web form show the service's name first.
 //!
-//! The form shows the sections and options of a schema in the order of its text, and `serde_json` sorts keys.
+//! The form shows the sections and options of a schema in the order in which they are written, and
+//! `serde_json` would sort them alphabetically.
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;

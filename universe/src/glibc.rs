@@ -8,17 +8,18 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-/// The binaries that run in containers.
+/// The binaries that run inside Mesos containers, where the seccomp profile applies.
 const BINARIES: [&str; 2] = ["etcd-scheduler", "etcd-executor"];
 
 /// The header of the ELF note that glibc's startup code adds to each executable, static or not: the lengths of its name
 /// and content, the type `NT_GNU_ABI_TAG`, and the name. Stripping keeps it.
 const ABI_TAG: &[u8] = b"\x04\0\0\0\x10\0\0\0\x01\0\0\0GNU\0";
 
-/// Linkers put notes right after the program headers. Later bytes may be any data.
+/// How many bytes at the start of a binary are searched for `ABI_TAG`. Linkers put notes right
+/// after the program headers, and a later match could be arbitrary data.
 const SEARCHED_BYTES: usize = 4096;
 
-/// Returns a warning for each such binary in the directory.
+/// Returns a warning for each of `BINARIES` in `directory` that is linked with glibc.
 pub(crate) fn warnings(directory: &Path) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     for name in BINARIES {

@@ -1,25 +1,29 @@
-//! Validates options against a package's JSON schema as Cosmos does, which follows draft 4.
+//! Validates options against a package's JSON schema as Cosmos does, by the rules of JSON Schema
+//! draft 4.
 
 use boon::{Compiler, Draft, ErrorKind, Schemas, ValidationError};
 use serde_json::Value;
 
 const LOCATION: &str = "urn:etcd:config";
 
-/// Something that a schema refuses.
+/// An option or section that does not conform to the schema.
 #[derive(Debug)]
 pub(crate) struct Violation {
     /// The dotted name of the option or section.
     pub(crate) name: String,
-    /// As with Cosmos, it does not repeat the name.
+    /// What is wrong. As in Cosmos' messages, the text does not repeat the option's name.
     pub(crate) message: String,
-    /// What the schema takes instead, if the type or the word is wrong.
+    /// The types or enum values that the schema allows, or `None` if the violation is of another
+    /// kind.
     pub(crate) expected: Option<String>,
 }
 
-/// All violations, ordered by their names. A schema that is not valid itself refuses everything.
+/// Returns all violations in `options`, sorted by name. If the schema itself is invalid, that is
+/// returned as a violation.
 pub(crate) fn validate(schema: &Value, options: &Value) -> Vec<Violation> {
     let mut schema = schema.clone();
-    // Ours names the draft of the day, which for Cosmos is always the same.
+    // The package's `$schema` refers to the latest draft, which for Cosmos is always draft 4.
+    // Remove it, so that the default draft below applies.
     if let Some(keywords) = schema.as_object_mut() {
         keywords.remove("$schema");
     }

@@ -1,4 +1,4 @@
-//! etcd 3.4 and MinIO, as conda-forge builds them.
+//! Tests with conda-forge's builds of etcd 3.4 and MinIO.
 
 use std::fs;
 use std::path::PathBuf;
@@ -121,7 +121,7 @@ async fn minio_over_https_with_object_lock() {
     let mut client = etcd::client_at(etcd_tests::witness::client_urls(&shell.healthy(1)))
         .await
         .unwrap();
-    // So large that the archive has several parts.
+    // Write enough data for the backup archive to need a multipart upload.
     for (number, value) in crate::stores::noise(12 << 20).chunks(1 << 20).enumerate() {
         client.put(number.to_string(), value, None).await.unwrap();
     }

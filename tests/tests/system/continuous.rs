@@ -1,4 +1,5 @@
-//! The continuous backup: finding and restoring a moment, through failures of the scheduler, members and store.
+//! Tests of the continuous backup: finding and restoring a recovery point, also after failures of
+//! the scheduler, the members and the backup store.
 
 mod catalog;
 mod catching_up;
@@ -21,7 +22,7 @@ use tokio::time::sleep;
 
 use crate::keys::{json, patiently, refused};
 
-/// The bytes 0 to 31.
+/// The age key that encrypts the backups. It encodes the bytes 0 to 31.
 pub(crate) const KEY: &str =
     "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
 
@@ -32,7 +33,8 @@ struct Recorded {
     store: PathBuf,
 }
 
-/// The current time, apart from the changes before and after it.
+/// Returns the current time in RFC 3339. Sleeps before and after reading the clock, so that no
+/// earlier or later write has the same timestamp.
 async fn now() -> String {
     const APART: Duration = Duration::from_millis(20);
     sleep(APART).await;
@@ -78,7 +80,7 @@ impl Recorded {
         recorded
     }
 
-    /// Returns the revision.
+    /// Writes a key, retrying on errors, and returns the revision of the write.
     async fn put(&self, key: &str, value: &str) -> i64 {
         let put = patiently(async || self.client.kv_client().put(key, value, None).await);
         put.await.header().unwrap().revision()
@@ -104,7 +106,9 @@ impl Recorded {
         }
     }
 
-    /// Asking for a revision makes the scheduler store its segment early.
+    /// Waits until the continuous backup covers `revision`, and returns the recoverable ranges.
+    /// Asking for the revision with `backup show` makes the scheduler upload its open segment
+    /// early.
     async fn stored(&self, revision: i64) -> Vec<RecoveryRange> {
         self.operator
             .run(&format!("backup show --revision {revision}"))
@@ -117,14 +121,16 @@ impl Recorded {
         list.await.recoverable
     }
 
-    /// A gap may exist until a full backup has closed it.
+    /// Waits until `revision` is stored and the continuous backup is a single range. A gap may
+    /// exist until a full backup has closed it.
     async fn wait_until_gapless(&self, revision: i64) {
         self.stored(revision).await;
         self.wait_for("one range", |list| list.recoverable.len() == 1)
             .await;
     }
 
-    /// A time at which the watch has seen all changes so far.
+    /// Writes a key, and returns its revision and a time at which the continuous backup had
+    /// recorded the write.
     async fn put_and_time(&self, key: &str, value: &str) -> (i64, String) {
         let revision = self.put(key, value).await;
         self.stored(revision).await;
@@ -253,7 +259,7 @@ async fn interruptions_leave_no_silent_gap() {
         it.service.wait_until_healthy().await.unwrap();
     }
 
-    // More than the scheduler keeps in memory.
+    // Make the backup store unavailable, and write more than the scheduler buffers in memory.
     let away = it.store.with_extension("away");
     fs::rename(&it.store, &away).unwrap();
     for _ in 0..20 {
@@ -270,7 +276,8 @@ async fn interruptions_leave_no_silent_gap() {
 
     let (lost, _) = it.put_and_time("key", "lost").await;
     let segment = it.newest_segment();
-    // Otherwise the next full backup has the lost revision.
+    // Without this later write, the next full backup would be taken at the lost revision, and would
+    // make it recoverable again.
     it.put("key", "later").await;
     let name = segment.file_name().unwrap().to_str().unwrap();
     fs::write(&segment, vec![0; fs::read(&segment).unwrap().len()]).unwrap();
@@ -318,7 +325,8 @@ async fn interruptions_leave_no_silent_gap() {
 async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
     let mut it = Recorded::start().await;
     let status = it.service.status().await.unwrap();
-    // The loss comes just before the second segment is due.
+    // Write for 19.5 s, so that the hosts are lost just before the second segment is due for
+    // upload.
     let (started, mut acknowledged) = (Instant::now(), Vec::new());
     while started.elapsed() < Duration::from_millis(19_500) {
         it.put("count", &acknowledged.len().to_string()).await;

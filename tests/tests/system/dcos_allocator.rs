@@ -1,4 +1,4 @@
-//! Offers as the masters of DC/OS make them.
+//! Tests with a Mesos master whose allocator makes offers as on DC/OS.
 
 use etcd_api::ServiceStatus;
 use etcd_local::cluster::{ClusterOptions, Host};
@@ -16,7 +16,7 @@ async fn set_quota(service: &mut Service, mem: u32) {
 
 #[tokio::test]
 async fn a_member_grows_without_a_free_cpu_and_a_quota_is_named() {
-    // A member and its executor take all CPUs of an agent, and 288 MB.
+    // A member and its executor use all CPUs of an agent, and 288 MB of memory.
     let options = ClusterOptions::of(vec![Host::new().cpus(1.1); 2])
         .master_flag("--min_allocatable_resources=cpus:0.01;mem:32;ports:1");
     let mut service = Service::on(options).await.unwrap();

@@ -1,4 +1,5 @@
-//! The real `dcos-deploy` operates the package through the gateway of `make up`.
+//! Tests in which the real `dcos-deploy` tool installs and updates the package through the gateway
+//! that `make up` starts.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::shell::Shell;
 
-/// The exit code of `timeout`.
+/// The exit code of `timeout` when it had to end a command that was still running.
 const STILL_WAITING: i32 = 124;
 
 struct Pipeline {
@@ -38,7 +39,8 @@ impl Pipeline {
         fs::write(self.shell.0.join("options.json"), options.to_string()).unwrap();
     }
 
-    /// The status at the moment when the tool ends, which must be that of a finished rollout.
+    /// Runs `dcos-deploy apply` with `options`, and returns the service's status right after the
+    /// tool exits. Asserts that the rollout has finished by that time.
     fn apply(&self, options: &Value) -> ServiceStatus {
         self.set_options(options);
         let text = self
@@ -50,7 +52,9 @@ impl Pipeline {
         status
     }
 
-    /// The tool has no way to report an error, and polls for ten minutes.
+    /// Runs `dcos-deploy apply` with options that fail, and asserts that the deploy plan shows
+    /// `error`. The tool cannot report an error and would poll for ten minutes, so a timeout ends
+    /// it.
     fn apply_without_success(&self, options: &Value, error: &str) {
         self.set_options(options);
         let output = self.shell.output(&format!("timeout 40 {}", self.apply));

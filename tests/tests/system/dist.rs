@@ -1,4 +1,5 @@
-//! The files of `make dist`, on each platform that can be emulated here.
+//! Tests of the release files that `make dist` builds, on each platform that can be run or emulated
+//! on the test machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,8 +15,9 @@ use crate::shell::Shell;
 const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/dist");
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Runs an arm64 binary in a user namespace whose `binfmt_misc` (Linux 6.7) knows QEMU, since the executor
-/// executes itself.
+/// A script that runs an arm64 binary in a user namespace in which QEMU is registered with
+/// `binfmt_misc` (needs Linux 6.7). Calling QEMU directly is not enough, because the executor
+/// executes its own binary again.
 const EMULATE: &str = r#"#!/bin/sh
 exec unshare --user --map-root-user --mount sh -euc '
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
@@ -23,12 +25,13 @@ exec unshare --user --map-root-user --mount sh -euc '
     exec "$0" "$@"' BINARY "$@"
 "#;
 
-/// Builds a stand-in for a DLL of Windows 10 that Wine 8 lacks. It forwards to the older source of random numbers.
+/// Commands that build a stand-in for `bcryptprimitives.dll` of Windows 10, which Wine 8 lacks. The
+/// stand-in forwards `ProcessPrng` to the older random number function of `advapi32`.
 const BUILD_STAND_IN_DLL: &str =
     "echo 'EXPORTS ProcessPrng = advapi32.SystemFunction036' >forward.def
     ld -m i386pep --shared --entry 0 -o bcryptprimitives.dll forward.def";
 
-/// A file of the release, which matches `SHA256SUMS`.
+/// Returns the path of a release file, after checking the file against `SHA256SUMS`.
 pub(crate) fn file(name: &str) -> PathBuf {
     let check = format!("grep -F ' {name}' SHA256SUMS | sha256sum --check --quiet");
     let checked = Command::new("sh")
@@ -144,7 +147,7 @@ async fn arm64_deploys_backs_up_and_restores_under_qemu() {
 async fn an_agent_of_another_architecture_is_named() {
     let mut service = Service::on_agents(1).await.unwrap();
     let executor = unpack("linux-arm64", service.root()).join("etcd-executor");
-    // A machine for which no host has an emulator.
+    // Set the ELF header's machine type to an architecture for which no host has an emulator.
     let mut binary = fs::read(&executor).unwrap();
     binary[18] = 1;
     fs::write(&executor, binary).unwrap();

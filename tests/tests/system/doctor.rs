@@ -1,4 +1,5 @@
-//! From default options to a passed production check, by typing only what `doctor` prints.
+//! Takes a service from the default options to passing the production check, by running only the
+//! commands that `doctor` prints.
 
 use etcd_api::doctor::DoctorReport;
 use etcd_local::cluster::{ClusterOptions, Host};
@@ -53,7 +54,8 @@ async fn each_finding_disappears_with_its_command() {
                     it.contains("plan resume")
                 }))
             }
-            // When every member moves, the agent that one has left is the best for the next.
+            // Add only one agent. When every member has to move, the agent that one member has left
+            // is the best choice for the next member.
             "one_zone" | "runs_as_root" => {
                 let (zone, agents) = if code == "one_zone" {
                     ("c", 4)
@@ -90,7 +92,8 @@ async fn each_finding_disappears_with_its_command() {
         .into_iter()
         .map(|it| it.code)
         .collect();
-    // A directory is only as safe as its disk. `standby::` moves the state, and `production::` has API TLS.
+    // These findings remain. `local_backups` stays because a directory store is only as safe as its
+    // disk. The `standby` tests cover moving the state, and the `production` tests cover API TLS.
     assert_eq!(
         left,
         [

@@ -1,5 +1,6 @@
-//! Snapshots through a proxy that speaks HTTP/1.0 to the scheduler, as nginx does by default. Without a length, the end
-//! of such a connection looks like the end of the file.
+//! Tests of snapshot downloads through a proxy that speaks HTTP/1.0 to the scheduler, as nginx does
+//! by default. Without a `Content-Length`, a connection that closes early looks like the end of the
+//! file.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -18,10 +19,11 @@ use crate::shell::Shell;
 
 const MANUAL: &str = include_str!("../../../docs/operations/backup.md");
 
-/// More than fits into the buffers between the member and the proxy.
+/// The size of the test database, which is more than the buffers between the member and the proxy
+/// can hold.
 const DATABASE_MB: u32 = 48;
 
-/// The proxy's fault comes after this many bytes of the response.
+/// How many bytes of the response the proxy reads before it injects its fault.
 const FAULT_AFTER: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +34,8 @@ enum Fault {
     MemberKilled,
 }
 
-/// Passes on one request, and its response.
+/// Forwards one request to the scheduler as HTTP/1.0, and injects `fault` while it forwards the
+/// response.
 async fn proxy(listener: &TcpListener, service: &Service, fault: Fault) {
     let mut client = BufReader::new(listener.accept().await.unwrap().0);
     let mut head = String::new();
@@ -56,13 +59,15 @@ async fn proxy(listener: &TcpListener, service: &Service, fault: Fault) {
     }
     client.write_all(&first).await.unwrap();
     if !matches!(fault, Fault::LostConnection) {
-        // However the backend ends, the client's connection is closed in order.
+        // Ignore errors, so that the client's connection is closed cleanly even if the scheduler's
+        // connection breaks.
         let _ = tokio::io::copy(&mut backend, &mut client).await;
     }
     client.shutdown().await.unwrap();
 }
 
-/// Runs a command in which `$api` is the proxy, with as little environment as cron has.
+/// Runs a shell command with an environment as minimal as cron's, in which `$api` is the URL of the
+/// proxy.
 async fn through_proxy(service: &Service, fault: Fault, line: &str) -> Output {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let output = Command::new("/bin/sh")
@@ -159,7 +164,9 @@ async fn the_manuals_cron_job_keeps_only_a_complete_snapshot() {
         );
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 1, "{fault:?}");
         if matches!(fault, Fault::LostConnection) {
-            // While all members still run. The names have whole seconds.
+            // Check that a successful run keeps the previous snapshot too. This has to happen
+            // before the next fault kills the member. File names have a resolution of one second,
+            // hence the sleep.
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             let output = through_proxy(&service, Fault::None, job).await;
             assert!(output.status.success(), "{output:?}");

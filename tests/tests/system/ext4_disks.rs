@@ -1,5 +1,5 @@
-//! Recovery in the setup that the manual advises: MOUNT disks, and a user other than root. On ext4, such a volume has a
-//! `lost+found` that the user cannot read.
+//! Tests of recovery in the setup that the manual recommends: MOUNT disks, and a user other than
+//! root. On ext4, a MOUNT volume has a `lost+found` directory that this user cannot read.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +23,8 @@ fn volume(service: &Service, host: usize) -> PathBuf {
         .join(format!("mesos-agent-{}/disks/{DISK}", host + 1))
 }
 
-/// Mesos deletes the directory when it destroys a volume, and the test would then prove nothing.
+/// Asserts that each member's volume still has a `lost+found` that only root can read. Mesos
+/// deletes that directory when it destroys a volume, and without it the test would prove nothing.
 #[track_caller]
 fn assert_lost_and_found(service: &mut Service, status: &ServiceStatus) {
     for host in service.hosts_of(status) {
@@ -75,7 +76,8 @@ async fn restore(service: &mut Service, shell: &Shell) {
     assert_value(&after, "before the backup").await;
 }
 
-/// The staged databases are damaged after the members have stopped, so only a rollback can bring the service back.
+/// Starts a restore, and damages the staged databases after the members have stopped, so that only
+/// a rollback can bring the service back.
 async fn roll_back(service: &mut Service, shell: &Shell) {
     shell.wait_for("dcos-etcd plan status restore", |plan| {
         plan.starts_with("restore") && plan.lines().all(|line| line.contains("COMPLETE"))
@@ -84,7 +86,7 @@ async fn roll_back(service: &mut Service, shell: &Shell) {
     service.start_scheduler(Some("before-launch")).unwrap();
     let before = shell.healthy(3);
     etcd::put(&before, "key", "in no backup").await.unwrap();
-    // The command may lose the scheduler before it has the response.
+    // The scheduler may crash before it responds, so the command's exit code is ignored.
     shell.output("timeout 15 dcos-etcd restore latest --yes");
     service.wait_until_crash("before-launch").await.unwrap();
     for host in service.hosts_of(&before) {
@@ -139,7 +141,7 @@ async fn nobody_replaces_restores_rolls_back_and_reseeds() {
     roll_back(&mut service, &shell).await;
     reseed(&mut service, &shell).await;
 
-    // A second attempt can hide a failed launch.
+    // A successful retry can hide a failed launch, so check the scheduler's log too.
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     let denied = log.lines().find(|line| line.contains("Permission denied"));
     assert_eq!(denied, None);

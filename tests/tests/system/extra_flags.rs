@@ -1,4 +1,4 @@
-//! Settings that people bring from other clusters.
+//! Tests of `etcd.extra_flags` and other settings that users bring along from other etcd clusters.
 
 use etcd_tests::service::{is_healthy, task_ids};
 use etcd_tests::witness::Witness;
@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::shell::Shell;
 
-/// The first two are from kubeadm's manifest.
+/// Valid extra flags for etcd. The first two are from kubeadm's etcd manifest.
 const FLAGS: &str = "--feature-gates=InitialCorruptCheck=true,--watch-progress-notify-interval=5s,\
     --tls-min-version=TLS1.3,--log-level=debug";
 
@@ -69,7 +69,8 @@ async fn they_take_effect_unless_they_are_misspelt_or_lock_us_out() {
     shell.run("dcos-etcd update start --set etcd.defragment_schedule= && dcos-etcd plan watch maintenance");
     witness.finish().await.unwrap().check().unwrap();
 
-    // The scheduler is locked out, and then the peers are.
+    // The first flag locks out the scheduler, and the second locks out the peers. Each update must
+    // be rolled back after one member.
     for flag in [
         "--client-cert-allowed-hostname=nobody",
         "--tls-max-version=TLS1.2",

@@ -1,4 +1,5 @@
-//! Updates that only a launch can prove or refute, and what their failures name.
+//! Tests of updates whose errors show only when a task is launched, and of the messages that
+//! explain those errors.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +8,8 @@ use etcd_tests::Service;
 
 use crate::shell::Shell;
 
-/// Nothing listens on this port, so neither the trial nor the fetcher gets the archive.
+/// Nothing listens on the port of `etcd.uri`, so the download fails twice: in the trial run of the
+/// new options, and in the Mesos fetcher after the operator has resumed the update.
 #[tokio::test]
 async fn an_operator_goes_on_without_the_trial_and_learns_which_option_is_wrong() {
     const URL: &str = "http://127.0.0.1:9/etcd-v3.7.4-linux-amd64.tar.gz";
@@ -37,7 +39,8 @@ async fn an_operator_goes_on_without_the_trial_and_learns_which_option_is_wrong(
     shell.healthy(3);
 }
 
-/// An agent with umask 027 does this to each directory above a sandbox.
+/// The test sets mode 0750 on a directory above the sandboxes, as an agent with umask 027 does for
+/// each of them.
 #[tokio::test]
 async fn the_trial_names_the_directory_that_a_new_user_cannot_enter() {
     let service = Service::deployed().await.unwrap();

@@ -1,9 +1,12 @@
-//! The verdict against an observer that writes to each etcd directly.
+//! Injects one fault per test, and checks the verdict of `status` against an observer that writes
+//! to each etcd member directly.
 //!
-//! `ETCD_MATRIX_SEED` picks the moment of each fault, and whether `service.replace_after` is on. Three seeds in a row
-//! cover all moments, and six cover each of them with and without that policy.
+//! `ETCD_MATRIX_SEED` selects when each fault is injected, and whether `service.replace_after` is
+//! enabled. Three consecutive seeds cover all injection times, and six cover each of them with and
+//! without that option.
 
-/// A test for each fault, which calls the `run` of its module.
+/// Defines one test per fault. Each test calls the function `run` of the module that uses the
+/// macro.
 macro_rules! matrix {
     ($($name:ident: $fault:ident,)+) => { $(
         #[tokio::test]
@@ -42,7 +45,8 @@ enum Moment {
     DuringReplacement,
 }
 
-/// A status, and the agents whose etcd took a write just before and just after it.
+/// A service status, with the agents whose etcd accepted a write just before and just after the
+/// status was read.
 struct Sample {
     status: ServiceStatus,
     before: BTreeSet<usize>,
@@ -71,7 +75,8 @@ impl Sample {
         )
     }
 
-    /// The two sides are not read at the same instant, so only what holds before and after counts.
+    /// Asserts that the verdict agrees with the observer's writes. The status and the writes are
+    /// not simultaneous, so only results that hold both before and after the status count.
     fn check(&self, victims: &[usize]) {
         let takes_writes =
             |agent| self.before.contains(agent) || self.after.contains(agent);
@@ -95,7 +100,8 @@ impl Sample {
 async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
     let status = match site.service.status().await {
         Ok(status) => status,
-        // While a slow command blocks this thread, the scheduler may close our idle connection unnoticed.
+        // Retry once: while a slow command blocks this thread, the scheduler may close the test's
+        // idle HTTP connection unnoticed.
         Err(_) => site.service.status().await.unwrap(),
     };
     let (after, ()) = tokio::join!(
@@ -167,7 +173,8 @@ async fn reach(site: &mut Site, moment: Moment) {
         Moment::AtRest => {}
         Moment::AfterRollingRestart => {
             site.shell.run("dcos-etcd plan start rolling-restart && dcos-etcd plan watch rolling-restart");
-            // The scheduler has closed our idle connection meanwhile.
+            // During the restart, the scheduler has closed the test's idle HTTP connection, so use
+            // a call that retries.
             site.service.wait_until_healthy().await.unwrap();
         }
         Moment::DuringReplacement => {

@@ -1,5 +1,5 @@
-//! Two schedulers on a real ZooKeeper: a standby says whether it could take over, and a scheduler that has
-//! lost the lock stands by again.
+//! Tests with two schedulers on a real ZooKeeper: a standby reports whether it could take over, and
+//! a scheduler that has lost the lock becomes a standby again.
 
 use std::fs;
 
@@ -15,7 +15,8 @@ use serde_json::json;
 use crate::production::site::active_of;
 use crate::shell::Shell;
 
-/// Restarts the standby with other files, and returns its report.
+/// Restarts the standby so that it reads its changed options and files, and returns the readiness
+/// that it reports to the active scheduler.
 async fn restart_standby([active, standby]: &mut [Scheduler; 2]) -> StandbyStatus {
     standby.kill_scheduler().unwrap();
     standby.start_scheduler(None).unwrap();
@@ -56,7 +57,8 @@ async fn validate_standby(schedulers: &mut [Scheduler; 2], shell: &Shell) {
     );
     assert!(shell.run("dcos-etcd status").contains(", not ready\n"));
 
-    // It is first in the queue, and leaves the lock to the scheduler that comes back.
+    // The standby is first in the queue for the lock, but it is not ready, so it leaves the lock to
+    // the restarted scheduler.
     let active = &mut schedulers[0];
     rustix::process::kill_process(active.scheduler_pid().unwrap(), Signal::TERM).unwrap();
     assert!(active.wait_until_scheduler_ends().await.unwrap().success());
@@ -157,7 +159,8 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
     );
 }
 
-/// Each follower is silent in turn, so the one that the scheduler is connected to is among them.
+/// Suspends each ZooKeeper follower in turn, so that the server to which the scheduler is connected
+/// goes silent too, if it is a follower.
 #[tokio::test]
 async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
     let mut service = Service::on_agents(1).await.unwrap();
@@ -168,7 +171,8 @@ async fn a_silent_zookeeper_follower_does_not_trip_the_fence() {
     service.set_option("scheduler", "zookeeper", json!(zookeeper.place()));
     service.set_option("scheduler", "standby", json!(true));
     let mut silences = 0;
-    // The client picks its server at random, and stays with the leader.
+    // The scheduler's ZooKeeper client picks a server at random, and stays there if it is the
+    // leader. Restart the scheduler until it has met three silent servers.
     for start in 0..20 {
         let _ = fs::remove_file(service.scheduler_log());
         service.start_scheduler(None).unwrap();

@@ -1,4 +1,5 @@
-//! Faults that the members' client ports do not show, with real etcd, executors and agents.
+//! Tests of faults that cannot be seen on the members' client ports, with real etcd, executors and
+//! agents.
 
 use std::fs;
 use std::path::Path;
@@ -68,7 +69,7 @@ async fn status_names_each_and_its_advice_ends_it() {
     shell.run("dcos-etcd pod reset etcd-1 --wait");
     let reset = service.wait_until_healthy().await.unwrap();
 
-    // All disks are mounted late.
+    // Simulate disks that are mounted late: all members restart on empty volumes.
     let volumes = [0, 1, 2].map(|agent| {
         (
             service.volume_on(agent).unwrap(),
@@ -96,7 +97,8 @@ async fn status_names_each_and_its_advice_ends_it() {
     volumes
         .iter()
         .for_each(|(volume, disk)| move_entries(disk, volume));
-    // A pod whose backoff has just ended is starting by itself.
+    // A pod whose backoff has just ended is already starting, so a restart may be refused for
+    // risking the quorum.
     shell.run("for pod in 0 1 2; do dcos-etcd pod restart etcd-$pod 2>error || grep 'would lose quorum' error; done");
     let after = service.wait_until_healthy().await.unwrap();
     assert_eq!(member_ids(&after), member_ids(&reset));

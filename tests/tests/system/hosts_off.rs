@@ -1,4 +1,5 @@
-//! The manual's restore and reseed with hosts that are off, and that return.
+//! Tests of the manual's restore and reseed procedures while some hosts are powered off, and of
+//! what happens when those hosts return.
 
 use etcd_api::ServiceStatus;
 use etcd_conditions::Code;
@@ -21,7 +22,7 @@ struct Site {
 }
 
 impl Site {
-    /// `/key` is `monday` in the backup, and `tuesday` in the cluster.
+    /// Deploys a cluster in which `/key` is `tuesday`, with a backup in which it is `monday`.
     async fn start(agents: u8) -> Self {
         let mut service = Service::on_agents(agents).await.unwrap();
         let shell = Shell::for_service(&service, "");

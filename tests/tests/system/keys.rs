@@ -1,5 +1,5 @@
-//! Looks into backups, the restore of a prefix beside other clients and through crashes, and who fills
-//! the database.
+//! Tests of the commands that work on keys: inspecting backups, restoring a prefix while other
+//! clients write or processes crash, and finding out which prefixes fill the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,8 @@ fn key(number: usize) -> String {
     format!("/app/{number:05}")
 }
 
-/// Tries again while members come back, or the machine is slow.
+/// Retries an etcd request until it succeeds, for up to `PATIENCE`, because members may be
+/// restarting or the machine may be slow.
 pub(crate) async fn patiently<T>(
     mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>,
 ) -> T {
@@ -52,7 +53,8 @@ async fn delete(client: &Client, prefix: &str) {
     patiently(async || client.kv_client().delete(prefix, all()).await).await;
 }
 
-/// The value of each key, and how often it was written.
+/// Returns each key below `prefix` with its value and its etcd version, which counts the writes to
+/// the key.
 async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
     let all = || Some(GetOptions::new().with_prefix());
     let answer = patiently(async || client.kv_client().get(prefix, all()).await).await;
@@ -80,7 +82,7 @@ fn named(keys: &Tally, why: KeyRemark) -> BTreeSet<String> {
     of_it.flat_map(|it| it.keys.clone()).collect()
 }
 
-/// Three members, and a backup that has all keys.
+/// Deploys three members, writes `KEYS` keys, and takes a backup of them.
 async fn backed_up() -> (Service, Client, CommandLine) {
     let mut service = Service::on_agents(3).await.unwrap();
     service.set_option("backup", "verify", json!(false));
@@ -107,7 +109,8 @@ async fn deleted_keys_come_back_beside_other_clients_and_through_crashes() {
     members_are_killed(&mut service, &client, &operator).await;
 }
 
-/// Writes new keys, and some of the deleted ones, until it is told to stop. Gives all of them.
+/// Writes new keys and some of the deleted ones until `stops` is set. Returns all keys that it has
+/// written.
 async fn write(client: Client, stops: &AtomicBool) -> BTreeSet<String> {
     let (mut written, started) = (BTreeSet::new(), Instant::now());
     for number in 0.. {
@@ -155,7 +158,8 @@ async fn beside_a_writer(client: &Client, operator: &CommandLine) {
     }
     for (number, key) in (0..KEYS).map(|it| (it, key(it))) {
         match written.contains(&key) {
-            // The restore may have been first.
+            // The restore has either skipped and reported the key, or written it before the other
+            // client did.
             true => assert!(named.contains(&key) || now[&key].1 > 1, "{key}"),
             false => assert_eq!(now[&key], (format!("old-{number}"), 1)),
         }
@@ -167,7 +171,8 @@ async fn beside_a_writer(client: &Client, operator: &CommandLine) {
     assert_eq!(restore.keys.added as usize + named.len(), KEYS);
 }
 
-/// Begins a restore of all keys, and gives the command once the first key is back.
+/// Deletes `/app/`, starts the restore of that prefix, and returns the running CLI process as soon
+/// as the first key is restored.
 async fn first_key_is_back(client: &Client, operator: &CommandLine) -> Child {
     delete(client, "/app/").await;
     let revision = patiently(async || client.kv_client().get("x", None).await).await;
@@ -190,7 +195,9 @@ async fn first_key_is_back(client: &Client, operator: &CommandLine) -> Child {
     command.unwrap()
 }
 
-/// The command has waited, and no key was written twice. Gives the keys that it has left alone.
+/// Waits for the restore command to succeed, and asserts that it has written each key exactly once,
+/// except for the keys in `theirs`, which another client has changed. Returns the keys that the
+/// restore has skipped as changed.
 async fn goes_on(command: Child, client: &Client, theirs: &[String]) -> BTreeSet<String> {
     let ended = timeout(PATIENCE, command.wait_with_output()).await;
     let ended = ended.expect("the restore does not end").unwrap();
@@ -204,7 +211,8 @@ async fn goes_on(command: Child, client: &Client, theirs: &[String]) -> BTreeSet
     named(&restore.keys, KeyRemark::Changed)
 }
 
-/// On a slow machine, the test may be too late to interrupt a restore.
+/// How often a test tries to interrupt a restore. On a slow machine, the interruption may come too
+/// late.
 const TRIES: usize = 5;
 
 async fn the_scheduler_is_killed(
@@ -216,7 +224,8 @@ async fn the_scheduler_is_killed(
         let command = first_key_is_back(client, operator).await;
         service.kill_scheduler().unwrap();
         let was_in_time = all(client, "/app/").await.len() < KEYS / 2;
-        // Two that were written already, and one that was not.
+        // Change two keys that the restore has already written, and one that it has not reached
+        // yet.
         let theirs = [0, 1, KEYS - 1].map(key);
         put(client, &theirs[0], "theirs").await;
         delete(client, &theirs[1]).await;
@@ -239,7 +248,8 @@ async fn the_scheduler_is_killed(
     panic!("the scheduler was never killed in time");
 }
 
-/// Both followers: the one that is written to, and with the other one the quorum.
+/// Kills both followers during a restore of a prefix. One of them is the member that the restore
+/// writes to, and killing the other also loses the quorum.
 async fn members_are_killed(
     service: &mut Service,
     client: &Client,
@@ -316,7 +326,8 @@ async fn an_operator_looks_into_backups_and_finds_who_fills_the_database() {
     a_failure_is_told(&mut service, &operator, &backup).await;
 }
 
-/// The store, a file and a file without any cluster give the same.
+/// Checks that `backup keys`, `get` and `diff` give the same results for a backup in the store, for
+/// a downloaded file, and for a file without access to any cluster.
 async fn looks(service: &Service, operator: &CommandLine) {
     let said = async |words: &str| operator.succeed(words).await.unwrap();
     let keys = said("backup keys latest /app/").await;
@@ -376,7 +387,8 @@ async fn looks(service: &Service, operator: &CommandLine) {
     assert!(damaged.contains("of its database, at byte"), "{damaged}");
 }
 
-/// What a restore has saved takes it back.
+/// Restores a prefix, and then undoes that by restoring the backup which the first restore took
+/// beforehand.
 async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     let values = async || {
         let all = all(client, "/").await.into_iter();
@@ -460,7 +472,7 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
         (&*largest.prefix, largest.keys, values),
         ("/logs/web/", 300, [300, 156])
     );
-    // A `read:` token may see these.
+    // A token with the `read:` scope may fetch these paths, so they must not reveal key names.
     for path in ["/v1/status", "/v1/diagnostic", "/v1/events"] {
         let (code, body) = service.get(path).await.unwrap();
         assert_eq!(code, 200, "{path}");
@@ -487,7 +499,8 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
         "{page}"
     );
 
-    // Old revisions still take the room.
+    // After the deletion, the old revisions still take up the space, so the restore does not fit
+    // into the quota.
     operator.succeed("backup create").await.unwrap();
     delete(client, "/logs/").await;
     refused(
@@ -497,7 +510,7 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
     )
     .await;
 
-    // It is needed most when etcd refuses writes.
+    // `usage` must also work while etcd refuses writes, when operators need it most.
     let mut kv = client.kv_client();
     for _ in 0..1000 {
         if kv.put("/more/1", &*value, None).await.is_err() {
@@ -511,11 +524,12 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
     assert!(usage.prefixes.iter().any(|it| it.prefix == "/more/"));
 }
 
-/// The archive is damaged between the preview and the start.
+/// Checks that `status` reports a failed partial restore, whose archive is damaged between the
+/// preview and the start.
 async fn a_failure_is_told(service: &mut Service, operator: &CommandLine, old: &Backup) {
     let location = &old.content.as_ref().unwrap().location;
     let mut archive = std::fs::read(location).unwrap();
-    // Only the checksum at its end tells.
+    // Damage the archive so that only the checksum at its end reveals it.
     *archive.iter_mut().nth_back(5).unwrap() ^= 1;
     std::fs::write(location, archive).unwrap();
     let start = async |query: &str| {

@@ -1,4 +1,5 @@
-//! A scheduler stores what it has recorded before it stops or changes the store.
+//! Tests that the scheduler uploads the buffered changes of the continuous backup before it stops
+//! or switches to another backup store.
 
 use etcd_tests::{Service, etcd};
 use rustix::process::Signal;

@@ -1,4 +1,5 @@
-//! `etcd-balancer` in front of bare etcd members. The steps are in `tests/load_balancer/run`.
+//! Tests of `etcd-balancer` in front of plain etcd members without Mesos. The steps are in
+//! `tests/load_balancer/run`.
 
 use std::process::Command;
 

@@ -1,5 +1,6 @@
-//! The state store and the framework are lost together with hosts. What is left is used, and the
-//! documented commands bring the data back.
+//! Tests in which the scheduler's state store and the Mesos framework are lost together with some
+//! hosts. The scheduler uses the remaining volumes, and the documented commands bring the data
+//! back.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -11,7 +12,8 @@ use etcd_tests::{Service, etcd};
 use mesos_v1::{Access, OperatorClient, v1};
 use serde_json::json;
 
-/// All members have ended, these hosts are gone with their volumes, and the store is deleted.
+/// Kills the scheduler, tears down the framework with all its members, marks `hosts` as gone with
+/// their volumes, and deletes the state store.
 async fn lose(service: &mut Service, status: &ServiceStatus, hosts: &[&str]) {
     service.kill_scheduler().unwrap();
     let master = service.cluster.master_address().to_string();
@@ -25,7 +27,8 @@ async fn lose_hosts_and_store(service: &mut Service, hosts: &[&str]) {
     for host in hosts {
         service.mark_agent_gone(host).await.unwrap();
     }
-    // Their agents end them. Until then the members have a quorum. etcd closes the port for peers last.
+    // Wait until the agents that were marked gone have stopped their members, because the cluster
+    // keeps its quorum until then. The peer port is the last one that etcd closes.
     let since = Instant::now();
     for host in hosts {
         while TcpStream::connect((*host, 2380)).is_ok() {
@@ -50,7 +53,8 @@ fn reason(status: &ServiceStatus) -> &str {
     waiting.map_or("", |waiting| &waiting.text)
 }
 
-/// Two of three volumes have all data. The third member goes to another agent.
+/// Two of the three volumes survive with all data, and the third member is recreated on another
+/// agent.
 #[tokio::test]
 async fn one_host_is_lost_with_it() {
     let mut service = Service::deployed().await.unwrap();
@@ -70,7 +74,8 @@ async fn one_host_is_lost_with_it() {
     assert_eq!(value.as_deref(), Some("the loss"));
 }
 
-/// Only a backup has the data. One volume is left, and holds the ports of its agent.
+/// The data is recovered from a backup. One old volume is left, and its reservation blocks the etcd
+/// ports of its agent until the operator releases it.
 #[tokio::test]
 async fn most_hosts_are_lost_with_it() {
     let mut service = Service::on_agents(3).await.unwrap();
@@ -137,7 +142,8 @@ async fn most_hosts_are_lost_and_the_last_volume_is_used() {
     assert_eq!(value.as_deref(), Some("the loss"));
 }
 
-/// The operator has seen what is left, and says that a new cluster may begin.
+/// After `status` has shown the remaining volume, the operator sets `service.new_cluster` to
+/// bootstrap an empty cluster instead.
 #[tokio::test]
 async fn a_new_cluster_takes_the_place_of_what_was_shown() {
     let mut service = Service::deployed().await.unwrap();
@@ -147,7 +153,8 @@ async fn a_new_cluster_takes_the_place_of_what_was_shown() {
         service.cluster.add_agent().unwrap();
     }
     service.start_scheduler(None).unwrap();
-    // Before, the master may still wait for its agents.
+    // Wait for this message first, because until it appears the master may still be waiting for its
+    // agents.
     let is_told =
         |status: &ServiceStatus| reason(status).contains("no agent shows the volume");
     service.wait_for("it is shown", is_told).await.unwrap();
@@ -159,7 +166,8 @@ async fn a_new_cluster_takes_the_place_of_what_was_shown() {
     assert!(hosts(&after).contains(&hosts(&before)[0]));
 }
 
-/// One member still runs. It has no quorum, and needs its volume.
+/// One member survives the loss of the state store. It has no quorum, and its volume cannot be
+/// released until the member is stopped.
 #[tokio::test]
 async fn the_last_member_is_stopped_as_the_status_says() {
     let mut service = Service::deployed().await.unwrap();
@@ -195,7 +203,9 @@ async fn the_last_member_is_stopped_as_the_status_says() {
     assert_ne!(after.cluster.cluster_id, before.cluster.cluster_id);
 }
 
-/// The count in the options is too low at first, and right after a scale-in. Only the volumes tell which is the case.
+/// The state is lost twice with `node.count` set to 1. The first time the cluster has three
+/// members, and the second time it has been scaled in to one. Only the data on the volumes lets the
+/// scheduler tell the two cases apart.
 #[tokio::test]
 async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
     let mut service = Service::deployed().await.unwrap();
@@ -232,7 +242,8 @@ async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
         .await
         .unwrap();
     etcd::put(&single, "key", "of one").await.unwrap();
-    // The executor writes this file at each start of etcd.
+    // The executor writes `guard.json` whenever it starts etcd, so the file's modification time
+    // shows whether a removed member was started again.
     let guards = ["etcd-1", "etcd-2"].map(|pod| {
         let agent = service.agent_of(&before, pod).unwrap();
         service.volume_on(agent).unwrap().join("guard.json")
@@ -262,7 +273,7 @@ async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
     );
 }
 
-/// Ends all members, and starts the scheduler with an empty store.
+/// Stops all members, and starts the scheduler with an empty state store.
 async fn lose_quorum_and_store(service: &mut Service, status: &ServiceStatus) {
     lose(service, status, &[]).await;
     let deadline = Instant::now() + Duration::from_secs(60);

@@ -1,5 +1,6 @@
-//! Types the manual's runbooks on what `make up` gives. Under `make pictures`, it writes their output into
-//! the blocks that follow `<!-- output: NAME -->`.
+//! Runs the commands of the manual's runbooks on the local cluster that `make up` starts. Under
+//! `make pictures`, the test also writes their output into the manual's code blocks that follow
+//! `<!-- output: NAME -->`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,7 +14,7 @@ use crate::shell::Shell;
 
 const TMUX: &str = "tmux -u -f /dev/null -S tmux.socket";
 
-/// What a terminal of this width shows after the command.
+/// Runs `line` in a terminal that is `columns` wide, and returns the final screen.
 fn in_terminal(shell: &Shell, columns: u16, line: &str) -> String {
     start_in_terminal(shell, columns, line);
     final_screen(shell)
@@ -40,7 +41,7 @@ fn final_screen(shell: &Shell) -> String {
 
 fn no_word_is_broken(shell: &Shell) {
     let words = |columns, line| -> Vec<String> {
-        // Ages and Raft indexes differ between two runs.
+        // Remove digits, because ages and Raft indexes differ between two runs.
         let screen = in_terminal(shell, columns, line)
             .replace(|letter: char| letter.is_numeric() || letter == '\\', "");
         screen.split_whitespace().map(str::to_owned).collect()
@@ -58,7 +59,8 @@ fn no_word_is_broken(shell: &Shell) {
     }
 }
 
-/// The Python client takes stderr away from the terminal.
+/// Checks that the confirmation prompt and the live progress rows also appear through the `dcos`
+/// client, although that Python client does not pass the terminal on as stderr.
 fn dcos_shows_the_question_and_live_rows(shell: &Shell) {
     let capture = format!("{TMUX} capture-pane -p");
     start_in_terminal(shell, 80, "dcos etcd restore latest --wait");
@@ -82,7 +84,8 @@ impl Recording {
         self.keep(name, in_terminal(&self.shell, 110, line), expected);
     }
 
-    /// A terminal would erase the progress rows at the end.
+    /// Records a command's output with its progress rows. It sets `TERM=dumb`, because a normal
+    /// terminal would erase those rows at the end.
     fn with_progress(&mut self, name: &'static str, line: &str) {
         self.screen(
             name,
@@ -158,7 +161,8 @@ impl Recording {
     }
 
     fn quorum_loss(&mut self, machine: &Machine) {
-        // The example is a service at rest, not one that has just been restored.
+        // Wait until the restore's follow-up work is done, so that the manual's example shows an
+        // idle service.
         self.shell.wait_for("dcos-etcd status", |status| {
             status.contains("Continuous backup: RPO")
         });
@@ -185,7 +189,7 @@ impl Recording {
     }
 }
 
-/// Stops a pod's etcd, and returns it with its volume.
+/// Suspends a pod's etcd with SIGSTOP, and returns its process ID and the path of its volume.
 fn freeze_member(machine: &Machine, pod: &str) -> (Pid, PathBuf) {
     let found = fs::read_dir("/proc")
         .unwrap()

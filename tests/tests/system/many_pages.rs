@@ -1,4 +1,4 @@
-//! 200 people have the page open, and two operators are at work.
+//! A load test of the web UI: 200 browsers have it open while two operators run commands.
 
 use std::time::{Duration, Instant};
 
@@ -13,15 +13,16 @@ use reqwest::{Client, Response, header};
 const PAGES: usize = 200;
 const MAY_COST_KB: u64 = 10_000;
 const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
-/// Of a pod, until it is resumed.
+/// The text that a paused pod shows until it is resumed.
 const PAUSED: &str = "has paused the pod";
 
-/// An open page, in a browser of its own.
+/// A simulated browser with its own session, in which the web UI is open.
 struct Page {
     client: Client,
     url: String,
     cookie: String,
-    /// Some are told of changes as long as they listen.
+    /// The open event stream on which the web UI is notified of changes, or `None` if the scheduler
+    /// did not grant this browser a stream.
     _news: Option<Response>,
 }
 
@@ -54,8 +55,8 @@ impl Page {
         request.header(header::COOKIE, &self.cookie).send().await
     }
 
-    /// All pages have the same address, and their scheduler ends idle connections to make room. Then
-    /// browsers ask again.
+    /// Repeats a request until it gets a response, as browsers do. All simulated browsers share one
+    /// IP address, and the scheduler closes their idle connections to make space for new ones.
     async fn until_answered(
         &self,
         ask: impl AsyncFn() -> reqwest::Result<Response>,
@@ -70,7 +71,8 @@ impl Page {
         }
     }
 
-    /// What is so now. The history and the events follow.
+    /// Returns the part of the overview's HTML that shows the current state, without the history
+    /// and events below it.
     async fn text(&self) -> String {
         let answer = self.until_answered(async || self.ask("").await).await;
         let text = answer.text().await.unwrap();
@@ -87,7 +89,8 @@ impl Page {
     }
 }
 
-/// Whatever an operator has changed is on all pages, whoever looks.
+/// A change by an operator appears in every open web UI, and 200 browsers cost the scheduler little
+/// memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn open_pages_show_what_is_so_and_cost_little() {
     let mut service = Service::deployed().await.unwrap();
@@ -110,7 +113,8 @@ async fn open_pages_show_what_is_so_and_cost_little() {
             .unwrap();
         assert!(code.is_success(), "{said}");
         first.wait_for(sentence).await;
-        // Not the sentence on health: a member of a busy machine can be late with an answer.
+        // Compare the pause text and not the health summary, because a member on a busy machine can
+        // answer a health check late.
         let is_paused = command == "pause";
         let is_done = |status: &ServiceStatus| {
             let pod = pod(status, "etcd-1").unwrap();
@@ -125,7 +129,8 @@ async fn open_pages_show_what_is_so_and_cost_little() {
             }
         }
         if is_paused {
-            // The other operator has not looked.
+            // A second operator, unaware of the first pause, tries to pause another pod and is
+            // refused.
             let (code, said) = service.post("/v1/pod/etcd-0/pause").await.unwrap();
             assert_eq!(code.as_u16(), 409, "{said}");
         }

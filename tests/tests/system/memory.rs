@@ -1,4 +1,4 @@
-//! Members on agents that enforce limits of memory, processors and disk.
+//! Tests of members on agents that enforce memory, CPU and disk limits.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -14,13 +14,13 @@ use tokio::task::JoinSet;
 
 use crate::shell::Shell;
 
-/// Values of this size, and how many.
+/// A write load of `count` values with `value` bytes each.
 struct Load {
     value: usize,
     count: usize,
 }
 
-/// A write is tried again for so long: a member may be starting.
+/// How long a failed write is retried, because a member may be starting.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
 
 async fn write(status: &ServiceStatus, load: &Load) {
@@ -40,7 +40,8 @@ async fn write(status: &ServiceStatus, load: &Load) {
     println!("{count} values of {size} bytes in {:?}", started.elapsed());
 }
 
-/// Clients that write at the same time, and the time of the slowest write.
+/// Runs 20 concurrent clients that write `each` values apiece, and returns the duration of the
+/// slowest write.
 async fn slowest_write(status: &ServiceStatus, each: u32) -> Duration {
     const CLIENTS: u32 = 20;
     let mut clients = JoinSet::new();
@@ -60,7 +61,8 @@ async fn slowest_write(status: &ServiceStatus, each: u32) -> Duration {
     clients.join_all().await.into_iter().max().unwrap()
 }
 
-/// A service with limits that are enforced. It is not started yet.
+/// Returns a service, not started yet, whose members have `megabytes` of memory on agents that
+/// enforce limits.
 async fn service_with(megabytes: u32) -> Service {
     Isolation::Linux.check().unwrap();
     let options = ClusterOptions::with_agents(3).isolation(Isolation::Linux);
@@ -72,8 +74,10 @@ async fn service_with(megabytes: u32) -> Service {
     service
 }
 
-/// Writes values until the database has this size or is full. Small ones go in transactions, since
-/// there are millions of them. Returns the most memory that an etcd had, in MB, without cached files.
+/// Writes values of `value` bytes until the database has `up_to` bytes or is full. Small values are
+/// batched in transactions, because there are millions of them.
+///
+/// Returns the peak memory of any etcd process in MB, without the page cache.
 async fn fill(
     service: &Service,
     status: &ServiceStatus,
@@ -92,7 +96,8 @@ async fn fill(
             Err(error) => {
                 assert!(written.elapsed() < WRITTEN_WITHIN, "{}: {error}", key(0));
                 tokio::time::sleep(Duration::from_millis(100)).await;
-                // An etcd that starts accepts connections, and lets them wait.
+                // Reconnect to the healthy members only, because a starting etcd accepts
+                // connections but does not answer them.
                 let mut serving = service.status().await.unwrap();
                 serving.pods.retain(|pod| pod.healthy);
                 client = etcd::client(&serving).await.unwrap_or(client);
@@ -110,7 +115,8 @@ async fn fill(
     most
 }
 
-/// A part of the quota for each size. `ETCD_VALUE=1000` fills all of it with values of so many bytes.
+/// Fills the quota in three parts, each with another value size. Set `ETCD_VALUE=1000` to fill all
+/// of it with values of 1,000 bytes.
 #[tokio::test]
 async fn a_full_database_kills_no_member() {
     let mut service = service_with(1_024).await;
@@ -144,14 +150,16 @@ async fn a_full_database_kills_no_member() {
     assert_eq!(before.waiting.unwrap().code, "no_space");
     let events = command_line.succeed("events --json").await.unwrap();
     assert!(!events.contains("memory limit"), "{events}");
-    // The others would have hashed their databases, and answered no client meanwhile.
+    // The initial corruption check must be off for a database this large. It would have made the
+    // other members hash their databases, and answer no client meanwhile.
     for (etcd, _) in service.processes("etcd").unwrap() {
         let line = fs::read_to_string(format!("/proc/{}/cmdline", etcd.as_raw_nonzero()));
         assert!(line.unwrap().contains("InitialCorruptCheck=false"));
     }
 }
 
-/// The log was written with more memory, which allows more entries between two snapshots.
+/// The WAL is written with 2 GB of memory, which allows more entries between two snapshots. After
+/// `node.mem` is lowered, the member needs extra memory once to replay that WAL.
 #[tokio::test]
 async fn a_start_gets_the_memory_that_its_log_needs() {
     let mut service = service_with(2_048).await;
@@ -183,7 +191,8 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
     assert_eq!(last.map(|value| value.len()), Some(load.value));
 }
 
-/// They can be killed while clients write as fast as they can. Then they come back by themselves.
+/// Members with little memory may be killed while clients write large values at full speed, but
+/// they must recover without an operator.
 #[tokio::test]
 async fn small_members_outlive_large_values() {
     let mut service = service_with(256).await;
@@ -199,13 +208,14 @@ async fn small_members_outlive_large_values() {
     assert_eq!(last.map(|value| value.len()), Some(load.value));
 }
 
-/// A watch from the compaction's revision would make a member load all the history that is kept.
+/// Guards against a watch from the compaction's revision, which would make a member load all
+/// retained history into memory.
 #[tokio::test]
 async fn more_kept_history_than_memory_kills_no_member() {
     let mut service = service_with(256).await;
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
-    // 3,500 revisions of 100 kB.
+    // Write about 3,500 revisions of 100 kB each.
     fill(&service, &status, 3_500, 420 << 20).await;
     let before = service.wait_until_healthy().await.unwrap();
     let mut client = etcd::client(&before).await.unwrap();
@@ -238,7 +248,8 @@ async fn more_kept_history_than_memory_kills_no_member() {
     );
 }
 
-/// The kernel stops such a member many times a second. By hand it can be another share: `ETCD_CPUS=1`.
+/// The kernel throttles a member with half a CPU many times a second, which must not cause a leader
+/// election. Set `ETCD_CPUS=1`, for example, to try another limit.
 #[tokio::test]
 async fn half_a_processor_keeps_its_leader() {
     let cpus = std::env::var("ETCD_CPUS").unwrap_or("0.5".to_owned());
@@ -253,7 +264,8 @@ async fn half_a_processor_keeps_its_leader() {
     assert_eq!(after.leader, before.leader);
 }
 
-/// The disk quota counts all that is in a volume and in a sandbox. A container above it is killed.
+/// Mesos counts all files in a volume and in a sandbox against their disk limits, and kills a
+/// container that exceeds one. Backups and replacements must not trigger that.
 #[tokio::test]
 async fn copies_beside_the_database_stay_within_the_disk() {
     let mut service = service_with(1_024).await;
@@ -268,7 +280,8 @@ async fn copies_beside_the_database_stay_within_the_disk() {
     write(&before, &load).await;
     let command_line = service.command_line().unwrap();
     for words in ["backup create", "pod replace etcd-0 --wait"] {
-        // Large values make the executors restart etcd.
+        // Wait for health before each command, because large values make the executors restart
+        // etcd.
         service.wait_until_healthy().await.unwrap();
         command_line.succeed(words).await.unwrap();
     }

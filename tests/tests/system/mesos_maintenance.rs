@@ -1,4 +1,5 @@
-//! Mesos' own calls that empty an agent: members leave it, and come back, under clients.
+//! Tests of Mesos' maintenance windows and agent draining: members leave the agent or pause and
+//! come back, while clients keep working.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -26,7 +27,8 @@ fn schedule(windows: &Value) -> Value {
         "update_maintenance_schedule": {"schedule": {"windows": windows}}})
 }
 
-/// No other agent can hold the leader, so its etcd stops for the time of the window.
+/// There is no spare agent to move the leader to, so its etcd is stopped for the duration of the
+/// maintenance window.
 #[tokio::test]
 async fn the_leader_stops_for_a_window() {
     let mut service = UnderClients::on_agents(3).await.unwrap();
@@ -48,14 +50,16 @@ async fn the_leader_stops_for_a_window() {
     assert_ne!(stopped.leader.unwrap().pod, Some(leader));
     let agents = service.dcos_etcd("agent list").await.unwrap();
     assert!(agents.contains("from 20"), "{agents}");
-    // Another window would cost the quorum.
+    // Cancel the maintenance, so that the member returns. The test schedules no second window,
+    // because a second stopped member would lose the quorum.
     ask_master(&service, &schedule(&json!([]))).await;
     let (after, longest_gap) = service.wait_until_well().await.unwrap();
     println!("longest gap {} ms", longest_gap.as_millis());
     assert_eq!(member_ids(&after), member_ids(&before));
 }
 
-/// Mesos ends its task at once, and another agent has room.
+/// Mesos kills the member's task as soon as its agent is drained, and the member moves to a spare
+/// agent.
 #[tokio::test]
 async fn the_member_of_a_drained_agent_moves() {
     let mut service = UnderClients::on_agents(4).await.unwrap();

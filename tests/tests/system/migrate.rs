@@ -1,4 +1,5 @@
-//! `migrate` from real clusters, with a comparison of its own through `etcdctl`.
+//! Tests of `migrate` from real etcd clusters. The tests compare source and destination
+//! independently, with `etcdctl`.
 
 use etcd_tests::{Service, programs, tls};
 use serde_json::{Value, json};
@@ -6,14 +7,16 @@ use serde_json::{Value, json};
 use crate::shell::Shell;
 use crate::stores::Server;
 
-/// `old` and `new` are `etcdctl` for the two clusters.
+/// A script that fills the source cluster. The shell functions `old` and `new` run `etcdctl`
+/// against the source and the destination.
 const FILL: &str = "
     old put /app/a 1; old put /app/a 2; old put /gone x; old del /gone
     old put /lock held --lease $(old lease grant 3600 | cut -d ' ' -f 2)
     old role add reader; old role grant-permission reader read /app/ --prefix
     old user add alice:secret; old user grant-role alice reader";
 
-/// Runs `write` once the snapshot has been imported.
+/// Runs the migration `command`, and runs `write` on the source as soon as the snapshot has been
+/// imported. Asserts that the migration exits with 1, and returns its JSON report.
 fn migrate_with_late_write(shell: &Shell, command: &str, write: &str) -> Value {
     let script = format!(
         "({command} --json >report && echo 0 || echo $?) >code &
@@ -48,7 +51,7 @@ async fn start(mut service: Service) -> (Service, String) {
     (service, url)
 }
 
-/// Returns the client URL of a bare etcd too.
+/// Starts a standalone etcd as the source of a migration, and returns it with its client URL.
 async fn source(
     service: &Service,
     etcd: &std::path::Path,
@@ -107,7 +110,7 @@ async fn from_etcd_3_3_with_v2_keys() {
         shell.run(&put_v2(key, form));
     }
 
-    // A v2 client's URL has a path.
+    // Pass a URL with a path, as the configuration of a v2 client has it.
     let migrate = format!("dcos-etcd migrate --yes --from {old}/v2/keys");
     let preview = shell.run(&format!("! {migrate} --dry-run"));
     for fact in [
@@ -149,7 +152,7 @@ async fn from_etcd_3_3_with_v2_keys() {
     shell.run("new get '/v2/dir/a b' -w json | jq -e '.kvs[0] | .lease > 0 and (.value | @base64d) == \"x&y\"'");
 
     shell.run("dcos-etcd update start --set etcd.enable_v2=true --wait");
-    // Only the v2 API gets authentication.
+    // Enable authentication on the source for the v2 API only.
     let v2_etcdctl = format!("env -i {}/etcdctl --endpoints {old}", original.display());
     shell.run(&format!("{v2_etcdctl} user add root:secret; {v2_etcdctl} auth enable; {v2_etcdctl} -u root:secret role remove guest"));
     assert!(
@@ -173,8 +176,9 @@ async fn from_etcd_3_3_with_v2_keys() {
     assert_eq!(tree(&new), tree(&old));
 }
 
-/// At its restart, etcd 3.3.12 applies the last change of a role again, and then drops the others' writes
-/// (etcd issue 11651).
+/// The source's members diverge through etcd issue 11651: after a restart, an etcd 3.3.12 member
+/// applies the last change of a role again, and from then on drops the writes made through other
+/// members.
 #[tokio::test]
 async fn from_diverged_members_of_etcd_3_3() {
     let (service, new) = start(Service::on_agents(1).await.unwrap()).await;
@@ -315,7 +319,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     shell.run(FILL);
     shell.run("old user add root:secret; old auth enable");
 
-    // This certificate names no user.
+    // This client certificate names no etcd user, so the command needs `--user` too.
     let migrate = format!(
         "dcos-etcd migrate --yes --from {old} --cert {pem} --key {pem} --user root:secret"
     );

@@ -1,6 +1,8 @@
-//! The whole mission once, on what `make up` gives: the README's commands and the manual's local
-//! examples as printed, through the real `dcos` client, in a directory with a space in its name,
-//! while a client writes.
+//! The end-to-end scenario on the local cluster of `make up`: install, replace, update, enable TLS,
+//! scale out, back up and restore.
+//!
+//! It runs the README's commands and the manual's local examples as printed, through the real
+//! `dcos` client, in a directory with a space in its name, while a client writes.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +29,8 @@ impl Shell {
         self.run(line);
     }
 
-    /// Runs `operation` while a client writes new keys, and returns the acknowledged ones.
+    /// Runs `operation` while a client writes new keys, and returns the keys whose writes were
+    /// acknowledged.
     fn under_writer(&self, name: &str, operation: impl FnOnce()) -> Vec<String> {
         let acknowledged = std::thread::scope(|scope| {
             let (running, stop) = mpsc::channel::<()>();
@@ -88,7 +91,7 @@ fn replace_and_update(shell: &Shell) {
     );
 }
 
-/// The first block of commands below a heading of the page.
+/// Returns the first shell code block below `heading` in a page of the manual.
 fn block_below(heading: &str, page: &'static str) -> &'static str {
     let (_, section) = page.split_once(&format!("# {heading}\n")).expect(heading);
     let (_, rest) = section.split_once("```sh\n").unwrap();
@@ -96,7 +99,8 @@ fn block_below(heading: &str, page: &'static str) -> &'static str {
 }
 
 fn enable_tls(machine: &Machine, shell: &Shell) {
-    // The checkout's `make up` would use the default addresses.
+    // Replace the manual's `make up` with `machine.up`, because `make up` would use the default
+    // addresses and not those of this test.
     let (before, after) = block_below("Try TLS on the local cluster", TLS_PAGE)
         .split_once("make up && ")
         .unwrap();
@@ -147,7 +151,7 @@ pub(crate) fn run_on(machine: &Machine) {
     let members = shell.run("dcos task exec etcd-0-node etcdctl member list");
     assert!(members.contains("etcd-2"), "{members}");
 
-    // Two of the agents have no member.
+    // The endpoints must include only members, although two of the five agents have none.
     shell.run("etcdctl endpoint health");
     shell.run_from_readme("etcdctl put hello world");
     back_up_with_curl(&shell);

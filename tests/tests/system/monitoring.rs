@@ -1,5 +1,5 @@
-//! What `docs/operations/monitoring.md` promises, asked for as Prometheus does it: with TLS, etcd's users, and a
-//! member that is replaced.
+//! Tests that the metrics which `docs/operations/monitoring.md` promises can be scraped as
+//! Prometheus does it, with TLS and etcd authentication enabled, and across a member replacement.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,13 +18,14 @@ use serde_json::{Value, json};
 const DASHBOARD: &str = include_str!("../../../docs/monitoring/dashboard.json");
 const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
 
-/// What the alerts and dashboards of others use, beside what ours do.
+/// Metrics that third-party alerts and dashboards use, in addition to those that the shipped ones
+/// use.
 const OF_OTHERS: &str = "etcd_server_leader_changes_seen_total etcd_server_slow_apply_total \
     etcd_server_heartbeat_send_failures_total etcd_server_health_failures \
     etcd_debugging_store_expires_total etcd_network_client_grpc_received_bytes_total \
     grpc_server_handled_total";
 
-/// Is there only while something waits.
+/// A metric that exists only while the scheduler is waiting for something.
 const WAITING: &str = "etcd_scheduler_waiting";
 
 fn names(text: &str) -> BTreeSet<String> {
@@ -34,7 +35,7 @@ fn names(text: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// The names that have a value on a page of metrics.
+/// Returns the names of the metrics that have a sample in a Prometheus text response.
 fn measured(page: &str) -> BTreeSet<String> {
     let first_words = page.lines().filter_map(|it| it.split(['{', ' ']).next());
     first_words.map(str::to_owned).collect()
@@ -48,7 +49,8 @@ async fn targets(service: &Service) -> Vec<String> {
     targets.iter().map(url).collect()
 }
 
-/// Replaces etcd-1. Returns what the scheduler has measured meanwhile.
+/// Replaces `etcd-1`, and returns the names of all metrics that the scheduler exported during the
+/// replacement.
 async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<String> {
     let operator = service.command_line().unwrap();
     operator
@@ -72,7 +74,8 @@ async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<Stri
     }
 }
 
-/// Waits until a page has these names. Members measure their round trips only now and then.
+/// Waits until the response from `page` has all metrics in `names`. Some appear late, because
+/// members measure their round-trip times only periodically.
 async fn has_all(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
     let started = Instant::now();
     loop {
@@ -120,7 +123,8 @@ async fn dashboard_and_alerts_have_their_metrics() {
     let before = service.wait_until_healthy().await.unwrap();
 
     let seen = replace(&mut service, &before).await;
-    // The metric of backup trouble exists only while there is some.
+    // Make a backup fail, because the metric for backup problems exists only while there is a
+    // problem.
     fs::rename(&store, service.root().join("moved")).unwrap();
     fs::write(&store, "not a directory").unwrap();
     let operator = service.command_line().unwrap();
@@ -139,7 +143,7 @@ async fn dashboard_and_alerts_have_their_metrics() {
         let path = format!("/v1/pod/{}/metrics", target.labels["pod"]);
         let page = async || service.get(&path).await.unwrap().1;
         has_all(&of_members, &page).await;
-        // 64 MB. Alerts divide by it.
+        // The quota metric must be the configured 64 MB, because alerts divide by it.
         let quota = "\netcd_server_quota_backend_bytes 6.7108864e+07\n";
         assert!(page().await.contains(quota), "{path}");
     }

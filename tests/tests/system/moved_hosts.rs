@@ -1,11 +1,13 @@
-//! Hosts return with other addresses, as after a move to another network. Or their agents have other ids.
+//! Tests of hosts that reboot with new IP addresses, as after a move to another network, or with
+//! new Mesos agent IDs.
 
 use etcd_api::ServiceStatus;
 use etcd_local::Signal;
 use etcd_tests::service::{PATIENCE, is_healthy, member_ids, task_ids};
 use etcd_tests::{Service, UnderClients, etcd};
 
-/// The host returns with this address in the range of its cluster.
+/// Reboots the host of agent `number` with the address `to` in the test cluster's IP range, and
+/// returns the new IP address.
 async fn move_host(service: &mut Service, number: usize, to: u8) -> String {
     let address = service.cluster.lease().address(to, 5051);
     let agent = &mut service.cluster.agents()[number];
@@ -26,7 +28,7 @@ async fn one_host_then_all() {
         is_healthy(status) && pods.any(|pod| pod.address.as_ref() == Some(&address))
     };
     let after = service.wait_for("it is there", has_moved).await.unwrap();
-    // The same members, with their data.
+    // The member on the moved host has kept its ID and its data.
     assert_eq!(member_ids(&after), member_ids(&before));
     let endpoints = service.dcos_etcd("endpoints api").await.unwrap();
     assert!(endpoints.contains(&address), "{endpoints}");
@@ -49,7 +51,8 @@ async fn one_host_then_all() {
     }
 }
 
-/// The scheduler lives on, and wants no offers when the power fails.
+/// The scheduler survives the power cut, and has offers suppressed when the master and all agents
+/// go down.
 #[tokio::test]
 async fn all_return_from_a_power_cut_with_new_ids() {
     let mut service = Service::start().await.unwrap();
@@ -68,7 +71,8 @@ async fn all_return_from_a_power_cut_with_new_ids() {
     let is_cut_off = |status: &ServiceStatus| status.mesos.offers_suppressed.is_none();
     service.wait_for("it is cut off", is_cut_off).await.unwrap();
     service.cluster.master().start_again().unwrap();
-    // The agents come last, so that no offer shows them by chance.
+    // Start the agents only after the scheduler has resubscribed, so that it cannot learn their new
+    // IDs from a chance offer.
     let is_subscribed = |status: &ServiceStatus| !is_cut_off(status);
     service
         .wait_for("it is subscribed", is_subscribed)

@@ -1,5 +1,5 @@
-//! Scripts that replace all hosts, one after the other, as for new machine images. They obey exit codes,
-//! and delete each host at once.
+//! Tests of scripts that replace all hosts one after the other, as for new machine images. The
+//! scripts rely on exit codes, and delete a host as soon as its drain command succeeds.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use etcd_api::status::PodStatus;
 use etcd_tests::UnderClients;
 use etcd_tests::service::{is_healthy, member_ids};
 
-/// The hosts with members, and the number of each agent.
+/// Returns the agent index and the host name of each host that had a member at the start.
 fn old_hosts(service: &mut UnderClients) -> Vec<(usize, String)> {
     let before = service.before.clone();
     let pods = before.pods.iter().map(|pod| {
@@ -18,7 +18,8 @@ fn old_hosts(service: &mut UnderClients) -> Vec<(usize, String)> {
     pods.collect()
 }
 
-/// The loop of the documents, for six hosts. Before each, a new one is added.
+/// Runs the manual's loop for replacing hosts on six hosts, and adds a new host before draining
+/// each one.
 #[tokio::test]
 async fn each_host_is_empty_when_it_is_deleted() {
     let mut service = UnderClients::on_agents(3).await.unwrap();
@@ -69,7 +70,8 @@ async fn each_host_is_empty_when_it_is_deleted() {
     assert!(old.iter().all(|id| !new.contains(id)), "{old:?} {new:?}");
 }
 
-/// Without `--wait`, exit code 0 only means that the request is taken.
+/// The script omits `--wait`, so exit code 0 only means that the drain was accepted, not that the
+/// host is empty.
 #[tokio::test]
 async fn a_careless_script_deletes_one_host_and_no_more() {
     let mut service = UnderClients::on_agents(6).await.unwrap();

@@ -1,4 +1,5 @@
-//! Our own requests do no harm on the oldest accepted patch release of each minor version, nor during its upgrade.
+//! Tests that the scheduler's own requests do not harm etcd on the oldest accepted patch release of
+//! each minor version, nor during an upgrade from that release.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -16,10 +17,16 @@ use crate::shell::Shell;
 
 const SNAPSHOT_COUNT: u64 = 100;
 
-/// Where the scheduler's checks commit entries, they have made up the last few by then.
+/// How long the test writes nothing just before a Raft snapshot is due. On versions where the
+/// scheduler's health checks commit Raft entries, those checks supply the last few entries within
+/// this time.
 const IDLE_FOR: Duration = Duration::from_secs(20);
 
-/// conda-forge has no older 3.4, and etcd publishes Go modules only since 3.5. That of `etcdctl` 3.5.3 is not available.
+/// Returns the binaries of an etcd release: from conda-forge for 3.4, and otherwise built from
+/// etcd's Go modules, which exist only since 3.5.
+///
+/// These sources limit the oldest versions that can be tested: conda-forge has no 3.4 before 3.4.3,
+/// and the Go module of `etcdctl` 3.5.3 is not available.
 pub(crate) fn release(version: &str) -> EtcdBinaries {
     if version.starts_with("3.4.") {
         let dir = crate::conda_peers::binaries("etcd", version);
@@ -30,7 +37,8 @@ pub(crate) fn release(version: &str) -> EtcdBinaries {
     ensure_release(&cache, version, &|step| eprintln!("{step}")).unwrap()
 }
 
-/// The logs of all etcd processes so far that have these words.
+/// Returns the stderr logs of all current and past etcd processes that match the regular expression
+/// `pattern`.
 pub(crate) fn logs_with(shell: &Shell, service: &Service, pattern: &str) -> Vec<PathBuf> {
     let root = service.root().display();
     let found = shell.run(&format!(
@@ -89,7 +97,7 @@ async fn upgrade_during_backups(
     leader: &str,
 ) {
     service.give_lead_to(leader).await.unwrap();
-    // A backup is refused while its member restarts, and then taken again.
+    // A backup is refused while its member restarts, so the loop ignores failures and tries again.
     shell.run(&format!(
         "dcos-etcd update start --set scheduler.etcd_dir={} --wait & update=$!
          while kill -0 $update 2>/dev/null; do dcos-etcd backup create || true; sleep 3; done
@@ -104,7 +112,8 @@ async fn upgrade_during_backups(
         .unwrap();
 }
 
-/// `path` has the minor versions whose tested releases follow.
+/// Deploys the etcd release `oldest`, kills all members once, and then upgrades to the tested
+/// release of each minor version in `path`, with `leader` as the leader.
 async fn run(oldest: &str, path: &[&str], leader: &str) {
     let oldest = release(oldest);
     let path: Vec<_> = path

@@ -1,4 +1,5 @@
-//! Listens to everything that scheduler, agents, members and clients say to each other.
+//! Captures all traffic between the scheduler, agents, members and clients, to check that with TLS
+//! no client data is sent in plaintext.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -25,28 +26,31 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::backups::wait_for_backup;
 use crate::tls::etcdctl;
 
-/// What a client writes, many times in each value. So it is heard also if the listener misses packets.
+/// The marker that the client writes. Each value repeats it many times, so that a leak is detected
+/// even if the capture drops packets.
 const VALUE: &str = "this-is-what-a-client-has-written.";
 const COPIES: usize = 2_000;
 const KEYS: usize = 20;
-/// What the test itself says in the clear, to hear whether somebody listens.
+/// A marker that the test itself sends in plaintext, to prove that the capture works.
 const CONTROL: &str = "this-is-said-in-the-clear.";
 
 /// `ETH_P_ALL` of Linux.
 const ALL_PROTOCOLS: u16 = 3;
-/// For what comes while the listener has no processor.
+/// The size of the socket's receive buffer, which holds the packets that arrive while the capturing
+/// thread gets no CPU time.
 const BUFFER_BYTES: usize = 64 << 20;
-/// No packet on loopback is larger.
+/// An upper bound for the size of a packet on the loopback interface.
 const PACKET_BYTES: usize = 1 << 17;
 
-/// Hears all packets of this machine. `grep` looks for the words.
+/// Captures all packets of this machine, and pipes them to a `grep` that searches for the two
+/// markers.
 struct Listener {
     found: Lines<BufReader<ChildStdout>>,
     _grep: Child,
 }
 
 impl Listener {
-    /// Only root may listen.
+    /// Starts the capture, which needs root.
     fn start() -> Self {
         let protocol = NonZeroU32::new(ALL_PROTOCOLS.to_be().into());
         let socket = socket_with(
@@ -72,7 +76,8 @@ impl Listener {
         Listener { found, _grep: grep }
     }
 
-    /// Everything that was heard before the control.
+    /// Sends `CONTROL` until the capture sees it, and returns all matches of `VALUE` that were
+    /// captured before it.
     async fn hear(mut self) -> Vec<String> {
         let speaker = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = speaker.local_addr().unwrap();
@@ -90,7 +95,7 @@ impl Listener {
     }
 }
 
-/// Ends when `grep` does.
+/// Copies packets from `socket` to grep's stdin until grep exits.
 fn pass_on(socket: &OwnedFd, mut grep: File) {
     let mut packet = vec![0; PACKET_BYTES];
     while let Ok((length, _)) = recv(socket, &mut packet[..], RecvFlags::empty()) {
@@ -101,7 +106,8 @@ fn pass_on(socket: &OwnedFd, mut grep: File) {
     }
 }
 
-/// A service with TLS from its first start to its restore.
+/// The capture covers a service with TLS from its first start through a backup, a replacement and a
+/// restore.
 #[tokio::test]
 async fn nobody_hears_what_clients_write() {
     let mut service = Service::on_agents(4).await.unwrap();

@@ -1,4 +1,5 @@
-//! `--wait` reports the result of its own command, also across a restart of the scheduler and beside other commands.
+//! Tests that `--wait` reports the result of its own command, also across a scheduler restart and
+//! while other commands run.
 
 use etcd_api::operations::{Operation, OperationState, OptionsUpdate};
 use etcd_tests::Service;
@@ -10,7 +11,7 @@ fn operations(shell: &Shell) -> Vec<Operation> {
     serde_json::from_str(&shell.run("dcos-etcd operation list --json")).unwrap()
 }
 
-/// Returns once the scheduler has accepted the command.
+/// Runs `command` with `--wait` in the background, and returns once the scheduler has accepted it.
 fn start_waiting(shell: &Shell, command: &str) {
     let before = operations(shell).len();
     shell.run(&format!("rm -f ended; (set +e; dcos-etcd {command} --wait --timeout 120 2>error; echo $? >ended) >/dev/null 2>&1 &"));

@@ -1,6 +1,8 @@
-//! A replacement, a rolling update and a growth, each with a failure, under clients whose histories are checked.
+//! Tests a replacement, a rolling update and a scale-out, each with one injected failure, while
+//! clients run whose request histories are checked.
 //!
-//! They share one cluster, so that CI can afford them. The long tier has the other failures of each.
+//! The three share one cluster to keep CI fast. The tier of long tests covers the other failures of
+//! each operation.
 
 use etcd_api::ServiceStatus;
 use etcd_api::status::Role;
@@ -33,7 +35,7 @@ async fn crash_during(service: &mut UnderClients, command: &str, failpoint: &str
     service.wait_until_crash(failpoint).await.unwrap();
 }
 
-/// Waits until the service and etcd agree on this many voters, and have no other member.
+/// Waits until both the scheduler and etcd list exactly `count` members, all of them voters.
 async fn wait_for_voters(service: &mut UnderClients, count: usize) -> ServiceStatus {
     let is_done =
         |status: &ServiceStatus| is_healthy(status) && status.pods.len() == count;
@@ -54,7 +56,7 @@ async fn wait_for_voters(service: &mut UnderClients, count: usize) -> ServiceSta
     status
 }
 
-/// The scheduler crashes when the old and the new member both vote.
+/// Replaces a member, and crashes the scheduler while the old and the new member are both voters.
 async fn replace_while_the_scheduler_crashes(service: &mut UnderClients) {
     let before = service.before.clone();
     crash_during(service, "pod replace etcd-2", "after-promote").await;
@@ -69,7 +71,8 @@ async fn replace_while_the_scheduler_crashes(service: &mut UnderClients) {
     );
 }
 
-/// The first member does not start and is rolled back. Corrected options then reach all.
+/// Starts an update with which the first member fails to start, so that it is rolled back. A
+/// corrected update then restarts all members.
 async fn update_with_options_that_fail(service: &mut UnderClients) {
     let before = service.status().await.unwrap();
     let restarted = |status: &ServiceStatus| {
@@ -98,7 +101,7 @@ async fn update_with_options_that_fail(service: &mut UnderClients) {
     assert_eq!(member_ids(&after), member_ids(&before));
 }
 
-/// The first new member is killed before it is promoted.
+/// Scales out to five members, and kills the first new member while it is still a learner.
 async fn grow_while_a_learner_dies(service: &mut UnderClients) {
     let voters = service.processes("etcd-executor").unwrap();
     crash_during(service, "update start --set node.count=5", "before-promote").await;

@@ -1,5 +1,5 @@
-//! The page for operators, in a real browser: three members on real Mesos, and somebody who reads and
-//! clicks. Once at the scheduler's own address, and once below `/service/etcd/`, where DC/OS has it.
+//! Tests of the web UI in a real browser, against three members on real Mesos. They run once at the
+//! scheduler's own address, and once below `/service/etcd/`, where DC/OS serves it.
 
 mod in_trouble;
 mod under_load;
@@ -25,8 +25,9 @@ use tokio::net::TcpListener;
 const AT_REST: &str = "Nothing is in progress, and nothing waits.";
 const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 
-/// Passes requests on as Admin Router does: without the beginning of the path, and with the same
-/// header `Host`.
+/// Starts a proxy that forwards requests to the scheduler as DC/OS' Admin Router does: without the
+/// path prefix `/service/etcd`, and with the `Host` header unchanged. Returns the proxied URL of
+/// the service.
 async fn admin_router(scheduler: String) -> String {
     let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
     let client = client.build().unwrap();
@@ -63,7 +64,8 @@ async fn sign_in(browser: &Browser, url: &str) {
     is_told_of_news(browser).await;
 }
 
-/// An open page hears at once of what happens, also through a proxy.
+/// Asserts that the browser can open the event stream that notifies the web UI of changes, also
+/// through a proxy.
 async fn is_told_of_news(browser: &Browser) {
     let script = "const news = new EventSource('news');
         return new Promise((done) => { news.onopen = done; news.onerror = done; })
@@ -71,7 +73,7 @@ async fn is_told_of_news(browser: &Browser) {
     assert_eq!(browser.run(script).await.unwrap(), "open");
 }
 
-/// Pauses a member, reads why it waits, and lets it go on.
+/// Pauses a pod in the web UI, checks that the reason for its waiting is shown, and resumes it.
 async fn read_why_a_pod_waits(browser: &Browser) {
     browser.click("etcd-1").await.unwrap();
     browser.click("Pause").await.unwrap();
@@ -109,7 +111,8 @@ async fn replace_a_member(browser: &Browser, service: &mut Service) {
         .await
         .unwrap();
     browser.wait_for(AT_REST).await.unwrap();
-    // The whole replacement is one line, which stays open while newer events come.
+    // The event list collapses the whole replacement into one entry. Once expanded, the entry stays
+    // open when newer events arrive.
     let (asked, last) = ("request accepted: replace etcd-2", "left the cluster");
     assert!(!browser.text().await.unwrap().contains(last));
     let open = format!(
@@ -137,7 +140,8 @@ async fn change_an_option(browser: &Browser, service: &mut Service, value: &str)
     assert_eq!(heartbeat(service).await, value);
 }
 
-/// One click shows what the options before would mean, and the next one brings them back.
+/// Rolls back to the previous options in the web UI: one click previews the change, and the next
+/// applies it.
 async fn go_back_to_the_previous_options(browser: &Browser, service: &mut Service) {
     let before = heartbeat(service).await;
     browser.click("Options").await.unwrap();
@@ -163,7 +167,7 @@ async fn heartbeat(service: &Service) -> String {
     options["options"]["etcd"]["heartbeat_interval"].to_string()
 }
 
-/// What axe-core calls serious or critical.
+/// Asserts that axe-core finds no serious or critical accessibility violation.
 async fn is_for_everyone(browser: &Browser, rules: &Path) {
     let rules = std::fs::read_to_string(rules).unwrap();
     browser.run(&rules).await.unwrap();
@@ -175,7 +179,7 @@ async fn is_for_everyone(browser: &Browser, rules: &Path) {
     assert_eq!(found, serde_json::json!([]));
 }
 
-/// For the documents, if somebody wants them.
+/// Saves a screenshot for the documentation, if `ETCD_PICTURES` names a directory.
 async fn picture(browser: &Browser, name: &str, scheme: &str, width: u32, height: u32) {
     let Some(directory) = std::env::var_os("ETCD_PICTURES") else {
         return;
@@ -185,7 +189,8 @@ async fn picture(browser: &Browser, name: &str, scheme: &str, width: u32, height
     std::fs::write(file, browser.picture().await.unwrap()).unwrap();
 }
 
-/// A scheduler that is away must not look as if all was well. What it said last can still be read.
+/// Checks that the web UI warns when the scheduler is down, instead of looking healthy, and that
+/// the last known state stays readable.
 async fn a_lost_scheduler_is_noticed(
     browser: &Browser,
     service: &mut Service,
@@ -211,7 +216,7 @@ async fn a_lost_scheduler_is_noticed(
     }
 }
 
-/// Takes a backup, which is tried at once.
+/// Takes a backup in the web UI, and waits for the verification that follows it.
 async fn back_up(browser: &Browser) {
     browser.click("Back up").await.unwrap();
     browser
@@ -222,7 +227,8 @@ async fn back_up(browser: &Browser) {
     browser.wait_for("ago, verified").await.unwrap();
 }
 
-/// The backup is deleted between the preview of its restore and the confirmation.
+/// Makes a restore fail by deleting its backup between the preview and the confirmation, and checks
+/// that the web UI shows the cause.
 async fn fail_a_restore(browser: &Browser, service: &Service) {
     browser.click("Backups").await.unwrap();
     browser.click("Restore").await.unwrap();
@@ -253,7 +259,8 @@ async fn fail_a_restore(browser: &Browser, service: &Service) {
     );
 }
 
-/// A link with a token signs in, also in a tab that has a session.
+/// Checks that a link with a token in its fragment signs the user in, even in a tab that already
+/// has a session.
 async fn paste_a_link_with_a_token(browser: &Browser) {
     browser
         .run("location.hash = 'no-token-of-this-scheduler'")
@@ -271,7 +278,8 @@ async fn paste_a_link_with_a_token(browser: &Browser) {
     assert_eq!(browser.run("return location.hash").await.unwrap(), "");
 }
 
-/// Four agents, so that a new member can join before the old one leaves.
+/// Starts a browser and a service. The service has four agents, so that a new member can join
+/// before the old one leaves.
 async fn service_and_browser() -> (Service, Browser) {
     let mut service = Service::on_agents(4).await.unwrap();
     service.start_scheduler(None).unwrap();

@@ -1,4 +1,4 @@
-//! The production example goes through all routine operations while clients write.
+//! Takes the production example through all routine operations while clients write.
 
 pub(crate) mod site;
 
@@ -79,7 +79,8 @@ impl Operated {
     }
 }
 
-/// Undoes a mass deletion, while a client keeps writing.
+/// Deletes a prefix, and undoes that by restoring the revision before the deletion, while a client
+/// keeps writing.
 async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
     let status = site.settled().await;
     let etcdctl = format!("etcdctl --endpoints {}", client_urls(&status).join(","));
@@ -126,7 +127,7 @@ async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
         });
 }
 
-// The shell blocks, so the clients need a thread of their own.
+// Shell commands block the test's thread, so the etcd clients need a worker thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_example_loses_no_write_in_any_routine_operation() {
     let mut site =
@@ -175,7 +176,7 @@ async fn the_example_loses_no_write_in_any_routine_operation() {
     println!("{}", testimony.summary());
     testimony.check().unwrap();
     restore_to_a_revision(&mut site, &tls).await;
-    // The agents have no zones.
+    // One warning remains, because the agents have no zones.
     site.shell.wait_for("dcos-etcd doctor", |text| {
         text.ends_with("Serious: 0. Warnings: 1.\n")
     });

@@ -1,4 +1,5 @@
-//! A planned restart links the binaries of the last sandbox, unless they have changed. So does the restore of a lost cluster.
+//! Tests that a planned restart hard-links the binaries from the previous sandbox instead of
+//! fetching them, unless they have changed. The restore of a lost cluster links them too.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -35,7 +36,8 @@ async fn only_unchanged_binaries_are_linked() {
 
 #[tokio::test]
 async fn the_restore_of_a_lost_cluster_links_its_binaries() {
-    // An executor offers its binaries only if 15% of the disk are free.
+    // Give the agent its own disk, because an executor offers its binaries for reuse only if 15% of
+    // the disk is free.
     let hosts = ClusterOptions::of([Host::new().own_work_disk()]);
     let mut service = Service::on(hosts).await.unwrap();
     service.set_option("node", "count", 1.into());
@@ -45,7 +47,8 @@ async fn the_restore_of_a_lost_cluster_links_its_binaries() {
     let shell = Shell::for_service(&service, "");
     shell.run("dcos-etcd backup create");
     empty(&service, 0);
-    // By then, the next check of the volume is seconds away. One that runs has nothing to offer yet.
+    // After four failures, the backoff delays the next launch by seconds. The restore must not meet
+    // an executor that is still checking the volume, which has not offered its binaries yet.
     let is_backing_off = |status: &ServiceStatus| status.pods[0].failures.in_a_row >= 4;
     service
         .wait_for("the volume was checked", is_backing_off)

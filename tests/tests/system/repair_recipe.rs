@@ -1,4 +1,4 @@
-//! The repair recipe of `replace.md`, typed through the real `dcos task exec` on a cluster
+//! Runs the manual repair procedure of `replace.md` through the real `dcos task exec`, on a cluster
 //! with a spare agent.
 
 use std::fs;
@@ -11,7 +11,7 @@ use crate::shell::Shell;
 
 const MANUAL: &str = include_str!("../../../docs/operations/replace.md");
 
-/// The block of the manual that is typed inside the container.
+/// Returns the manual's code block that the operator runs inside the member's container.
 fn repair_commands() -> &'static str {
     MANUAL
         .split("```sh")
@@ -35,7 +35,8 @@ fn repair_by_hand(name: &str, etcd_options: &Value) {
     let shell = Shell::new(&machine);
     let before = shell.healthy(3);
 
-    // One line without the slow `dcos` client, since the new member soon votes.
+    // Use a single script and avoid the slow `dcos` client, because the new member has to be paused
+    // before it is promoted.
     shell.run(
         "dcos-etcd pod replace etcd-2 --elsewhere
          until dcos-etcd pod list | grep -q leaving; do sleep 0.05; done

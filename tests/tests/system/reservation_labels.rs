@@ -1,4 +1,5 @@
-//! A service with reservations of release 2.0.0, which have the DC/OS SDK's label, and with newer ones.
+//! Tests of a service with two kinds of reservations: those of release 2.0.0, which have the DC/OS
+//! SDK's label, and newer ones with the framework's own label.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use crate::adoption::lose_state;
 use crate::previous_release::is_well;
 use crate::shell::Shell;
 
-/// Release 2.0.0 is the last one that reserves with the SDK's label.
+/// The commit of release 2.0.0, the last release that labels its reservations as the DC/OS SDK
+/// does.
 const LAST_WITH_SDK_LABEL: &str = "f0d8dbfe";
 const SDK_LABEL: &str = "resource_id";
 const OWN_LABEL: &str = "etcd_reservation_id";
@@ -41,7 +43,7 @@ fn labels_of(resource: &v1::Resource) -> Labels {
     labels
 }
 
-/// The labels of each reservation that Mesos has.
+/// Returns the labels of each reservation that the Mesos master lists.
 pub(crate) async fn reservations(service: &Service) -> BTreeSet<Labels> {
     let agents = master(service).get_agents().await.unwrap().agents;
     let resources = agents.iter().flat_map(|agent| &agent.total_resources);
@@ -73,7 +75,7 @@ fn pods_with(key: &str, reservations: &BTreeSet<Labels>) -> BTreeSet<String> {
     matching.map(|labels| labels["pod"].clone()).collect()
 }
 
-/// Upgrades a service of 2.0.0, and moves `etcd-1` to a new reservation.
+/// Deploys release 2.0.0, upgrades it to this build, and moves `etcd-1` to a new reservation.
 async fn service_with_both_labels() -> (Service, ServiceStatus) {
     let mut service = Service::on_agents(4).await.unwrap();
     service.use_programs_in(&previous_release::binaries_of(LAST_WITH_SDK_LABEL).unwrap());
@@ -109,9 +111,12 @@ async fn service_with_both_labels() -> (Service, ServiceStatus) {
     (service, status)
 }
 
-/// A stand-in for the clean-up of a service on DC/OS SDK 0.57.0 to 0.57.2 in the same role. That service takes each
-/// idle resource that is reserved for its role and has the label `resource_id` for its own. It destroys the volumes
-/// among them whose ID it does not know. The stand-in knows no ID, and uses the operator API instead of offers.
+/// Simulates the clean-up of a service built on DC/OS SDK 0.57.0 to 0.57.2 that shares this
+/// service's role.
+///
+/// The SDK treats each idle resource as its own if it is reserved for the role and has the label
+/// `resource_id`, and destroys those volumes whose ID it does not know. This stand-in knows no IDs,
+/// and uses the operator API instead of offers.
 async fn run_stand_in_for_sdk_cleanup(master: &OperatorClient) {
     for agent in master.get_agents().await.unwrap().agents {
         let in_use: Vec<Labels> =
@@ -133,7 +138,8 @@ async fn run_stand_in_for_sdk_cleanup(master: &OperatorClient) {
             {
                 continue;
             }
-            // The master lists a resource in two formats at once, and accepts only one of them.
+            // The master lists each resource in the old and the new reservation format at once, but
+            // accepts only one format in a call.
             let volume = v1::Resource {
                 name: resource.name,
                 r#type: resource.r#type,
@@ -221,7 +227,8 @@ async fn a_service_with_both_labels_is_resized_adopted_and_uninstalled() {
     service.set_option("node", "mem", json!(320));
     lose_state(&mut service);
     let adopted = service.wait_for("it is adopted", is_well).await.unwrap();
-    // Each member starts again, and gives memory back, under the label that the adoption has found.
+    // Each member restarts and unreserves memory, which has to use the label that the scheduler
+    // found when it adopted the cluster.
     shell.run("dcos-etcd update start --set node.mem=288 --wait");
     let resized = service.wait_for("it is resized", is_well).await.unwrap();
     assert_ne!(task_ids(&resized), task_ids(&adopted));

@@ -1,5 +1,6 @@
-//! A restore under a writing client while something fails: until the members stop, clients notice nothing,
-//! and afterwards every acknowledged write is in the safety backup or in kept data.
+//! Tests of restores with injected failures while a client writes. Clients must notice nothing
+//! until the members stop. Afterwards, every acknowledged write must be in the safety backup or in
+//! the old data that is kept on the volumes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -33,7 +34,8 @@ async fn safety_backups(service: &Service) -> Vec<Backup> {
     list.backups.into_iter().filter(is_one).collect()
 }
 
-/// How often members have downloaded a backup. A verification would count too.
+/// Counts the backup downloads by agents in the scheduler's log. Downloads for a verification count
+/// too.
 fn downloads(service: &Service) -> usize {
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     log.matches("sending a backup to an agent").count()
@@ -46,7 +48,8 @@ fn keeps_data(status: &ServiceStatus) -> bool {
         .any(|it| it.contains("It is kept on the volumes"))
 }
 
-/// The entries of all volumes whose names begin with this.
+/// Counts the files and directories at the top of the three volumes whose names start with
+/// `prefix`.
 fn on_volumes(service: &Service, prefix: &str) -> usize {
     let entries =
         (0..3).flat_map(|agent| fs::read_dir(service.volume_on(agent).unwrap()).unwrap());
@@ -61,7 +64,8 @@ fn on_volumes(service: &Service, prefix: &str) -> usize {
         .count()
 }
 
-/// Waits for the safety backup, restores it, and finds every write there.
+/// Waits for the safety backup of a restore, restores it, and asserts that it has all
+/// `acknowledged` writes.
 async fn check_saved(service: &mut Service, acknowledged: u64) {
     let is_saved = |status: &ServiceStatus| {
         let has_work = status.plans.iter().any(|it| it.has_work());
@@ -84,7 +88,7 @@ async fn check_saved(service: &mut Service, acknowledged: u64) {
     Shell::for_service(service, "").wait_for("true", is_tidy);
 }
 
-/// A backup, and a client that has written since.
+/// Starts a writer, takes a backup, and waits until the writer has made 50 more writes.
 async fn backup_under_writer(service: &mut Service) -> (ServiceStatus, Writer) {
     let status = service.wait_until_healthy().await.unwrap();
     let writer = Writer::start(&status).await;
@@ -93,8 +97,9 @@ async fn backup_under_writer(service: &mut Service) -> (ServiceStatus, Writer) {
     (status, writer)
 }
 
-/// Lets the store refuse new backups of the current cluster, even those of root, and returns the file
-/// that is in their way. The existing backup is read from another folder.
+/// Makes new backups of the current cluster fail, even for root, by creating a file where the store
+/// needs the cluster's directory. Returns the path of that file. The existing backup stays
+/// readable, because it is in another directory.
 fn block_store(service: &Service, status: &ServiceStatus) -> PathBuf {
     let folder = service
         .root()
@@ -104,7 +109,8 @@ fn block_store(service: &Service, status: &ServiceStatus) -> PathBuf {
     folder
 }
 
-/// A service under a writer, with an imported snapshot as its only backup.
+/// Starts the service and a writer, and imports a snapshot as the only backup. The returned string
+/// is that backup's ID.
 async fn with_imported_backup(
     mut service: Service,
 ) -> (Service, ServiceStatus, Writer, String) {
@@ -128,7 +134,8 @@ async fn with_imported_backup(
     (service, status, writer, imported.id)
 }
 
-/// A database whose meta pages name the root page as the freelist. Its pages pass the scheduler's checks.
+/// Damages a snapshot so that its bbolt meta pages name the root page as the freelist. The result
+/// passes the scheduler's checks of the pages, but cannot be restored.
 fn with_damaged_freelist(mut database: Vec<u8>) -> Vec<u8> {
     database.truncate(database.len() - 32);
     for meta in [16, 16 + 4096] {
@@ -182,7 +189,7 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
     );
     let acknowledged = writer.cut_off().await;
     assert_eq!(downloads(&service) - earlier, 3, "only staging downloads");
-    // A new executor keeps it too.
+    // The old data must also survive a restart of the pod with a new executor.
     run(&service, "pod restart etcd-0 --wait").await;
     assert!(keeps_data(&service.status().await.unwrap()));
     assert_eq!(
@@ -285,11 +292,11 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
     check_saved(&mut service, acknowledged).await;
 }
 
-/// Writes so many MB.
+/// Writes `megabytes` MB in values of 100 KB.
 async fn fill(status: &ServiceStatus, megabytes: u32) {
     let mut client = etcd::client(status).await.unwrap();
     for number in 0..megabytes * 10 {
-        // A member with little memory restarts once when clients write large values.
+        // Retry, because a member with little memory restarts once when clients write large values.
         let (key, value) = (format!("filling/{number}"), vec![b'x'; 100 << 10]);
         let mut tries = 0;
         while let Err(why) = client.put(key.clone(), value.clone(), None).await {
@@ -333,7 +340,7 @@ async fn data_in_the_way_is_deleted_only_after_it_is_saved() {
     );
 }
 
-/// The database is larger than a container's memory, and than its sandbox.
+/// The database is larger than both a member's memory limit and the disk limit of its sandbox.
 #[tokio::test]
 async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     let options = ClusterOptions::with_agents(3).isolation(Isolation::Linux);
@@ -366,7 +373,8 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     assert_eq!(value.trim(), acknowledged.to_string());
 }
 
-/// The current database is as large as the backup.
+/// The default volume has to hold both the current database and a staged backup of the same size,
+/// about 1.8 GB each.
 #[tokio::test]
 async fn a_large_database_is_staged_on_the_default_volume() {
     let hosts = vec![Host::new().root_disk(12_000); 3];
@@ -378,14 +386,15 @@ async fn a_large_database_is_staged_on_the_default_volume() {
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
     fill(&status, 1_500).await;
-    // The file is larger than its values, by a share that varies.
+    // The database file is larger than its values by a varying share, so top it up to the wanted
+    // size.
     let mut client = etcd::client(&status).await.unwrap();
     for number in 0..3_000 {
         if client.status().await.unwrap().db_size() >= 1_820 << 20 {
             break;
         }
         let (key, value) = (format!("more/{number}"), vec![b'x'; 100 << 10]);
-        // A write may time out on a busy disk, and only the size counts.
+        // Ignore errors: a write may time out on a busy disk, and only the database's size matters.
         let _ = client.put(key, value, None).await;
     }
     service.wait_until_healthy().await.unwrap();
@@ -427,7 +436,8 @@ async fn an_overtaken_restore_reports_no_success() {
     let (service, _, writer, id) =
         with_imported_backup(Service::on_agents(3).await.unwrap()).await;
     writer.finish().await;
-    // The frozen executor keeps the first restore staging until its command is frozen too.
+    // A suspended executor keeps the first restore in staging until that restore's CLI process is
+    // suspended too.
     let executor = service
         .process_on("etcd-executor", 0)
         .unwrap()

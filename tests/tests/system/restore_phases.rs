@@ -1,4 +1,5 @@
-//! `restore --wait` says what each member does, whether or not the cluster serves meanwhile.
+//! Tests that `restore --wait` shows what each member is doing, whether or not the cluster serves
+//! during the restore.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What cannot be restored changes nothing.
+//! Tests that a restore which cannot succeed leaves the cluster unchanged.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use serde_json::json;
 use crate::fault_matrix::hosts::LoopDisk;
 use crate::shell::Shell;
 
-/// A service with a backup of Monday, and Tuesday's keys.
+/// Deploys the service, takes a backup in which `/app/x` is `monday`, and then sets the keys to
+/// `tuesday`. Also returns the ID and the archive path of that backup.
 async fn deploy(
     mut service: Service,
     shell: &Shell,
@@ -22,7 +23,8 @@ async fn deploy(
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
-    // So that Monday's archive is the larger one. A shorter one would be noticed by its listing.
+    // Make this backup's archive larger than later ones, which the tests overwrite with it. A
+    // listing of the store would already notice an archive that is too short.
     let filler = shell.run("head -c 300000 /dev/urandom | base64");
     for (key, value) in [("/filler", filler.as_str()), ("/app/x", "monday")] {
         etcd::put(&status, key, value).await.unwrap();
@@ -34,7 +36,7 @@ async fn deploy(
     (service, status, monday)
 }
 
-/// Returns the ID and the archive.
+/// Takes a backup, and returns its ID and the path of its archive.
 fn back_up(shell: &Shell) -> (String, PathBuf) {
     shell.run("dcos-etcd backup create");
     let backup: Backup =
@@ -79,7 +81,8 @@ async fn no_command_uses_the_archive_of_another_backup() {
         .unwrap();
         assert!(backup.unrestorable.is_some(), "{command}");
     };
-    // Each command gets a backup that no other one has marked.
+    // Give each command a fresh backup with the wrong archive, which no earlier command has marked
+    // as unrestorable.
     let swapped = || {
         let (id, archive) = back_up(&shell);
         fs::copy(&wrong_archive, archive).unwrap();
@@ -102,9 +105,11 @@ async fn no_command_uses_the_archive_of_another_backup() {
     }
     shell.run("! ls downloaded.db && ! ls downloaded.tar.gz");
 
-    // A lost cluster gets its backup unread. No member starts from it.
+    // For a lost cluster, the scheduler starts the restore without reading the backup first. Even
+    // so, no member may start from the wrong archive.
     let id = swapped();
-    // The scheduler checks the newest backup by itself when the cluster is lost.
+    // Take a newer backup, because the scheduler checks the newest one by itself when the cluster
+    // is lost.
     back_up(&shell);
     for agent in 0..3 {
         let member = service.process_on("etcd", agent).unwrap();
@@ -167,7 +172,8 @@ async fn nearly_full_disks_keep_serving() {
         "--delete-old-data --yes --wait",
         "--delete-old-data --dry-run",
     ] {
-        // The last report has seen the disks with space.
+        // Run a dry run first, so that the latest report of free space is from before the disks
+        // fill up.
         shell.run(&format!("dcos-etcd restore {id} --dry-run"));
         on_each_disk(
             "fallocate -l $(($(df --output=avail . | tail -1) - 10240))K filler",
@@ -181,7 +187,8 @@ async fn nearly_full_disks_keep_serving() {
     drop(disks);
 }
 
-/// Returns a deployed service whose volumes have file systems of their own, and the ID of Monday's backup.
+/// Deploys a service whose volumes each have their own file system. The returned string is the ID
+/// of the backup that `deploy` takes.
 async fn on_own_disks() -> (Service, Shell, String, Vec<LoopDisk>) {
     let mut service = Service::on_agents(3).await.unwrap();
     let shell = Shell::for_service(&service, "");

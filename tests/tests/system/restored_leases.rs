@@ -1,4 +1,4 @@
-//! A full restore revives no released lock unasked.
+//! Tests that a full restore does not bring back a released lock unless the operator asks for it.
 
 use std::fs;
 
@@ -10,7 +10,8 @@ use crate::shell::Shell;
 
 const READ_TOKEN: &str = "a-token-that-may-only-read-0123456789";
 
-/// One member with a continuous backup, and a shell with its `etcdctl`.
+/// Starts one member with the continuous backup enabled, and returns a shell whose `etcdctl`
+/// connects to it.
 async fn start() -> (Service, Shell) {
     let mut service = Service::on_agents(1).await.unwrap();
     let tokens = service.root().join("tokens");
@@ -37,13 +38,13 @@ fn back_up(shell: &Shell) -> String {
     id.trim().to_owned()
 }
 
-/// The output of a `restore` that has to fail, in one line.
+/// Runs a `restore` that must fail, and returns its output as a single line.
 fn refusal(shell: &Shell, arguments: &str) -> String {
     let said = shell.run(&format!("! dcos-etcd restore {arguments} 2>&1"));
     said.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Restores, and returns the keys below `/app/`.
+/// Restores a backup, and returns the keys below `/app/`, separated by spaces.
 fn restore(shell: &Shell, arguments: &str) -> String {
     shell.run(&format!("dcos-etcd restore {arguments} --dry-run"));
     shell.run(&format!("dcos-etcd restore {arguments} --yes --wait"));
@@ -56,7 +57,8 @@ fn restore(shell: &Shell, arguments: &str) -> String {
 async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     let (_service, shell) = start().await;
     let [owner, successor, ended] = [(); 3].map(|()| grant(&shell));
-    // The keys that stay held come first, and fill more than one request.
+    // The keys below `/a/` stay held. They sort before the released ones, and checking them takes
+    // more than one request.
     shell.run(&format!(
         "for n in $(seq 110); do etcdctl put /a/$n '' --lease {owner}; done
         for key in early held leader lock; do etcdctl put /app/$key '' --lease {owner}; done
@@ -121,7 +123,8 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
         "/app/plain"
     );
 
-    // The backup's leases have ended, and another one is alive.
+    // The backup's leases no longer exist in the cluster, and an unrelated live lease must not
+    // block the restore.
     grant(&shell);
     assert_eq!(restore(&shell, &id), all);
 }

@@ -1,4 +1,5 @@
-//! A restore lets nobody in unasked.
+//! Tests that a restore does not reinstate deleted users or old passwords unless the operator asks
+//! for it.
 
 use std::fs;
 
@@ -7,7 +8,8 @@ use serde_json::json;
 
 use crate::shell::Shell;
 
-/// One member with authentication, and a shell whose `etcdctl` is root.
+/// Starts one member with authentication, and returns a shell whose `etcdctl` is authenticated as
+/// root.
 async fn start(change: impl FnOnce(&mut Service)) -> (Service, Shell) {
     let mut service = Service::on_agents(1).await.unwrap();
     tls::switch_on(&mut service);
@@ -97,7 +99,7 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
     );
     shell.run("! etcdctl --user app:old get /key");
 
-    // The undo takes the users of the safety backup.
+    // Undoing a restore reinstates the users of the safety backup, and needs no `--users` flag.
     shell.run("etcdctl user add newcomer:new; etcdctl user delete app");
     let safety = shell.run(
         r#"dcos-etcd backup list --json | jq -r '.backups[] | select(.by | startswith("the restore of")) | .id'"#,
@@ -110,17 +112,20 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
     assert!(said.contains("roles: app, leaver, root"), "{said}");
     assert_eq!(users(&shell), "app leaver root");
 
-    // The lock-out of the last client counts too.
+    // The restore is also refused after the last user other than root has been deleted, if the
+    // backup is the cluster's own or a client role remains.
     shell.run("etcdctl user delete app; etcdctl user delete leaver");
     let said = shell.run(&format!("! dcos-etcd restore {id} --dry-run 2>&1"));
     assert!(said.contains("user leaver"), "{said}");
     shell.run("etcdctl role add app; ! dcos-etcd restore ./saved.db --dry-run; etcdctl role delete app");
 
-    // Otherwise a cluster whose only user is root is being rebuilt.
+    // Otherwise, a cluster whose only user is root counts as being rebuilt, and the restore needs
+    // no `--users` flag.
     let said = restore(&shell, "./saved.db");
     assert!(said.contains("roles: app, leaver, root"), "{said}");
 
-    // `migrate` restores an import between its heartbeats.
+    // An imported backup needs no `--users` flag while `migrate` is running, which the scheduler
+    // knows from its heartbeats.
     shell.run("etcdctl user delete leaver");
     let import = shell.run("dcos-etcd backup import saved.db --json | jq -r .id");
     let check = format!("dcos-etcd restore {} --dry-run", import.trim());
@@ -137,7 +142,8 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
     });
 }
 
-/// Only the backup store has the users that a scheduler needs to build the snapshot again.
+/// The scheduler crashes during a restore with `--users=current`. Its successor has to rebuild the
+/// snapshot from the users that were saved in the backup store, since they exist nowhere else.
 #[tokio::test]
 async fn the_next_scheduler_builds_the_same_snapshot_with_the_kept_users() {
     let (mut service, shell) = start(|_| {}).await;
@@ -158,7 +164,8 @@ async fn the_next_scheduler_builds_the_same_snapshot_with_the_kept_users() {
     });
     assert_ne!(shell.healthy(1).cluster.cluster_id, cluster_id);
     assert_eq!(users(&shell), "app root");
-    // The member has staged its copy before the crash, so this scheduler may build one only now.
+    // The member staged its copy before the crash, so the new scheduler may not have built the
+    // snapshot yet. Reading its users makes it do so.
     let source = shell.run(
         r#"dcos-etcd backup list --json | jq -r '.backups[].by | select(startswith("the restore of")) | split(" ")[-1]'"#,
     );

@@ -1,4 +1,5 @@
-//! `backup create --retained` on the volumes that a shrink has left, while each step of a save fails in turn.
+//! Tests of `backup create --retained` on the volumes that a scale-in has left behind, while each
+//! step of saving a volume fails in turn.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,12 +18,13 @@ struct Site {
     shell: Shell,
     volume: PathBuf,
     agent_id: String,
-    /// Where the backup store keeps the cluster's backups.
+    /// The cluster's directory in the backup store.
     folder: PathBuf,
 }
 
 impl Site {
-    /// A cluster of one, which has had three members and has `/key`.
+    /// Deploys three members, writes `/key`, and scales in to one member, which leaves two retained
+    /// volumes.
     async fn after_shrink() -> Self {
         let mut service = Service::on_agents(3).await.unwrap();
         let shell = Shell::for_service(&service, "");
@@ -67,7 +69,8 @@ impl Site {
         answer.error_for_status().unwrap();
     }
 
-    /// The command has failed with this cause, and the plan's resume leaves the volume alone.
+    /// Asserts that saving the volume has failed with `cause`. Then tries to resume the
+    /// decommission plan, which must not destroy the unsaved volume.
     #[track_caller]
     fn assert_failed(&self, output: &Output, cause: &str) {
         let error = String::from_utf8_lossy(&output.stderr);
@@ -83,7 +86,8 @@ impl Site {
         self.shell.output("dcos-etcd plan resume decommission");
     }
 
-    /// A file of the volume has other contents during a save, which may move it.
+    /// Damages the volume's file `name`, asserts that saving the volume fails with `cause`, and
+    /// repairs the file. The file is searched for each time, because the save may move it.
     #[track_caller]
     fn assert_fails_with_damaged(&self, name: &str, cause: &str) {
         let original = fs::read(find(&self.volume, name).unwrap()).unwrap();
@@ -129,7 +133,7 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
         "{list}"
     );
 
-    // The next scheduler continues the save.
+    // A save that is in progress continues after a scheduler restart.
     site.set_offers(false).await;
     let (shell, service) = (&site.shell, &mut site.service);
     let resumed = std::thread::scope(|scope| {
@@ -153,14 +157,15 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     let is_saved = |status: &str| status.contains(&saved);
     site.shell.wait_for("dcos-etcd status --json", is_saved);
 
-    // The next scheduler knows the result.
+    // The result of the save survives a scheduler restart.
     Site::restart_scheduler(&mut site.service);
     site.shell.healthy(1);
     site.shell
         .wait_for("dcos-etcd backup list", |list| list.contains(&id));
     site.shell.wait_for("dcos-etcd status --json", is_saved);
 
-    // No listing has noticed that yet.
+    // Delete the backup's archive. The release of the volume must be refused, although no listing
+    // of the store has noticed the loss yet.
     fs::remove_file(site.folder.join(&id).join("etcd_snapshot.tar.gz")).unwrap();
     let release = site
         .shell

@@ -1,4 +1,5 @@
-//! Planned work reports no fault.
+//! Tests that routine operations, such as a replacement, an update, a drain or a restore, raise no
+//! fault events.
 
 use etcd_api::{EventList, What};
 use etcd_conditions::Code;

@@ -1,4 +1,5 @@
-//! The runbooks for the installation and for rotating secrets, typed on two hosts with real systemd.
+//! Runs the manual's runbooks for installing the service and rotating its secrets, on two hosts
+//! with real systemd.
 
 mod disasters;
 mod host;
@@ -23,7 +24,8 @@ const ROTATION: &str = include_str!("../../../docs/security/rotation.md");
 const READ_TOKEN: &str = "read-token-0123456789";
 const IS_SETTLED: &str = "dcos-etcd status >/tmp/status && grep ', ready$' /tmp/status && ! grep -A 9 Warnings /tmp/status";
 
-/// Puts the packages and the archive of etcd where the manual expects them.
+/// Builds the Debian packages and an etcd archive, and puts them on `host` where the manual expects
+/// them.
 fn prepare_packages(host: &Host) {
     let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packages/build"))
         .args([
@@ -43,7 +45,7 @@ fn prepare_packages(host: &Host) {
     assert!(packed.unwrap().success());
 }
 
-/// The first shell block of a page that has these words.
+/// Returns the first shell code block of a manual page that contains `words`.
 fn shell_block(page: &str, words: &str) -> String {
     let mut blocks = page
         .split("```")
@@ -61,12 +63,13 @@ struct Site {
     s3: Option<Server>,
     zookeeper: ZooKeeper,
     service: Service,
-    /// What the manual has, and what takes its place.
+    /// Pairs of an example value in the manual and the value that replaces it in this test.
     substitutions: Vec<(&'static str, String)>,
 }
 
 impl Site {
-    /// What the runbook asks for as prerequisites.
+    /// Sets up the runbook's prerequisites: Mesos, ZooKeeper, an S3 server, and two hosts with the
+    /// packages and credentials.
     async fn prepare() -> Self {
         let options = ClusterOptions::of(vec![cluster::Host::new().root_disk(32_000); 3])
             .with_host_networks()
@@ -140,7 +143,8 @@ impl Site {
         );
     }
 
-    /// A shell block of the manual, with the addresses of this site.
+    /// Returns the shell code block of a manual page that contains `words`, with this test's
+    /// addresses substituted.
     fn block(&self, page: &str, words: &str) -> String {
         self.substitutions
             .iter()
@@ -259,7 +263,8 @@ impl Site {
             first.address,
             "--set scheduler.zookeeper_credentials=/root/old/zookeeper-credentials",
         );
-        // A wrong `etcd_dir` keeps `init` from writing that option while the password still works.
+        // Wait until ZooKeeper rejects the old credentials. The invalid `etcd_dir` keeps `init`
+        // from writing them into the options while they still work.
         first.wait_for(&format!("etcd-scheduler init --schedulers {own} {old} --set scheduler.etcd_dir=/none | grep 'ZooKeeper: not authorized'"));
     }
 
@@ -324,7 +329,8 @@ impl Site {
     }
 }
 
-// The shell blocks, so the clients and the store need a thread of their own.
+// Shell commands block the test's thread, so the etcd clients and the S3 server need a worker
+// thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_writer() {
     let mut site = Site::prepare().await;
@@ -359,7 +365,8 @@ async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_w
     first.run("dcos-etcd plan resume rotate-ca && dcos-etcd plan watch rotate-ca");
     first.run("! ETCDCTL_CACERT=~/new/ca.crt timeout 20 etcdctl get /app/hello");
 
-    // Both schedulers start with nothing but the new secrets, in the documented order.
+    // Restart both schedulers in the documented order, to check that they start with only the new
+    // secrets.
     first.run("dcos-etcd update start --set backup.keep_last=9 && echo >>options.json");
     first.wait_for("dcos-etcd status --json | grep 'which is active, started: /etc/etcd-mesos/options.json'");
     second.run("systemctl restart etcd-mesos");

@@ -1,4 +1,4 @@
-//! Two schedulers, each with its own copy of every credential file.
+//! Tests with two schedulers, each of which has its own copy of every credential file.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,7 +17,8 @@ use crate::previous_release::{self, VERSIONS, is_well};
 use crate::production::site::active_of;
 use crate::shell::Shell;
 
-/// Each option, and a command that changes its file.
+/// Each option that names a secret file, with a shell command that changes the file when its path
+/// is appended.
 const SECRETS: [(&str, &str); 6] = [
     (
         "scheduler.token_file",
@@ -43,7 +44,8 @@ struct Site {
     schedulers: [Scheduler; 2],
     zookeeper: ZooKeeper,
     service: Service,
-    /// The directories `0` and `1` have the hosts' files, and `kept` the original ones.
+    /// In the shell's working directory, `0` and `1` hold the secret files of the two schedulers,
+    /// and `kept` holds the originals.
     shell: Shell,
 }
 
@@ -52,7 +54,8 @@ impl Site {
         Site::with_members(binaries, 1).await
     }
 
-    /// The shell has the CLI of these binaries.
+    /// Starts both schedulers from `binaries`, with `count` members. The shell uses the CLI from
+    /// the same directory.
     async fn with_members(binaries: &Path, count: u8) -> Self {
         let service =
             Service::on(ClusterOptions::with_agents(count).secured(MesosTls::Off))
@@ -79,7 +82,7 @@ impl Site {
         );
         let credential = service.cluster.security().unwrap().file("credential");
         shell.run(&format!("mkdir kept store etc; cd kept; cp '{}' scheduler.mesos_credential; echo {TOKEN} >scheduler.token_file", credential.display()));
-        // 1.3.0 takes this comment for a part of the key.
+        // Release 1.3.0 treats this comment line as part of the key.
         shell.run(
             "echo '# a copy of this key is in the vault' >kept/scheduler.ca_key_file",
         );
@@ -154,7 +157,8 @@ impl Site {
         self.schedulers[number].start_scheduler(None).unwrap();
     }
 
-    /// Returns the active scheduler, once the standby is ready and nothing warns.
+    /// Waits until the standby is ready and the status has no warnings, and returns the index of
+    /// the active scheduler.
     async fn settled(&mut self) -> usize {
         let active = active_of(&mut self.schedulers, PATIENCE).await;
         self.shell.wait_for(
@@ -234,7 +238,7 @@ async fn each_secret_is_changed_on_one_host_and_taken_back() {
 #[tokio::test]
 async fn what_is_revoked_on_one_host_stays_revoked() {
     let mut site = Site::start(&programs::own_directory().unwrap()).await;
-    // On the active scheduler's host, then on the standby's.
+    // Revoke the secrets first on the active scheduler's host, and then on the standby's.
     for host in [0, 1] {
         let tokens = ["read", "operate", "write"]
             .map(|scope| (scope, format!("leaked-{scope}-token-{host}")));
@@ -257,7 +261,8 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
                 site.shell.run(&format!("touch {next}/*"));
                 site.assert_warning("has revoked tokens");
                 site.assert_warning("has an earlier password");
-                // Each switch sets the password, if there is one to set.
+                // Toggle authentication, because each toggle sets root's password if the scheduler
+                // has one to set. The outdated password must not come back.
                 for enabled in [false, true] {
                     site.shell.run(&format!(
                         "dcos-etcd update start --set etcd.auth_enabled={enabled} --wait"
@@ -275,7 +280,8 @@ async fn what_is_revoked_on_one_host_stays_revoked() {
         site.shell.run(&format!("cp {host}/* {}", 1 - host));
     }
 
-    // With no token left, the log has to name the file.
+    // If a scheduler's token file has only revoked tokens, nobody can use the API, so the log has
+    // to name the file.
     assert_eq!(site.settled().await, 0);
     site.shell
         .run("etcd-scheduler secret >0/scheduler.token_file");
@@ -308,7 +314,8 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
 
     site.shell.run("cp 0/scheduler.mesos_credential 1");
     site.assert_warning("has an earlier password");
-    // Nor does the scheduler set it when it enables authentication again.
+    // The scheduler must not set its outdated root password when it enables authentication again,
+    // either.
     site.shell.healthy(1);
     for enabled in [false, true] {
         site.shell.run(&format!(
@@ -327,7 +334,8 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     site.shell
         .run("dcos-etcd events --json | grep 'an earlier secret is in use again'");
 
-    // The active scheduler is rejected too, and returns with the right secret.
+    // When Mesos rejects the active scheduler's secret, that scheduler steps down too, and becomes
+    // active again once its file has the right secret.
     site.service
         .cluster
         .security()
@@ -342,7 +350,7 @@ async fn a_standby_that_has_missed_a_rotation_does_no_harm() {
     site.shell.healthy(1);
 }
 
-// The shell blocks, so the clients need a thread of their own.
+// Shell commands block the test's thread, so the etcd clients need a worker thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_previous_release_is_upgraded_with_its_files_and_loses_no_write() {
     let [previous, own] = previous_release::programs();

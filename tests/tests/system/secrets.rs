@@ -1,4 +1,5 @@
-//! What users must not find out, and must not be able to do.
+//! Tests that values, passwords and tokens do not leak into logs or diagnostics, and that `doctor`
+//! reports a member's certificate that could act as an etcd user.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use crate::shell::Shell;
 const VALUE: &str = "sentinel-value";
 const PASSWORD: &str = "sentinel-password";
 
-/// One member with authentication, and a shell whose `etcdctl` is root.
+/// Starts one member with authentication, and returns a shell whose `etcdctl` is authenticated as
+/// root.
 async fn start(change: impl FnOnce(&mut Service)) -> (Service, Shell) {
     let mut service = Service::on_agents(1).await.unwrap();
     tls::switch_on(&mut service);
@@ -57,7 +59,8 @@ async fn nothing_leaks(etcd_version: &str) {
         {gateway} $ETCDCTL_ENDPOINTS/v3/auth/authenticate -d '{{"name": "app", "password": "{PASSWORD}"}}' | jq -j .token"#
     ));
     assert!(session.len() > 16, "{session}");
-    // The second request has a token that the new password has revoked, which etcd logs at any level.
+    // Send this request twice. The second time, a password change has revoked its token, and etcd
+    // logs a revoked token at any log level.
     let range = format!(
         r#"{gateway} -H 'Authorization: {session}' $ETCDCTL_ENDPOINTS/v3/kv/range -d '{{"key": "L2tleQ=="}}'"#
     );
@@ -89,7 +92,8 @@ async fn nothing_leaks(etcd_version: &str) {
         hex_value.trim(),
         "$2a$",
     ];
-    // `grep -r` does not follow the sandbox's link to the volume.
+    // The search skips etcd's data, because `grep -r` does not follow the sandbox's symlink to the
+    // volume.
     let found = shell.run(&format!(
         "grep -rIF -e '{}' seen '{}' ../mesos-agent-1/work/slaves >found || [ $? = 1 ]; cut -c 1-900 found",
         patterns.join("' -e '"),

@@ -1,4 +1,5 @@
-//! Mesos with the shipped ACLs, executor tokens, and TLS with required client certificates.
+//! Tests on a secured Mesos: with the shipped ACLs, executor tokens, and TLS with required client
+//! certificates.
 
 mod permissions;
 
@@ -13,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::shell::Shell;
 
-/// The scheduler has the options that the manual names, and is not started yet.
+/// Starts a secured Mesos, and returns a service with the options that the manual gives for it. The
+/// scheduler is not started yet.
 async fn secured(options: ClusterOptions, tls: MesosTls) -> (Service, Shell) {
     let mut service = Service::on(options.secured(tls)).await.unwrap();
     let security = service.cluster.security().unwrap().clone();
@@ -42,7 +44,8 @@ async fn ask_master(service: &mut Service, call: Value) -> Value {
     service.cluster.master().call(&call).await.unwrap()
 }
 
-/// For the agent of etcd-0, in five minutes. Returns that agent's address.
+/// Schedules Mesos maintenance for the agent of `etcd-0`, starting in five minutes, and returns
+/// that agent's address.
 async fn schedule_maintenance(service: &mut Service) -> Option<String> {
     let pod = service.status().await.unwrap().pods.remove(0);
     let start =
@@ -62,7 +65,8 @@ async fn maintenance_status(service: &mut Service) -> String {
         .to_string()
 }
 
-/// Returns all that Mesos has shown of the scheduler's answers meanwhile.
+/// Waits until the service is healthy with no member at `address`. Returns every maintenance status
+/// that Mesos reported meanwhile, which shows the scheduler's responses to inverse offers.
 async fn wait_until_left(service: &mut Service, address: Option<String>) -> String {
     let (started, mut answers) = (Instant::now(), String::new());
     loop {
@@ -149,7 +153,8 @@ async fn with_certificates_for_names() {
         .master_flag("--quorum=1");
     let (mut service, shell) = secured(options, MesosTls::Names).await;
 
-    // Only ZooKeeper knows the master's name.
+    // With the master's IP address in the options, the certificate check fails. The scheduler can
+    // learn the master's host name only from ZooKeeper.
     service.start_scheduler(None).unwrap();
     shell.wait_for("dcos-etcd status --json", |status| {
         status.contains("not valid for name")

@@ -1,4 +1,4 @@
-//! Types documented commands into a real shell.
+//! Runs documented commands in a real shell.
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -11,7 +11,8 @@ use etcd_tests::scheduler::{LOOK_AGAIN, PATIENCE, TOKEN};
 use etcd_tests::service::is_healthy;
 use etcd_tests::{Machine, Service, programs};
 
-/// A shell in a stand-in for the checkout. The file `client.env` overrides `.local/env`.
+/// A shell whose working directory, the wrapped path, stands in for the repository's checkout. Each
+/// command first sources `.local/env`, and then `client.env`, in which tests override variables.
 pub(crate) struct Shell(pub(crate) PathBuf);
 
 impl Shell {
@@ -85,7 +86,8 @@ impl Shell {
         serde_json::from_str(&self.run("dcos-etcd status --json")).unwrap()
     }
 
-    /// For a scheduler on plain Mesos. `more` is added to its environment file.
+    /// Creates a shell for a scheduler on plain Mesos. `more` is appended to the shell's
+    /// environment file.
     pub(crate) fn for_service(service: &Service, more: &str) -> Self {
         let home = service.root().join("checkout");
         fs::create_dir_all(home.join(".local")).unwrap();
@@ -104,8 +106,9 @@ impl Shell {
         Shell(home)
     }
 
-    /// Runs a script in the background, with its output in `NAME.log`. In its own namespaces it is not root, and
-    /// all its processes end with the returned one.
+    /// Runs a script in the background, with its output in `NAME.log`. The script runs as a
+    /// non-root user in its own user and PID namespaces, so all its processes end with the returned
+    /// child.
     pub(crate) fn start(&self, name: &str, script: &str) -> tokio::process::Child {
         let log = File::create(self.0.join(format!("{name}.log"))).unwrap();
         tokio::process::Command::new("setpriv")

@@ -1,5 +1,6 @@
-//! The scheduler gets no answer, or none that it may read, while clients are served. It neither deletes
-//! anything nor proposes it, and an operator who types what the status says keeps all data.
+//! Tests in which members do not answer the scheduler, or refuse its requests, although they have
+//! their data and may still serve clients. The scheduler must neither delete anything nor advise
+//! it, and an operator who follows `status` must keep all data.
 
 use std::fs;
 use std::net::TcpStream;
@@ -15,7 +16,7 @@ use crate::backups::wait_for_backup;
 
 const PASSWORD: &str = "only-for-this-test";
 
-/// Acknowledged before and after the scheduler is shut out.
+/// How many keys the tests write in each phase, before and after the scheduler loses access.
 const WRITES: i64 = 50;
 
 fn waits_for(code: &'static str) -> impl Fn(&ServiceStatus) -> bool {
@@ -45,8 +46,8 @@ async fn count(client: &mut Client, prefix: &str) -> i64 {
         .count()
 }
 
-/// The three commands of etcd's own guide, in a service without TLS. From then on etcd refuses every
-/// question of the scheduler.
+/// An operator enables authentication by hand, as in etcd's own guide, on a service without TLS.
+/// From then on, etcd refuses every request of the scheduler.
 #[tokio::test]
 async fn by_users_that_somebody_has_switched_on() {
     assert!(
@@ -67,7 +68,8 @@ async fn by_users_that_somebody_has_switched_on() {
     client.auth_enable().await.unwrap();
 
     let options = ConnectOptions::new().with_user("root", PASSWORD);
-    // One member, since the others may not know its token yet. The etcd of another one ends.
+    // Connect to a single member, because the others may not know its auth token yet. The member
+    // that the test kills below is a different one.
     let name = service.pod_on_agent(&before, 0).unwrap();
     let url = pod(&before, &name).unwrap().client_url.clone().unwrap();
     let mut client = Client::connect([url], Some(options)).await.unwrap();
@@ -92,10 +94,10 @@ async fn by_users_that_somebody_has_switched_on() {
         let refused = operator.run(command).await.unwrap();
         assert_eq!(refused.code, 1, "{command}: {refused:?}");
     }
-    // An etcd that ends comes back, although its executor may not ask it either.
+    // A killed etcd is restarted, although its executor is not authorized to query it either.
     let ended = service.process_on("etcd", 1).unwrap();
     service.signal(ended, Signal::KILL).unwrap();
-    // A scheduler that has just started knows nothing more.
+    // A restarted scheduler, which remembers no earlier probes, must report the same cause.
     service.kill_scheduler().unwrap();
     service.start_scheduler(None).unwrap();
     service
@@ -113,8 +115,8 @@ async fn by_users_that_somebody_has_switched_on() {
     }
 }
 
-/// Two hosts return with empty disks. The third has its data, and its etcd answers nobody, since it was
-/// started without a quorum.
+/// Two hosts reboot with empty disks. The third still has its data, but its etcd answers no
+/// requests, because it was started without a quorum.
 #[tokio::test]
 async fn by_a_member_that_has_the_last_data() {
     let mut service = Service::deployed().await.unwrap();
@@ -162,8 +164,8 @@ async fn by_a_member_that_has_the_last_data() {
     assert_eq!(count(&mut client, "before").await, WRITES);
 }
 
-/// Clients that never close their connections use up the files that etcd may open. It still answers on
-/// old connections.
+/// Clients that never close their connections exhaust etcd's limit of open files. etcd still
+/// answers on existing connections.
 #[tokio::test]
 async fn by_too_many_clients() {
     const LIMIT: u64 = 120;

@@ -1,4 +1,5 @@
-//! The disk of the state store hangs. The delay is a stand-in, all else is real.
+//! Tests a scheduler whose state store hangs on its disk. The delay is simulated, and everything
+//! else is real.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,7 +11,8 @@ use etcd_tests::service::{is_healthy, task_ids};
 
 const HANGS_FOR: Duration = Duration::from_secs(20);
 
-/// Answers come from memory.
+/// The time limit for a status request during the hang. The API answers from memory, so it must not
+/// wait for the disk.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test]
@@ -39,14 +41,17 @@ async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
     assert!(!has_lost_master, "it had to subscribe again:\n{log}");
 }
 
-/// Looks until the commit that hangs is nearly over. Only one commit is delayed.
+/// Polls the status until the delayed commit is nearly over, and asserts that the API answers and
+/// no member restarts. Calls `has_begun` once the status reports the slow store, so that only one
+/// commit is delayed.
 async fn watch_the_delay(
     service: &Service,
     before: &ServiceStatus,
     has_begun: impl FnOnce(),
 ) {
     let mut has_begun = Some(has_begun);
-    // No commit was delayed before.
+    // No commit was delayed before this point, so the hang lasts for at least `HANGS_FOR` from
+    // here.
     let begun = Instant::now();
     while begun.elapsed() < HANGS_FOR * 3 / 4 {
         let asked = Instant::now();

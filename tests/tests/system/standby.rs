@@ -1,4 +1,5 @@
-//! The state moves to ZooKeeper, and a standby takes over with all options that were set since.
+//! Tests that the scheduler's state can move from a local file to ZooKeeper, and that a standby
+//! then takes over with all options that were set after the installation.
 
 use std::fs;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! A scheduler without state uses the copy in the backup store only on request.
+//! Tests that a scheduler which has lost its state restores the CAs and options from the copy in
+//! the backup store, but only when the operator asks.
 
 use std::fs;
 
@@ -35,7 +36,8 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     shell.run("mkdir store; etcd-scheduler secret >ca.key");
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "tls_enabled", json!(true));
-    // The mTLS pass provides a CA, which a new installation would share.
+    // Use a CA that the scheduler generates. With `ETCD_TEST_TLS=1`, the harness provides a CA,
+    // which a new installation would share with the old one.
     service.remove_option("etcd", "tls_ca_certificate");
     service.remove_option("etcd", "tls_ca_key");
     service.set_option("scheduler", "ca_key_file", json!(shell.0.join("ca.key")));
@@ -90,7 +92,7 @@ async fn the_cas_and_options_come_back_in_the_middle_of_a_ca_rotation() {
     shell.run("dcos-etcd describe | grep 4321; dcos-etcd plan resume rotate-ca; dcos-etcd plan watch rotate-ca");
     let count = wait_for_copies(7).lines().count();
 
-    // An installation after an uninstall is a new one.
+    // After an uninstall, the next installation must not use the state copies, and gets a new CA.
     shell.run("dcos-etcd uninstall etcd");
     wait_for_status("\"uninstalled\"");
     wait_for_copies(count + 1);
@@ -120,7 +122,8 @@ async fn returning_hosts_bring_the_quorum_back_once_the_cas_are_restored() {
     for agent in lost {
         service.cluster.agents()[agent].host_reboot().unwrap();
     }
-    // Its executor starts it again, and without a quorum it then answers no client.
+    // Kill the surviving etcd. Its executor restarts it, and without a quorum it then answers no
+    // client.
     let etcd = service.process_on("etcd", survivor).unwrap();
     service.signal(etcd, Signal::KILL).unwrap();
     fs::remove_dir_all(service.root().join("scheduler")).unwrap();

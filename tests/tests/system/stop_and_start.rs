@@ -1,4 +1,4 @@
-//! `stop` and `start` on real Mesos, while clients write.
+//! Tests of the commands `stop` and `start` on real Mesos, while clients write.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,7 +10,8 @@ use rcgen::{CertificateParams, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
 
-/// The least value of `service.replace_after`. A test keeps the cluster stopped for longer.
+/// The smallest value that `service.replace_after` allows. One test keeps the cluster stopped for
+/// longer than this.
 const REPLACE_AFTER_SECONDS: u64 = 60;
 
 fn is_stopped(status: &ServiceStatus) -> bool {
@@ -25,7 +26,8 @@ async fn stop(service: &UnderClients) -> String {
     said
 }
 
-/// The witness fails if an acknowledged write is gone.
+/// Waits until the cluster is healthy, and asserts that it has its original cluster ID and members,
+/// and has lost no acknowledged write.
 async fn assert_same_cluster(service: &mut UnderClients) -> ServiceStatus {
     let (after, _) = service.wait_until_well().await.unwrap();
     assert_eq!(member_ids(&after), member_ids(&service.before));
@@ -94,7 +96,8 @@ async fn the_same_members_return_and_then_get_what_has_changed() {
     );
 }
 
-/// Sends a command to a scheduler that crashes at the first failpoint. Each later scheduler crashes at the next one.
+/// Sends `command` to a scheduler that crashes at the first of `failpoints`. Each restarted
+/// scheduler crashes at the next failpoint, and the last one keeps running.
 async fn crash_during(
     service: &mut UnderClients,
     command: &str,
@@ -107,7 +110,7 @@ async fn crash_during(
         .wait_for("it takes commands", is_ready)
         .await
         .unwrap();
-    // The crash may come before the answer.
+    // The scheduler may crash before it answers, so the command's exit code is ignored.
     service.command_line().unwrap().run(command).await.unwrap();
     service.wait_until_crash(failpoints[0]).await.unwrap();
     for failpoint in &failpoints[1..] {
@@ -144,7 +147,8 @@ async fn the_scheduler_is_killed_at_each_step() {
     assert_same_cluster(&mut service).await;
 }
 
-/// A fourth agent could take a replacement. One host returns late, and another one with a new agent ID.
+/// A spare fourth agent would allow a replacement, but none may happen. One host returns late, and
+/// another returns with a new agent ID.
 #[tokio::test]
 async fn everything_reboots_meanwhile_and_no_policy_acts() {
     let mut service = Service::on_agents(4).await.unwrap();
@@ -205,7 +209,7 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
     assert_same_cluster(&mut service).await;
 }
 
-/// Writes a pre-issued certificate for all agents, and returns its file.
+/// Writes a pre-issued certificate that is valid for all agents, and returns its path.
 fn issue(
     service: &mut Service,
     name: &str,

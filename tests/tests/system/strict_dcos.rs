@@ -1,5 +1,5 @@
-//! The package on stand-ins for Cosmos, Marathon and Admin Router that are as strict as the real ones,
-//! with a real Mesos, ZooKeeper and `dcos` client.
+//! Tests of the DC/OS package with a real Mesos, ZooKeeper and `dcos` client, and with stand-ins
+//! for Cosmos, Marathon and Admin Router that are as strict as the real ones.
 
 mod chores;
 mod faults;
@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::shell::Shell;
 
-/// A cluster without a service.
+/// A local cluster with strict DC/OS stand-ins, on which no service is installed yet.
 pub(crate) struct StrictDcos {
     pub(crate) machine: Machine,
     zookeeper: ZooKeeper,
@@ -28,7 +28,7 @@ impl StrictDcos {
         Self::start_with(name, agents, &[])
     }
 
-    /// `flags` are further flags of `etcd-local up`.
+    /// Starts the cluster, and passes `flags` as additional flags to `etcd-local up`.
     fn start_with(name: &str, agents: u8, flags: &[&str]) -> Self {
         let machine = Machine::new(name).unwrap();
         let data = tempfile::tempdir().unwrap();
@@ -36,7 +36,8 @@ impl StrictDcos {
         let zookeeper = runtime
             .block_on(ZooKeeper::start(Release::Dcos, data.path()))
             .unwrap();
-        // As on DC/OS Enterprise, where a service cannot delete its own node.
+        // Restrict the root node as on DC/OS Enterprise, where a service cannot delete its own
+        // ZooKeeper node.
         let restrict = "client.set_acls('/', [kazoo.security.make_acl('world', 'anyone', read=True, create=True)])";
         assert!(zookeeper.evaluate(restrict).unwrap());
         let url = zookeeper.url("");
@@ -58,7 +59,8 @@ impl StrictDcos {
 }
 
 impl Shell {
-    /// Installs only the app, so that the next command comes before its scheduler runs.
+    /// Installs only the package's Marathon app and not its CLI, so that this returns before the
+    /// scheduler is running.
     fn install(&self, options: &Value) {
         fs::write(self.0.join("options.json"), options.to_string()).unwrap();
         self.run("dcos package install etcd --yes --app --options=options.json");

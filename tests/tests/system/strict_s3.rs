@@ -1,8 +1,8 @@
-//! A stand-in for Amazon's check of signed headers, which moto and rclone lack.
+//! A proxy that stands in for Amazon S3's check of signed headers, which moto and rclone lack.
 //!
-//! Signature Version 4 requires that `Host`, `Content-MD5` and every `x-amz-*` header
-//! are signed. Amazon answers otherwise with 403 and `HeadersNotSigned`. The server
-//! behind this proxy verifies the signature itself.
+//! Signature Version 4 requires that `Host`, `Content-MD5` and every `x-amz-*` header are signed.
+//! If one is not, Amazon responds with 403 and `HeadersNotSigned`. The signature itself is verified
+//! by the server behind this proxy.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,8 @@ use tokio::io::{self, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// Forwards requests that pass the check. Dropping the future closes all connections.
+/// Forwards requests to `server` if all required headers are signed, and rejects the others.
+/// Dropping the future closes all connections.
 pub(crate) async fn proxy(listener: TcpListener, server: SocketAddr) {
     let mut connections = JoinSet::new();
     while let Ok((client, _)) = listener.accept().await {
@@ -62,7 +63,7 @@ async fn forward(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
     to_client.write_all(response.as_bytes()).await
 }
 
-/// Names in lower case, with their values.
+/// Returns the headers of an HTTP request head, with their names in lower case.
 fn headers(head: &str) -> impl Iterator<Item = (String, &str)> {
     head.lines()
         .skip(1)

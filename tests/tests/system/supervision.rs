@@ -1,4 +1,5 @@
-//! Each task of the scheduler panics. The process then exits, or the task does its work again.
+//! Makes each background task of the scheduler panic. For an essential task the process must exit,
+//! and any other task must be restarted and work again.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,7 +21,8 @@ const ESSENTIAL: [&str; 4] = ["event-loop", "http-server", "lock", "mesos-sessio
 /// The exit code of a Rust process whose main thread has panicked.
 const EXIT_PANIC: i32 = 101;
 
-/// Each running task has a file here, and panics when that is deleted.
+/// A directory in which each running scheduler task has a file. Deleting a file makes its task
+/// panic.
 struct TaskFiles(PathBuf);
 
 impl TaskFiles {
@@ -40,7 +42,8 @@ impl TaskFiles {
             .collect()
     }
 
-    /// Returns when `status` has named each task, and all run again.
+    /// Makes `tasks` panic, and waits until `status` has reported each of them and all are running
+    /// again.
     fn panic(&self, shell: &Shell, tasks: &BTreeSet<String>) {
         for task in tasks {
             fs::remove_file(self.0.join(task)).unwrap();
@@ -88,7 +91,9 @@ async fn an_essential_task_ends_the_process_and_a_deleted_state_can_be_copied_ba
     );
 }
 
-/// Counters that only one task raises while the service is at rest. `$LEADER` gives no snapshot for a backup.
+/// Pairs of a task and a command that prints a counter, which only that task increases while the
+/// service is idle. The metrics are read from `$LEADER`, because backups do not take their
+/// snapshots from the leader.
 const COUNTERS: [(&str, &str); 5] = [
     ("agent-list", "cat $MASTER_LOG | grep -c 'call GET_AGENTS'"),
     (
@@ -109,7 +114,8 @@ const COUNTERS: [(&str, &str); 5] = [
     ),
 ];
 
-/// A task, what gives it work, and a command that succeeds once that is done. The rows run in this order.
+/// Each row has a task, a command that gives it work, and a command that succeeds once the work is
+/// done. The rows run in this order.
 const WORK: [(&str, &str, &str); 20] = [
     (
         "fault-events",
@@ -214,7 +220,8 @@ const WORK: [(&str, &str, &str); 20] = [
     ),
 ];
 
-/// Their work needs more than a shell, or another scheduler. The login to DC/OS has a unit test.
+/// Tasks that are not in the tables above, because checking their work needs more than a shell
+/// command, or a second scheduler. The task that logs in to DC/OS has a unit test instead.
 const CHECKED_APART: [&str; 10] = [
     "backup-fetch",
     "backup-state",
@@ -330,7 +337,9 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
     standby.kill_scheduler().unwrap();
 
     shell.run("echo etcd:second >>zookeeper");
-    // Reading needs the new ACL. The recorder has skipped changes only since the restart.
+    // This read checks two restarted tasks. It succeeds only if `zookeeper-acls` has granted the
+    // new credentials. It finds a skipped range only if `backup-state` has saved it, since the
+    // continuous backup skipped changes only after the restart.
     let has_saved = "client.add_auth('digest', 'etcd:second') and b'\"skip\":{' in client.get('/dcos-service-etcd/records/backup-state')[0]";
     shell.wait_for("true", |_| zookeeper.evaluate(has_saved).unwrap_or(false));
 
@@ -353,7 +362,8 @@ fn configure(scheduler: &mut Scheduler, shell: &Shell, zookeeper: &ZooKeeper) {
         ("service", "user", json!("nobody")),
         ("service", "log_level", json!("DEBUG")),
         ("etcd", "quota", json!(96)),
-        // The backfill needs the history of a database that is nearly full.
+        // The `backfill` task needs the history, which the scheduler would otherwise compact in a
+        // nearly full database.
         ("etcd", "reclaim_history", json!(false)),
         ("etcd", "tls_enabled", json!(true)),
         ("etcd", "client_cert_auth", json!(true)),
@@ -377,7 +387,8 @@ fn configure(scheduler: &mut Scheduler, shell: &Shell, zookeeper: &ZooKeeper) {
     }
 }
 
-/// Sets the variables of the tables, and keeps what the tasks have written so far.
+/// Defines the shell variables that `COUNTERS` and `WORK` use, and records what the tasks have
+/// written so far, for later comparison.
 fn prepare_shell(shell: &Shell, service: &Service) {
     let status = shell.healthy(3);
     let pod = |leads: bool| status.pods.iter().find(|pod| pod.leader == leads).unwrap();

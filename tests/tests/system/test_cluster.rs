@@ -1,4 +1,5 @@
-//! `make test-cluster` on what `make up` gives. `runbook::` runs it on a secured Mesos.
+//! Runs `make test-cluster` on the local cluster that `make up` starts. The `runbook` tests run it
+//! on a secured Mesos.
 
 use etcd_tests::Machine;
 
@@ -13,13 +14,15 @@ fn it_passes_through_the_gateway_and_leaves_nothing() {
     println!("{table}");
     assert_eq!(table.matches("| passed |").count(), 6, "{table}");
     shell.healthy(3);
-    // It refuses any key, requested backup or retained volume before it asks.
+    // The tool refuses a service with keys, unscheduled backups or retained volumes before it asks
+    // for confirmation. So the prompt proves that the first run has left none behind.
     shell.wait_for("etcd-test-cluster 2>&1", |error| {
         error.contains("CONFIRM=etcd")
     });
 }
 
-/// The default schedule takes a backup after the first run's restore.
+/// The default schedule takes a backup after the first run's restore, and that backup must not
+/// block the second run.
 #[test]
 fn it_passes_twice_on_a_default_installation() {
     let machine = Machine::new("etcd-test-cluster-twice").unwrap();

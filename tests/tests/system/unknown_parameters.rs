@@ -1,4 +1,4 @@
-//! Neither a dry run nor a request with an unknown parameter changes anything.
+//! Tests that no API request changes anything if it is a dry run or has an unknown parameter.
 
 use std::fs;
 
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::shell::Shell;
 
-/// The query and the body with which an operation would really do its work.
+/// Returns the query prefix and the body with which a request to `path` would be valid and take
+/// effect.
 fn valid_input(path: &str, service: &str, revision: i64) -> (String, &'static str) {
     match path {
         "/v1/plans/{plan}/{command}" => (String::new(), r#"{"BACKUP": "latest"}"#),
@@ -23,7 +24,8 @@ fn valid_input(path: &str, service: &str, revision: i64) -> (String, &'static st
     }
 }
 
-/// What the scheduler has stored, as far as a request can change it, and the files of the backup store.
+/// Returns a dump of all scheduler state that a request could change, with the checksums of the
+/// files in the backup store.
 fn stored(shell: &Shell) -> String {
     shell.run(
         r#"dcos-etcd config list --json; dcos-etcd config target_id --json; dcos-etcd describe --all --json
@@ -92,7 +94,8 @@ async fn no_operation_changes_anything_for_a_dry_run_or_an_unknown_parameter() {
             let mut parameters = operation["parameters"].as_array().into_iter().flatten();
             let has_dry_run = parameters.any(|parameter| parameter["name"] == "dry_run");
             let status = send("dry_run=true");
-            // Of the plans, only a restore has its preview at another path.
+            // The restore plan is the only plan that rejects `dry_run`, because its preview has
+            // another path.
             let is_accepted = has_dry_run && path != "/v1/plans/restore/start";
             assert_eq!(status != "400", is_accepted, "{method} {path}: {status}");
             previews += usize::from(status == "200");
@@ -100,7 +103,8 @@ async fn no_operation_changes_anything_for_a_dry_run_or_an_unknown_parameter() {
     }
     assert!(previews >= 4, "only {previews} dry runs were accepted");
 
-    // Commands are stored before they are answered, so their plans would show by now.
+    // The scheduler persists a command before it responds, so any plan that a request had started
+    // would be visible by now.
     assert_eq!(stored(&shell), stored_before);
     assert_eq!(keys(), keys_before);
     assert_eq!(task_ids(&shell.status()), task_ids(&before));

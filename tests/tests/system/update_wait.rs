@@ -1,5 +1,5 @@
-//! At the moment at which `update start --wait` returns, etcd's member list and the members' processes are as
-//! requested. Nothing here waits a second time.
+//! Tests that etcd's member list and the members' processes are as requested as soon as `update
+//! start --wait` returns. The checks do not wait or retry.
 
 mod rows;
 
@@ -16,7 +16,8 @@ use self::rows::Expected::{
 use self::rows::{MEMBERSHIP, RESOURCES, Row, SECURITY, TUNING, VERSIONS};
 use crate::shell::Shell;
 
-/// What the hosts and etcd show, without the scheduler.
+/// The cluster's state as read from the hosts' processes and from etcd, without asking the
+/// scheduler.
 struct Cluster {
     pids: BTreeSet<i32>,
     command_lines: Vec<String>,

@@ -1,4 +1,4 @@
-//! Clients whose only endpoint is the VIP of DC/OS.
+//! Tests with clients whose only endpoint is the service's DC/OS virtual IP (VIP).
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,10 +16,11 @@ use tokio::time::sleep;
 const NAME: &str = "api.etcd.l4lb.thisdcos.directory";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
-/// A learner of an empty cluster can be promoted between two polls of dcos-net.
+/// A shorter poll period for the simulated VIP. At dcos-net's normal period, a learner of an empty
+/// cluster can be promoted between two polls, and the VIP would never see it.
 const FAST_POLL_PERIOD: Duration = Duration::from_millis(100);
 
-/// The connection is made by the first request.
+/// Creates a client for `url`, which connects only when it sends its first request.
 async fn client_of(url: &str) -> Client {
     let urls = vec![url.to_owned()];
     let mut options = ConnectOptions::new().with_timeout(REQUEST_TIMEOUT);
@@ -29,10 +30,12 @@ async fn client_of(url: &str) -> Client {
     Client::connect(urls, Some(options)).await.unwrap()
 }
 
-/// Returns the error of each write, or `None` where it succeeded.
+/// Writes repeatedly until `stop` is set, and returns the error of each write, or `None` where it
+/// succeeded.
 ///
-/// The last write starts after `stop` is set. An earlier one may still time out by then: a leader
-/// that is transferring its leadership drops forwarded proposals without telling the follower.
+/// The last write starts after `stop` is set, because a write that started earlier may still time
+/// out: a leader that is transferring its leadership drops forwarded proposals without notifying
+/// the follower.
 async fn write(
     url: String,
     reconnects: bool,
@@ -54,7 +57,8 @@ async fn write(
     }
 }
 
-/// Runs a command under several writers, and returns the outcomes of each.
+/// Runs a CLI command while several clients write through the VIP, and returns the outcomes of each
+/// client's writes.
 async fn writes_during(service: &mut Service, command: &str) -> Vec<Vec<Option<String>>> {
     let master = service.cluster.master_address();
     let listen = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0);

@@ -1,5 +1,5 @@
-//! Members on a virtual network: each container has an address of its own, another one with each start,
-//! and peers and clients go by names.
+//! Tests of members on a virtual network. Each container gets a new IP address at every start, so
+//! peers and clients use DNS names.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -18,14 +18,14 @@ use tokio::process::{Child, Command};
 
 use crate::a_while::etcd_versions::{all_run, restart_with_etcd};
 
-/// Writes keys until it is ended, and notes those that were acknowledged.
+/// A script that writes keys until it is killed, and prints each key whose write was acknowledged.
 const WRITER: &str = "n=0
     while :; do
         n=$((n + 1))
         \"$ETCDCTL\" put written/$n $n >/dev/null 2>&1 && echo written/$n
     done";
 
-/// Clients that know the names.
+/// Runs etcdctl on the scheduler's host, where the members' DNS names resolve.
 struct Clients {
     on_host: Vec<OsString>,
     endpoints: String,
@@ -78,7 +78,7 @@ impl Clients {
         .await
     }
 
-    /// Keys that were acknowledged, and those that are there.
+    /// Returns the keys whose writes were acknowledged, and the keys that etcd has now.
     async fn keys(&self) -> Result<[BTreeSet<String>; 2]> {
         self.wait_until_served().await?;
         let program = etcdctl();
@@ -99,7 +99,8 @@ fn etcdctl() -> String {
     directory.join("etcdctl").display().to_string()
 }
 
-/// Reboots the hosts of all members at once. No member has a name until its new task runs.
+/// Reboots the hosts of all members at once. A member's DNS name does not resolve until its new
+/// task runs.
 async fn restart_all_members(service: &mut Service) {
     let before = service.wait_until_healthy().await.unwrap();
     let hosts: Vec<&String> = before
@@ -152,7 +153,7 @@ async fn a_service_lives_on_a_virtual_network() {
     let upgraded = |status: &ServiceStatus| all_run(status, &newer.version);
     let status = service.wait_for("all are newer", upgraded).await.unwrap();
 
-    // A host is lost, with what is on it.
+    // Lose a host permanently, with its member and volume.
     let lost = status.pods[0].host.clone();
     let mut agents = service.cluster.agents().iter_mut();
     let agent = agents.find(|agent| Some(&agent.config().hostname) == lost.as_ref());
@@ -166,7 +167,8 @@ async fn a_service_lives_on_a_virtual_network() {
         .await
         .unwrap();
 
-    // Clients can use http until they all know https.
+    // Enable TLS. The switch pauses halfway, so that clients can keep using http until all have
+    // moved to https.
     let file = service.root().join("tls.json");
     fs::write(&file, json!({"etcd": {"tls_enabled": true}}).to_string()).unwrap();
     let update = format!("update start --options={} --wait", file.display());

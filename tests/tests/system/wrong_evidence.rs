@@ -1,4 +1,5 @@
-//! The faults of an agent, or of the container around it, are not taken for those of a member or a backup.
+//! Tests that a fault of an agent, or of the container that the agent runs in, is not blamed on a
+//! member or a backup.
 
 use std::fs;
 
@@ -10,7 +11,8 @@ use serde_json::json;
 use crate::oldest_versions::logs_with;
 use crate::shell::Shell;
 
-/// The files are a stand-in for Docker with cgroups v2: no limit, and 2 GB in use by other processes.
+/// Fake cgroup files simulate an agent inside Docker with cgroups v2: there is no memory limit, and
+/// other processes use 2 GB.
 #[tokio::test]
 async fn the_memory_of_an_agents_container_is_not_the_members() {
     let mut service = Service::on_agents(3).await.unwrap();
@@ -44,7 +46,7 @@ async fn the_memory_of_an_agents_container_is_not_the_members() {
     shell.run("dcos-etcd backup create --verify");
     let processes = service.processes("etcd").unwrap();
 
-    // More than a quarter of the task's memory, and two WAL files.
+    // Write more than a quarter of the task's memory, and more than two WAL files hold.
     let value = "x".repeat(1_000_000);
     for _ in 0..140 {
         etcd::put(&before, "key", &value).await.unwrap();

@@ -1,4 +1,5 @@
-//! Clients that write and delete a lot. They meet faults, so their requests may fail.
+//! Heavy write and delete load for the chaos tests. Faults are injected meanwhile, so requests may
+//! fail.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,11 +9,11 @@ use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
 const TIME_LIMIT: Duration = Duration::from_secs(45);
-/// The Raft entries that etcd retains then fit a quarter of the members' memory, so that clients alone
-/// never cause a restart.
+/// The size of each request. At this size, the Raft entries that etcd retains fit into a quarter of
+/// a member's memory, so client load alone never causes a restart.
 const REQUEST_BYTES: usize = 16_000;
 
-/// Sends requests until they are done or the time is up, and returns how many succeeded.
+/// Sends `count` transactions, or as many as `TIME_LIMIT` allows, and returns how many succeeded.
 async fn send(
     client: &Client,
     count: usize,

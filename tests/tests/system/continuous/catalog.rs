@@ -1,4 +1,5 @@
-//! What the backup catalog chooses and advises, through the CLI.
+//! Tests through the CLI of which backup the catalog selects for a restore, and which commands it
+//! advises.
 
 use super::*;
 
@@ -6,7 +7,8 @@ const OTHER_KEY: &str =
     "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
 
 impl Recorded {
-    /// Deletes Mesos, all volumes and the scheduler's state, and returns a new Mesos with the same store.
+    /// Deletes the Mesos cluster, all volumes and the scheduler's state. Returns a service on a new
+    /// Mesos cluster that has only the old backup store.
     async fn lose_all_but_the_store(mut self) -> Service {
         self.service.kill_scheduler().unwrap();
         let survivor =
@@ -18,7 +20,8 @@ impl Recorded {
         service
     }
 
-    /// Installs again, and follows the manual.
+    /// Loses everything but the backup store, reinstalls the service, and runs the commands of the
+    /// manual's section "Rebuild from a backup".
     async fn rebuild(self) -> Recorded {
         let mut service = self.lose_all_but_the_store().await;
         service.set_option("backup", "restore_from", json!("latest"));
@@ -36,7 +39,8 @@ impl Recorded {
         new
     }
 
-    /// Installs an empty cluster, and restores `latest` after that has had a backup of its own.
+    /// Loses everything but the backup store and installs an empty cluster. Once the empty cluster
+    /// has been backed up too, restores `latest`.
     async fn reinstall_and_restore(self) -> Recorded {
         let new = Recorded::on(self.lose_all_but_the_store().await, 1).await;
         new.wait_for("a backup of the empty cluster", |list| {
@@ -53,7 +57,7 @@ impl Recorded {
             .unwrap()
     }
 
-    /// The command in the warnings that starts with these words.
+    /// Returns the command in the status warnings that starts with `words`.
     async fn advised(&self, words: &str) -> String {
         let warnings = self.service.status().await.unwrap().warnings.join(" ");
         warnings

@@ -1,4 +1,5 @@
-//! What the continuous backup asks of a member after an outage, and what it keeps of leases.
+//! Tests of how the continuous backup catches up after an outage without overloading a member, and
+//! of how it records the TTLs of leases.
 
 use std::fs::File;
 
@@ -14,7 +15,8 @@ use crate::keys::{patiently, refused};
 const DAY_SECONDS: i64 = 86_400;
 
 impl Recorded {
-    /// Returns the last revision.
+    /// Writes `count` keys, each with a lease of its own, and returns the revision of a final
+    /// write.
     async fn put_leased(&self, count: usize) -> i64 {
         let put = async |number: usize| {
             let lease = patiently(async || {
@@ -56,7 +58,8 @@ impl Recorded {
             .collect()
     }
 
-    /// Rewrites all segments without TTLs, as release 1.1.0 stored some.
+    /// Rewrites all stored segments without lease TTLs. Release 1.1.0 stored some segments that
+    /// way.
     async fn drop_recorded_ttls(&self) {
         let settings = [("AGE_SECRET_KEY".to_owned(), KEY.to_owned())];
         let store = Store::open(
@@ -125,7 +128,8 @@ async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once(
     let mut recorded = Recorded::with_members(1).await;
     recorded.service.kill_scheduler().unwrap();
     let leased = recorded.put_leased(3).await;
-    // The member has 256 MB.
+    // Build a backlog of 20 MB. That exceeds the catch-up budget, which is 16 MB for a member with
+    // 256 MB of memory.
     let mut last = 0;
     for number in 0..400 {
         last = recorded.put(&format!("long/{number:050000}"), "").await;
@@ -138,7 +142,8 @@ async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once(
     );
     assert_eq!(recorded.ttls_at(leased).await, [DAY_SECONDS; 3]);
 
-    // The database is above the budget, but the counters show that this backlog is not.
+    // The database is larger than the catch-up budget, but etcd's counters show that this small
+    // backlog is not, so no second gap arises.
     recorded.service.kill_scheduler().unwrap();
     let missed = recorded.put("key", "missed").await;
     recorded.restart_scheduler().await;

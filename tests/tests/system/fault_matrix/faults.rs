@@ -1,4 +1,5 @@
-//! How each fault begins and ends. A fault of one member hits `etcd-1`.
+//! The faults of the fault matrix, and how each is injected and repaired. A fault of a single
+//! member always hits `etcd-1`.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -54,13 +55,13 @@ pub(super) enum Fault {
 impl Fault {
     pub(super) fn moments(self) -> &'static [Moment] {
         match self {
-            // The calendar picks the moment.
+            // The CA's expiry time decides when this fault begins.
             Fault::CaExpires => &[Moment::AtRest],
-            // A new member would not start.
+            // A replacement member could not start with the broken certificate or key.
             Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
                 &[Moment::AtRest, Moment::AfterRollingRestart]
             }
-            // These begin replacements of their own.
+            // These faults start a member replacement themselves.
             Fault::LearnerCrashes | Fault::SnapshotNeverArrives => {
                 &[Moment::AtRest, Moment::AfterRollingRestart]
             }
@@ -72,7 +73,8 @@ impl Fault {
         }
     }
 
-    /// What the list of faults has after 45 s.
+    /// Returns the text that the reported faults must contain 45 s after the injection. For a fault
+    /// that the scheduler repairs by itself, the text is in the events.
     pub(super) fn named_by(self) -> &'static str {
         match self {
             Fault::PeerTrafficStops | Fault::AllAreSuspended => "no_quorum",
@@ -102,7 +104,8 @@ impl Fault {
         }
     }
 
-    /// The members work, and only the scheduler or Mesos does not get through.
+    /// Whether the members keep working under this fault, and only the connections of the scheduler
+    /// or of Mesos fail.
     pub(super) fn only_cuts_off(self) -> bool {
         matches!(
             self,
@@ -114,7 +117,8 @@ impl Fault {
         )
     }
 
-    /// The members work, although they refuse the observer's new connections or its writes.
+    /// Whether the members keep working under this fault, but refuse the test observer's new
+    /// connections or its writes.
     pub(super) fn refuses_observer(self) -> bool {
         matches!(
             self,
@@ -126,7 +130,8 @@ impl Fault {
         )
     }
 
-    /// The other members keep their quorum, so `service.replace_after` has no reason to wait.
+    /// Whether this fault takes down exactly one member. The other members keep their quorum, so
+    /// `service.replace_after` has no reason to delay the replacement.
     pub(super) fn takes_one_member_down(self) -> bool {
         matches!(
             self,
@@ -138,7 +143,9 @@ impl Fault {
         )
     }
 
-    /// The witnesses disagree under these faults, so every seed runs them with `service.replace_after`.
+    /// Whether this fault runs with `service.replace_after` for every seed. That applies to faults
+    /// under which the sources of a member's health (the scheduler's probe, the executor, the peers
+    /// and Mesos) disagree.
     pub(super) fn always_has_policy(self) -> bool {
         matches!(
             self,
@@ -146,10 +153,12 @@ impl Fault {
         )
     }
 
-    /// From when the members take writes again. Before that, TCP and the executor back off.
+    /// How long the status may still report the fault after its repair. The time counts from when
+    /// the members accept writes again, because TCP and the executor back off until then.
     pub(super) fn gone_within(self) -> Duration {
         match self {
-            // The agent waits up to 60 s before it registers again, and stays a fault for 45 s more.
+            // The agent waits up to 60 s before it registers again, and is reported as faulty for
+            // another 45 s.
             Fault::AgentPortIsClosed => Duration::from_secs(135),
             _ => Duration::from_secs(30),
         }
@@ -159,7 +168,8 @@ impl Fault {
         self == Fault::AuthIsDisabled
     }
 
-    /// Before the scheduler's first start.
+    /// Sets up the options, files and disks that the fault needs. Must be called before the
+    /// scheduler first starts.
     pub(super) fn prepare(self, site: &mut Site) {
         let root = site.service.root().to_owned();
         match self {
@@ -220,7 +230,7 @@ impl Fault {
         }
     }
 
-    /// Returns the agents whose members the fault may keep from serving.
+    /// Injects the fault, and returns the agents whose members it may keep from serving.
     pub(super) async fn inject(self, site: &mut Site) -> Vec<usize> {
         let (victim, everyone) = (site.agents[1], 0..site.addresses.len());
         let status = site.service.status().await.unwrap();
@@ -239,7 +249,7 @@ impl Fault {
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(true)),
             Fault::CrashLoop => site.signal("etcd", victim, Signal::KILL),
             Fault::LearnerCrashes => {
-                // The learner exits, since it cannot fetch the member list.
+                // With this rule, the learner cannot fetch the member list, and exits.
                 site.filter(victim, "tcp sport 2380 reject with tcp reset");
                 site.by_hand(&["member", "remove", &member_id("etcd-1")])
                     .await;
@@ -267,7 +277,8 @@ impl Fault {
             }
             Fault::AuthIsDisabled => {
                 wait_for_authentication(site);
-                // Setting the password after its first reading may undo this one unnoticed.
+                // Disable authentication twice. The scheduler sets root's password after it first
+                // reads the password file, which may undo the first attempt without a report.
                 site.by_hand(&["auth", "disable"]).await;
                 wait_for_authentication(site);
                 site.by_hand(&["auth", "disable"]).await;
@@ -282,7 +293,8 @@ impl Fault {
                 site.signal("etcd", victim, Signal::KILL);
             }
             Fault::SnapshotNeverArrives => {
-                // The leader keeps 5,000 entries for slow followers.
+                // Write more than the 5,000 entries that the leader retains for slow followers, so
+                // that the learner needs a snapshot.
                 write(&status, 5_500, 10).await;
                 let spare = everyone
                     .into_iter()
@@ -357,7 +369,7 @@ impl Fault {
         vec![victim]
     }
 
-    /// Called before each sample.
+    /// Keeps the fault going, by killing a crash-looping member again. Called before each sample.
     pub(super) fn sustain(self, site: &mut Site) {
         if self == Fault::CrashLoop
             && let Ok(etcd) = site.service.process_on("etcd", site.agents[1])
@@ -372,7 +384,8 @@ impl Fault {
         }
     }
 
-    /// In place of `repair` once the member has been replaced. Its processes and files may be gone.
+    /// Repairs only the host: its firewall, disk and suspended processes. Used instead of `repair`
+    /// once the member has been replaced, because the member's processes and files may be gone.
     pub(super) fn repair_host(self, site: &mut Site) {
         let victim = site.agents[1];
         site.remove_filters();
@@ -444,7 +457,8 @@ impl Fault {
     }
 }
 
-/// Overwrites one key. Writes that a full database refuses are part of the plan.
+/// Overwrites one key `times` times with a value of `bytes` bytes. Errors are ignored, because a
+/// full database is expected to refuse writes.
 async fn write(status: &ServiceStatus, times: usize, bytes: usize) {
     let serving = status.pods.iter().filter(|pod| pod.name == "etcd-0");
     let client =
@@ -461,7 +475,7 @@ async fn write(status: &ServiceStatus, times: usize, bytes: usize) {
         .await;
 }
 
-/// Writes `ca.crt` and `ca.key`, and returns the certificate.
+/// Writes a new CA to `ca.crt` and `ca.key`, and returns its certificate as PEM.
 fn write_ca(site: &Site, valid_for: Duration) -> String {
     let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
     params
@@ -475,7 +489,8 @@ fn write_ca(site: &Site, valid_for: Duration) -> String {
     certificate
 }
 
-/// Writes the pre-issued certificate that all members share.
+/// Writes `server.crt` and `server.key`, the pre-issued certificate that all members share. It is
+/// valid for `hosts`.
 fn issue(site: &Site, hosts: &[std::net::Ipv4Addr]) {
     let key = KeyPair::generate().unwrap();
     let params =
@@ -488,7 +503,8 @@ fn issue(site: &Site, hosts: &[std::net::Ipv4Addr]) {
     fs::write(site.service.root().join("server.key"), key.serialize_pem()).unwrap();
 }
 
-/// Makes the observer use TLS.
+/// Makes the test's etcdctl use TLS, trust `ca`, and present the client certificate that the flags
+/// in `identity` name.
 fn trust(site: &mut Site, ca: &str, identity: impl IntoIterator<Item = String>) {
     let file = site.service.root().join("observer-ca.crt");
     fs::write(&file, ca).unwrap();
@@ -523,9 +539,10 @@ fn signal_all_members(site: &Site, signal: Signal) {
     }
 }
 
-/// Agent, executor and etcd. The host's kernel still acknowledges packets.
+/// Sends `signal` to the etcd, the executors and the Mesos agent of one host. While they are
+/// suspended, the host's kernel still acknowledges packets.
 fn signal_host(site: &mut Site, agent: usize, signal: Signal) {
-    // A woken agent or executor may end the processes below it, so those come first.
+    // Signal child processes first, because a resumed agent or executor may kill its children.
     if let Ok(etcd) = site.service.process_on("etcd", agent) {
         site.service.signal(etcd, signal).unwrap();
     }
@@ -533,7 +550,8 @@ fn signal_host(site: &mut Site, agent: usize, signal: Signal) {
     site.service.cluster.agents()[agent].kill(signal).unwrap();
 }
 
-/// A container's first process may be a copy of the executor that only reaps.
+/// Sends `signal` to all executor processes on an agent. There can be several, because a
+/// container's first process may be a copy of the executor that only reaps children.
 fn signal_executors(site: &Site, agent: usize, signal: Signal) {
     let directory = site
         .service

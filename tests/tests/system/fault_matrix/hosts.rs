@@ -1,4 +1,5 @@
-//! A service on hosts with networks of their own, and what can be done to those hosts.
+//! A service whose hosts each have their own network namespace, and helpers that inject faults into
+//! those hosts.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,12 +23,13 @@ use crate::shell::Shell;
 const AGENTS: u8 = 4;
 
 pub(super) struct Site {
-    /// Dropped first: a frozen file system would keep the members from ending.
+    /// The agents' volume disks. This field is dropped first, because the members cannot exit while
+    /// their file system is frozen.
     pub(super) disks: Vec<LoopDisk>,
     pub(super) service: Service,
     pub(super) shell: Shell,
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// `https`, with the flags that etcdctl then needs.
+    /// The TLS flags for etcdctl, or `None` if the members serve plain HTTP.
     pub(super) tls_flags: Option<Vec<String>>,
     /// The agents of `etcd-0`, `etcd-1` and `etcd-2` after the deployment.
     pub(super) agents: Vec<usize>,
@@ -75,7 +77,8 @@ impl Site {
         site
     }
 
-    /// etcdctl for the member on one agent. It verifies certificates as Go does.
+    /// Returns an etcdctl command for the member on `agent`. With etcdctl, certificates are
+    /// verified as Go clients verify them.
     pub(super) fn etcdctl(&self, agent: usize) -> tokio::process::Command {
         let scheme = if self.tls_flags.is_some() {
             "https"
@@ -96,7 +99,8 @@ impl Site {
         command
     }
 
-    /// The observer.
+    /// Tries a write on the etcd of each agent, and returns the agents on which it succeeded. This
+    /// is the observer that the scheduler's verdict is compared with.
     pub(super) async fn agents_that_write(&self) -> BTreeSet<usize> {
         let write = async |agent| {
             let output = self
@@ -114,7 +118,8 @@ impl Site {
             .collect()
     }
 
-    /// Runs etcdctl on the member of `etcd-0` until it succeeds. etcd refuses some changes for a few seconds.
+    /// Runs etcdctl against `etcd-0` as an operator would. Retries until it succeeds, because etcd
+    /// refuses some changes for a few seconds.
     pub(super) async fn by_hand(&self, arguments: &[&str]) {
         for _ in 0..60 {
             let output = self
@@ -142,7 +147,7 @@ impl Site {
         assert!(status.unwrap().success(), "nft {script}");
     }
 
-    /// Adds a rule for the packets that reach a host.
+    /// Adds an nftables rule for the incoming packets of an agent's host.
     pub(super) fn filter(&self, agent: usize, rule: &str) {
         self.nft(self.addresses[agent], &format!("table ip faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
     }
@@ -151,7 +156,8 @@ impl Site {
         *self.service.cluster.scheduler_address(0).ip()
     }
 
-    /// Leads the scheduler's connections to the client port of one agent to that of another.
+    /// Redirects the scheduler's connections to the etcd client port of agent `from`, so that they
+    /// reach agent `to`.
     pub(super) fn mislead_scheduler(&self, from: usize, to: usize) {
         let (from, to) = (self.addresses[from], self.addresses[to]);
         let rule = format!("ip daddr {from} tcp dport 2379 dnat to {to}");
@@ -169,8 +175,11 @@ impl Site {
         self.service.signal(process, signal).unwrap();
     }
 
-    /// Shifts the wall clock of the scheduler's process. No namespace does that, and the binary is static, so
-    /// its private copy of the vDSO gets a `clock_gettime` that adds to what the kernel says. x86-64 only.
+    /// Shifts the wall clock of the scheduler's process by `seconds`. Works on x86-64 only.
+    ///
+    /// No Linux namespace shifts the wall clock, and the binary is statically linked. So this
+    /// patches `clock_gettime` in the process's private copy of the vDSO to add an offset to the
+    /// kernel's result.
     pub(super) fn shift_scheduler_clock(&self, seconds: i32) {
         let scheduler = self.service.scheduler_pid().unwrap();
         let process = PathBuf::from(format!("/proc/{}", scheduler.as_raw_nonzero()));
@@ -212,7 +221,7 @@ impl Site {
     }
 }
 
-/// A file system of its own, which can be frozen.
+/// An ext4 file system on a loop device, which a test can freeze to simulate a hanging disk.
 pub(crate) struct LoopDisk(PathBuf);
 
 impl LoopDisk {
@@ -225,7 +234,8 @@ impl LoopDisk {
         LoopDisk(directory)
     }
 
-    /// Returns whether the state has changed.
+    /// Freezes or thaws the file system, and returns whether `fsfreeze` succeeded. It fails if the
+    /// file system is already in that state.
     pub(super) fn set_frozen(&self, is_frozen: bool) -> bool {
         let flag = if is_frozen { "--freeze" } else { "--unfreeze" };
         let output = Command::new("/usr/sbin/fsfreeze")

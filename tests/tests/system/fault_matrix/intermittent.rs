@@ -1,4 +1,4 @@
-//! Faults under which a single check of a member often passes.
+//! Tests of intermittent faults, under which a single health check of a member often passes.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,13 @@ use super::faults::{DROP_PEER_TRAFFIC, Fault};
 use super::hosts::Site;
 
 const REPORTED_WITHIN: Duration = Duration::from_secs(50);
-/// A member that does not work gets a next step after this time: see `docs/operations/monitoring.md`.
+/// How long a member has to fail before `status` advises a next step: see
+/// `docs/operations/monitoring.md`.
 const ADVISED_AFTER: Duration = Duration::from_secs(30);
 const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
-/// `disturb` is called once a second.
+/// Calls `disturb` once a second with the number of that second, and asserts that `status` reports
+/// the fault and advises a next step in time.
 async fn run(advised_within: Duration, disturb: impl Fn(&Site, u64)) {
     let mut site = Site::deploy(Fault::PeerTrafficStops).await;
     let began = Instant::now();
@@ -53,7 +55,8 @@ async fn peer_traffic_stops_half_of_the_time() {
 
 #[tokio::test]
 async fn half_of_a_members_peer_packets_are_lost() {
-    // The loss is random, so the member may work for a while and then fail without a break.
+    // Packet loss is random, so the member may work for a while and then fail continuously. Allow
+    // time for both.
     Box::pin(run(REPORTED_WITHIN + ADVISED_AFTER, |site, second| {
         if second == 0 {
             let rule = DROP_PEER_TRAFFIC.replace("drop", "numgen random mod 2 == 0 drop");

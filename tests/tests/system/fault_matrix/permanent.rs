@@ -1,4 +1,5 @@
-//! The commands of the next step end each fault of a single member, although nobody repairs its cause.
+//! Tests that the commands which `status` advises as the next step recover from each fault of a
+//! single member, although the cause of the fault is never repaired.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,12 +14,13 @@ use super::faults::Fault;
 use super::hosts::Site;
 use super::sample;
 
-/// A failed restart, and then a replacement.
+/// The time limit for the recovery, which allows for a failed restart followed by a replacement.
 const ENDS_WITHIN: Duration = Duration::from_secs(420);
-/// The operator gives each command this time.
+/// How long the simulated operator waits after a command before running the next one.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// The commands of the next step that change something, in their order.
+/// Returns the commands that `status` advises as the next step, in order, without those that only
+/// display information.
 fn advised_commands(status: &ServiceStatus) -> Vec<String> {
     let conditions = &status.conditions;
     let remedies = most_urgent(conditions)
@@ -56,7 +58,9 @@ async fn run(fault: Fault) {
             now.describe()
         );
         let mut commands = advised_commands(&now.status);
-        // The member serves, and the scheduler cannot tell these faults from its own. So the operator has to decide.
+        // Under these faults the member still serves, and the scheduler cannot tell whether the
+        // fault is on its own side. So it must not advise a replacement, and the operator has to
+        // decide on one.
         if matches!(fault, Fault::ClientPortRejects | Fault::AgentIsSuspended)
             && typed.is_empty()
         {

@@ -1,4 +1,5 @@
-//! What `service.replace_after` and the next step may do to a member, by what the observer sees of it.
+//! Checks that `service.replace_after` replaces a member, and that `status` advises stopping one,
+//! only when the test observer's own writes justify it.
 
 use std::time::{Duration, Instant};
 
@@ -11,16 +12,19 @@ use super::faults::Fault;
 use super::hosts::Site;
 use super::{Moment, Sample};
 
-/// The shortest that the option allows.
+/// The smallest value that `service.replace_after` allows.
 pub(super) const REPLACE_AFTER: Duration = Duration::from_secs(60);
 
-/// The timer starts only when a witness misses the member. Peers take 30 s to miss a frozen one.
+/// How long after a fault a member that is down must be replaced or its delay explained. The
+/// `replace_after` timer starts only when the member is seen to be missing, and peers take 30 s to
+/// notice a frozen member.
 pub(super) const DECIDED_WITHIN: Duration = Duration::from_secs(120);
 
-/// The observer learns of a write up to one sample late, which takes longer on a busy machine.
+/// How late the observer may learn of a successful write: up to one sample, which takes longer on a
+/// busy machine.
 const OBSERVER_LAG: Duration = Duration::from_secs(10);
 
-/// A member from before the fault.
+/// A member that existed before the fault was injected.
 struct Member {
     name: String,
     id: Option<String>,
@@ -29,7 +33,8 @@ struct Member {
     is_replaced: bool,
 }
 
-/// Follows the members that the test does not replace or remove itself.
+/// Tracks the members that the test does not replace or remove itself, to check what the scheduler
+/// does to them.
 pub(super) struct MemberWatch {
     fault: Fault,
     moment: Moment,
@@ -37,7 +42,7 @@ pub(super) struct MemberWatch {
 }
 
 impl MemberWatch {
-    /// Before the fault begins.
+    /// Records the current members. Must be called before the fault is injected.
     pub(super) async fn start(site: &Site, fault: Fault, moment: Moment) -> Self {
         let status = site.service.status().await.unwrap();
         let untouched: &[usize] = match (fault, moment) {
@@ -67,7 +72,9 @@ impl MemberWatch {
         self.members.iter().any(|member| member.is_replaced)
     }
 
-    /// No member is replaced while it takes writes, and a cut-off one is not to be stopped.
+    /// Updates the members from `sample`. Asserts that no member is replaced while it accepts
+    /// writes, and that `status` does not advise stopping a member that is only cut off from the
+    /// scheduler or Mesos.
     pub(super) fn observe(&mut self, site: &Site, sample: &Sample) {
         for member in self.members.iter_mut().filter(|member| !member.is_replaced) {
             let id = pod(&sample.status, &member.name).map(|pod| &pod.member_id);
@@ -95,9 +102,10 @@ impl MemberWatch {
         }
     }
 
-    /// After [`DECIDED_WITHIN`], each member that is down has been replaced, or `status` says why not.
+    /// Asserts that after [`DECIDED_WITHIN`] each member that is down has been replaced, or that
+    /// `status` explains why not.
     pub(super) fn assert_decided(&self, site: &Site, sample: &Sample) {
-        // The only spare agent is taken then.
+        // A replacement that was already in progress has taken the only spare agent.
         let may_lack_agent = self.moment == Moment::DuringReplacement;
         for member in self.members.iter().filter(|member| !member.is_replaced) {
             let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECIDED_WITHIN;

@@ -1,4 +1,5 @@
-//! With the default options, history alone never stops writes.
+//! Tests that with the default options, etcd's revision history alone never fills the quota and
+//! stops writes.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +11,13 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-/// The smallest one that is allowed.
+/// The smallest `etcd.quota` that is allowed, in bytes.
 const QUOTA: u32 = 16 << 20;
 
-/// What the database needs for a revision of a key, beside its value.
+/// The bytes that the database needs for one revision of a key, in addition to the value.
 const OVERHEAD: u32 = 100;
 
-/// The key that ends a watch.
+/// The key whose write ends the task that `watch` starts.
 const LAST_KEY: &str = "history/last";
 
 async fn start(members: u8) -> (Service, ServiceStatus, Client) {
@@ -29,7 +30,8 @@ async fn start(members: u8) -> (Service, ServiceStatus, Client) {
     (service, status, client)
 }
 
-/// The numbers of compactions before NOSPACE, and of automatic rounds, by the events.
+/// Counts two kinds of events: the compactions that the scheduler ran before a NOSPACE alarm, and
+/// the `defragment --free-space` rounds that it started after one.
 async fn acts(service: &Service) -> (usize, usize) {
     let (_, body) = service.get("/v1/events").await.unwrap();
     let list: EventList = serde_json::from_str(&body).unwrap();
@@ -42,7 +44,8 @@ async fn acts(service: &Service) -> (usize, usize) {
     )
 }
 
-/// Watches until `LAST_KEY` is written, and fails if a revision is missing.
+/// Starts a task that watches `history/` until `LAST_KEY` is written, and panics if the watch
+/// misses a revision.
 async fn watch(client: &mut Client) -> JoinHandle<()> {
     let first = client.put("history/first", "", None).await.unwrap();
     let mut seen = first.header().unwrap().revision();
@@ -76,7 +79,7 @@ fn is_nospace(error: &Error) -> bool {
     error.to_string().contains("database space exceeded")
 }
 
-/// Writes until etcd refuses it for lack of space.
+/// Writes large values until etcd refuses a write because the database has reached its quota.
 async fn fill(client: &mut Client, key: impl Fn(u32) -> String) {
     let started = Instant::now();
     for number in 0.. {
@@ -97,7 +100,8 @@ async fn wait_until_writable(service: &mut Service, client: &mut Client) {
     service.wait_for("no alarm", is_settled).await.unwrap();
 }
 
-/// Rewrites `keys` in each transaction, at a pace that fills the quota in a minute.
+/// Writes ten times the quota, at a rate of one quota per minute, and asserts that compactions
+/// prevent any NOSPACE error. Each transaction overwrites the same `keys` keys.
 async fn write_ten_quotas(members: u8, keys: u32, value_bytes: u32) {
     let (mut service, before, mut client) = start(members).await;
     let watch = watch(&mut client).await;
@@ -110,7 +114,7 @@ async fn write_ten_quotas(members: u8, keys: u32, value_bytes: u32) {
         let puts =
             (0..keys).map(|key| TxnOp::put(format!("history/{key}"), &*value, None));
         if let Err(error) = client.txn(Txn::new().and_then(Vec::from_iter(puts))).await {
-            // A busy machine may let a request time out.
+            // Only NOSPACE fails the test, because a request may time out on a busy machine.
             assert!(
                 !is_nospace(&error),
                 "write {number}, with {per_quota} per quota"
@@ -138,7 +142,8 @@ async fn ten_quotas_of_small_values_are_written() {
 #[tokio::test]
 async fn a_faster_writer_gets_its_writes_back() {
     let (mut service, before, mut client) = start(3).await;
-    // After a client's compaction the scheduler acts only at NOSPACE, so the writer wins on any machine.
+    // Once a client has compacted the history itself, the scheduler intervenes only at NOSPACE. So
+    // the writer fills the database first on a machine of any speed.
     client.put("history/one", "", None).await.unwrap();
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(25) {
@@ -162,7 +167,8 @@ async fn a_faster_writer_gets_its_writes_back() {
 async fn live_keys_get_one_round_and_another_after_deletions() {
     let (mut service, _, mut client) = start(1).await;
     let started = Instant::now();
-    // A defragmentation packs the keys, which can make space for a few more.
+    // A defragmentation packs the keys, which can free space for a few more. Keep filling until the
+    // scheduler reports that a round has freed too little.
     loop {
         assert!(started.elapsed() < PATIENCE, "the rounds do not end");
         fill(&mut client, |number| {
@@ -176,7 +182,7 @@ async fn live_keys_get_one_round_and_another_after_deletions() {
         sleep(Duration::from_secs(1)).await;
     }
     let (compactions, rounds) = acts(&service).await;
-    // Longer than the backoff after the first round.
+    // Wait longer than the backoff after the first round, to show that no further round starts.
     sleep(Duration::from_secs(150)).await;
     assert_eq!(acts(&service).await, (compactions, rounds));
 

@@ -1,5 +1,5 @@
-//! The page in a real browser while six things go wrong, one after the other: on a desk and on a phone,
-//! light and dark.
+//! Tests the web UI in a real browser during six faults, one after the other, at desktop and phone
+//! sizes and in the light and dark themes.
 
 use std::time::Instant;
 
@@ -19,7 +19,8 @@ const LOOKS: [(&str, u32, u32); 4] = [
     ("light", 1280, 900),
 ];
 
-/// The first line of text below the headline, by its place on the screen. And the banner around both.
+/// A script that returns the first line of text below the headline, by its position on the screen.
+/// It also returns whether the banner around both is red, and the banner's buttons.
 const BELOW_THE_HEADLINE: &str = "
     const headline = document.querySelector('h1');
     const top = (part) => part.getBoundingClientRect().top;
@@ -28,7 +29,8 @@ const BELOW_THE_HEADLINE: &str = "
     const first = below.sort((one, other) => top(one) - top(other))[0];
     const banner = headline.parentElement;
     const [red, green] = getComputedStyle(banner).borderLeftColor.match(/\\d+/g);
-    // Unlike status, the page has whole command lines, each with a button that copies it.
+    // Unlike the status command, the web UI shows whole command lines with copy buttons. Remove
+    // that difference.
     const words = first.cloneNode(true);
     words.querySelectorAll('.copy').forEach((copy) =>
         copy.replaceWith(copy.querySelector('code').textContent.replace(/^dcos-etcd /, '')));
@@ -46,7 +48,8 @@ async fn nothing_sticks_out(browser: &Browser) {
     }
 }
 
-/// Waits until `status` gives this advice, and the page has the same line below its headline.
+/// Waits until `status` gives `advice` as its next step, and the web UI shows the same line below
+/// its headline, with the expected colour and buttons.
 async fn shows(
     browser: &Browser,
     service: &Service,
@@ -62,7 +65,8 @@ async fn shows(
             let said = operator.run("status").await.unwrap().out.replace('`', "");
             let line = said.lines().nth(1).unwrap_or_default();
             let expected = json!({"text": line, "is_red": is_red, "buttons": buttons});
-            // Between two documents there is none.
+            // The script fails while the browser is between two documents, and the loop then tries
+            // again.
             let seen = browser.run(BELOW_THE_HEADLINE).await.unwrap_or(Value::Null);
             if line.starts_with("Next step: ")
                 && line.contains(advice)
@@ -79,7 +83,8 @@ async fn shows(
     }
 }
 
-/// A paused member, then no quorum, then a lost host.
+/// Checks the web UI's advice for a paused member, then for a lost quorum, and then for a lost
+/// host.
 async fn members_are_down(browser: &Browser, service: &mut Service) {
     let before = service.status().await.unwrap();
     let operator = service.command_line().unwrap();
@@ -121,7 +126,8 @@ async fn the_database_is_full(browser: &Browser, service: &mut Service) {
         .unwrap();
 }
 
-/// Three agents cannot have five members. The form first tells two other mistakes at once.
+/// Asks for five members on three agents. The first submission also has two invalid values, which
+/// the form must report together.
 async fn there_are_too_few_agents(browser: &Browser, service: &Service) {
     browser.click("Options").await.unwrap();
     for (memory, cpus) in [("much", "0"), ("256", "1")] {

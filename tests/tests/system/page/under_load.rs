@@ -1,4 +1,5 @@
-//! The web UI of the production example while clients write. It is the README's picture.
+//! Tests the web UI of the production example while clients write. The README's screenshot comes
+//! from this test.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +11,14 @@ use etcd_tests::scheduler::PATIENCE;
 use super::{AT_REST, HEALTHY, picture, sign_in};
 use crate::production::site::{Site, active_of, connect};
 
-/// A rate needs two samples, which are 30 s apart. For the picture they nearly fill the charts' 10 minutes.
+/// How long the clients write before the test reads the web UI. A rate needs two samples, which are
+/// 30 s apart. For the screenshot, the load nearly fills the 10 minutes that the charts show.
 fn load_duration() -> Duration {
     let is_for_picture = std::env::var_os("ETCD_PICTURES").is_some();
     Duration::from_secs(if is_for_picture { 500 } else { 70 })
 }
 
-// The shell blocks, so the writer needs a thread of its own.
+// Shell commands block the test's thread, so the writer needs a worker thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_charts_show_the_load_of_a_cluster_with_mtls() {
     let mut site =

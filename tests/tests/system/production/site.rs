@@ -1,4 +1,5 @@
-//! The shipped production example for Mesos, with only its addresses, paths and sizes changed.
+//! Deploys the shipped production example for Mesos, with only its addresses, paths and sizes
+//! changed.
 
 use std::fs;
 use std::net::SocketAddrV4;
@@ -25,22 +26,26 @@ use crate::stores::{self, Server};
 const EXAMPLE: &str = include_str!("../../../../config/examples/production-mesos.json");
 pub(crate) const ZOOKEEPER_HOST: u8 = 15;
 pub(crate) const SCHEDULER_HOSTS: [u8; 2] = [16, 17];
-/// The package's default for `scheduler.mem` leaves room for `rclone`, which S3 does not need.
+/// The schedulers' memory limit. It is below the package's default for `scheduler.mem`, which
+/// includes memory for `rclone` that an S3 store does not need.
 const SCHEDULER_MEM_MB: u64 = 128;
 
 pub(crate) struct Site {
-    // Dropped in this order.
+    // The fields are dropped in this order, so the schedulers stop before the services that they
+    // use.
     pub(crate) schedulers: [Scheduler; 2],
     _cgroups: Vec<SchedulerCgroup>,
     pub(crate) s3: Server,
     _zookeeper: (ZooKeeper, TempDir),
-    /// Its own scheduler is not started.
+    /// Provides the Mesos cluster. Its built-in scheduler is never started, because `schedulers`
+    /// run instead.
     pub(crate) service: Service,
-    /// Knows both schedulers.
+    /// A shell whose CLI is configured with the addresses of both schedulers.
     pub(crate) shell: Shell,
 }
 
-/// Writes the files that the example names, and returns the CA of the API.
+/// Writes the secret files that the example's options name, and returns the CA certificate of the
+/// API as PEM.
 fn write_secrets(
     directory: &Path,
     schedulers: [SocketAddrV4; 2],
@@ -70,7 +75,9 @@ fn write_secrets(
 }
 
 impl Site {
-    /// With [`Isolation::Linux`], each scheduler and ZooKeeper have a host that can be cut off.
+    /// Starts Mesos, ZooKeeper, an S3 server and both schedulers. With [`Isolation::Linux`],
+    /// ZooKeeper and each scheduler get a host of their own, which a test can cut off from the
+    /// network.
     pub(crate) async fn start(agents: u8, isolation: Isolation, etcd_dir: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let options =
@@ -78,7 +85,8 @@ impl Site {
                 .isolation(isolation)
                 .secured(MesosTls::Off);
         let (service, zookeeper, masters) = if isolation == Isolation::Linux {
-            // The master starts with the network, and so before ZooKeeper.
+            // The master starts together with the hosts' network, before ZooKeeper can, so it runs
+            // without ZooKeeper.
             let service = Service::on(options).await.unwrap();
             let address = service.cluster.lease().ip(ZOOKEEPER_HOST);
             let zookeeper = ZooKeeper::beside(&service.cluster, address).await.unwrap();
@@ -184,7 +192,8 @@ pub(crate) async fn connect(status: &ServiceStatus, tls: &TlsOptions) -> Client 
         .unwrap()
 }
 
-/// Waits until exactly one scheduler is active and sees the other stand by, and returns the first.
+/// Waits until exactly one scheduler is active and lists the other as its standby. Returns the
+/// index of the active one.
 pub(crate) async fn active_of(
     schedulers: &mut [Scheduler; 2],
     within: Duration,

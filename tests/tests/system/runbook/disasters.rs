@@ -1,4 +1,5 @@
-//! The kept copy and the backup store bring everything back, and no client has to change.
+//! Tests that an off-host copy of `/etc/etcd-mesos` and the backup store are enough to rebuild the
+//! service, without any change to its clients.
 
 use serde_json::json;
 
@@ -7,7 +8,8 @@ use super::*;
 const RECOVERY: &str = include_str!("../../../../docs/recovery/scheduler-loss.md");
 
 impl Site {
-    /// A host that survives, with the load balancer, the application's certificate and the kept copy.
+    /// Adds a host that survives the disasters. It has the load balancer, the application's
+    /// certificate, and the copy of `/etc/etcd-mesos`.
     fn add_client_host(&mut self) -> Host {
         let client = Host::boot(&self.service.cluster, 14);
         self.substitutions
@@ -20,7 +22,8 @@ impl Site {
         assert!(copied.unwrap().success());
         client.run(&self.block(INSTALLATION, "apt install"));
 
-        // Only ZooKeeper has this option and these CAs.
+        // This option and the CAs exist only in ZooKeeper and not in the copied files, so the
+        // recovery has to get them from the backup store.
         self.follow(APPLICATIONS, "etcd.tls_extra_names");
         first.run(&format!("echo read:{READ_TOKEN} >>/etc/etcd-mesos/tokens"));
         first.wait_for("dcos-etcd doctor --json | grep kept_files_outdated");
@@ -34,7 +37,8 @@ impl Site {
         client
     }
 
-    /// `curl` is a stand-in for Prometheus, with the same token and CA.
+    /// Asserts that the application can read and write, and that the metrics can be scraped. `curl`
+    /// stands in for Prometheus, with the same token and CA.
     fn assert_clients_work(&self, client: &Host) {
         client.wait_for(
             "etcdctl get /app/hello | grep world && etcdctl put /app/again yes",
@@ -97,7 +101,8 @@ impl Site {
     }
 }
 
-// The shell blocks, so the clients and the store need a thread of their own.
+// Shell commands block the test's thread, so the etcd clients and the S3 server need a worker
+// thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_kept_copy_repairs_the_loss_of_the_schedulers_and_then_of_everything() {
     let mut site = Site::prepare().await;

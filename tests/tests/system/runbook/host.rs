@@ -1,4 +1,5 @@
-//! A Debian with real systemd and sshd, on a host of the cluster's network.
+//! A Debian container with real systemd and sshd, which acts as a host in the test cluster's
+//! network.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -25,7 +26,7 @@ pub(super) struct Host {
     pub(super) address: Ipv4Addr,
     root: PathBuf,
     cgroup: PathBuf,
-    /// The parent of systemd.
+    /// The `unshare` process, whose child is the host's systemd.
     unshare: Child,
 }
 
@@ -67,12 +68,13 @@ impl Host {
             cgroup,
             unshare,
         };
-        // Nobody answers a prompt, and no mirror can be reached.
+        // Configure apt to ask no questions and to skip recommended packages, because no mirror is
+        // reachable.
         host.write(
             "/etc/apt/apt.conf.d/99test",
             "APT::Get::Assume-Yes true; APT::Install-Recommends false;",
         );
-        // The packages recommend it.
+        // Provide the CA bundle of `ca-certificates`, which the Debian packages only recommend.
         let authorities = "/etc/ssl/certs/ca-certificates.crt";
         host.write(authorities, &fs::read_to_string(authorities).unwrap());
         host.write(
@@ -89,7 +91,8 @@ impl Host {
         host
     }
 
-    /// Before that, a command would see this machine's files.
+    /// Whether the host has switched to its own root directory. Until then, a command would see the
+    /// files of the test machine.
     fn has_own_root(&self) -> bool {
         self.root.join(".booting").exists()
     }
@@ -104,13 +107,15 @@ impl Host {
         fs::write(path, text).unwrap();
     }
 
-    /// Types into root's shell, which keeps its directory, variables and functions.
+    /// Runs `script` as root on the host. The working directory, exported variables and functions
+    /// carry over from one call to the next.
     pub(super) fn output(&self, script: &str) -> Output {
         let pid = self.unshare.id();
         let systemd = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))
             .unwrap_or_default();
         let script = script.replace("\\\n", " ");
-        // `bash -e` ignores the failure of a command before `&&`, and after `!`.
+        // Check each line's exit code explicitly, because `bash -e` ignores the failure of a
+        // command before `&&` or after `!`.
         let lines: Vec<String> = if script.contains("<<") {
             vec![script]
         } else {
@@ -181,7 +186,7 @@ impl Drop for Host {
                 String::from_utf8_lossy(&journal.stdout)
             );
         }
-        // It may have ended already.
+        // Errors are ignored, because the process may have exited already.
         let _ = self.unshare.kill();
         let _ = self.unshare.wait();
         let remove = "for n in $(seq 50); do find \"$0\" -depth -type d -delete 2>/dev/null && break; sleep 0.1; done";

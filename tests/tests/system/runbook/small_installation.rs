@@ -1,4 +1,4 @@
-//! The small installation, typed as documented on a host with real systemd.
+//! Runs the manual's commands for the small installation on one host with real systemd.
 
 use etcd_local::cluster::{self, ClusterOptions};
 use etcd_tests::Service;
@@ -57,7 +57,7 @@ async fn it_takes_four_commands_and_admits_no_client_without_credentials() {
         assert_eq!(status, "401", "{path}");
     }
     host.run(&format!("! curl -fs -H \"Authorization: Bearer $ETCDFW_TOKEN\" http://{address}:8080/v1/status"));
-    // This port serves the agents' downloads in plaintext, and no other route.
+    // Port 8081 serves the agents' downloads in plaintext, and must serve no other route.
     let snapshot = format!("{curl} http://{address}:8081/v1/snapshot");
     assert_eq!(host.run(&snapshot), "401");
     let with_token = format!("{snapshot} -H \"Authorization: Bearer $ETCDFW_TOKEN\"");

@@ -1,4 +1,5 @@
-//! Each shipped permission is denied in turn. What needs it names it, and goes on once it is granted.
+//! Denies each permission of the shipped Mesos ACLs in turn. The operation that needs it must name
+//! the missing permission, and continue once it is granted.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -66,7 +67,7 @@ impl Site {
     }
 
     async fn deploy(&mut self) {
-        // The shipped ACLs do not have the default user.
+        // The shipped ACLs do not allow the default value of `service.user`.
         self.service.remove_option("service", "user");
         self.restart_scheduler();
         self.assert_named("status", "view_frameworks");
@@ -120,7 +121,8 @@ impl Site {
         self.shell.run("dcos-etcd update start --set node.disk=777");
         self.assert_named("status", "resize_volumes");
         self.deny_on_master(&[]).await;
-        // A resize that was given up has restarted the member, so it is repeated only on request.
+        // If the scheduler has given up on the resize, it has already restarted the member for it,
+        // so it tries again only when the operator asks.
         let retry = "plan force-restart update";
         let plan = self
             .shell

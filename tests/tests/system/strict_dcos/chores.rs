@@ -1,4 +1,5 @@
-//! `stop`, `start` and the choice of etcd, through the package.
+//! Tests of `stop`, `start` and the selection of the etcd version, on a service installed as a
+//! DC/OS package.
 
 use etcd_tests::service::member_ids;
 use serde_json::json;
@@ -26,7 +27,8 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
             .contains(r#""value":"world""#)
     );
 
-    // The writer goes on until the members stop, and notes each write that was acknowledged.
+    // The writer runs until the members stop, and records each acknowledged write in the file
+    // `acknowledged`.
     let etcdctl = format!(
         "env -u ETCDCTL_ENDPOINTS etcdctl --command-timeout=3s --endpoints={}",
         before.pods[0].client_url.as_ref().unwrap()
@@ -36,7 +38,8 @@ fn the_v2_api_alone_chooses_an_etcd_that_outlasts_a_stop_and_other_options() {
          for i in $(seq 5000); do {etcdctl} put written/$i x || break; echo written/$i >>acknowledged; done &
          dcos-etcd stop --yes --wait; wait"
     ));
-    // Marathon leaves the scheduler running, and restarts it for other options.
+    // While the cluster is stopped, the scheduler keeps running, and Marathon restarts it when the
+    // options change.
     shell.run("echo '{}' >options.json; dcos-etcd update start --replace --options=options.json");
     shell.wait_for("dcos-etcd describe --all", |text| {
         text.contains(r#""enable_v2": false"#)

@@ -1,4 +1,5 @@
-//! What kinder stand-ins had hidden. Each service has one member, which is enough for these faults.
+//! Regression tests for faults that lenient stand-ins for DC/OS do not reveal. Each service has one
+//! member, which is enough for these faults.
 
 use std::fs;
 
@@ -28,7 +29,7 @@ pub(super) fn assert_contains(text: &str, parts: &[&str]) {
     }
 }
 
-/// The first command between backticks that begins like this.
+/// Returns the first command between backticks in `text` that begins with `start`.
 #[track_caller]
 fn advised<'t>(text: &'t str, start: &str) -> &'t str {
     let command = text.split('`').find(|part| part.starts_with(start));
@@ -36,7 +37,7 @@ fn advised<'t>(text: &'t str, start: &str) -> &'t str {
 }
 
 impl Shell {
-    /// Returns what a command that has to fail prints.
+    /// Runs a command that must fail, and returns its stdout and stderr.
     #[track_caller]
     pub(super) fn refused(&self, line: &str) -> String {
         let output = self.output(&format!("{line} 2>&1"));
@@ -44,7 +45,8 @@ impl Shell {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Updates as DC/OS' web form does, without asking the scheduler or Marathon first.
+    /// Updates the options through Cosmos as DC/OS' web form does, without asking the scheduler or
+    /// Marathon first.
     pub(super) fn update_through_cosmos(&self, options: &Value) {
         self.send_to_cosmos(options, false);
     }
@@ -81,7 +83,8 @@ impl Shell {
         self.wait_for(line, |apps| apps == r#"{"apps":[]}"#);
     }
 
-    /// The option as the scheduler has it. `describe` would show what DC/OS keeps.
+    /// Returns the value of an option in the scheduler's target configuration. `describe` would
+    /// show the value that DC/OS has stored instead.
     pub(super) fn option_in_force(&self, section: &str, key: &str) -> Value {
         let line = r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/configurations/target/options"#;
         serde_json::from_str::<Value>(&self.run(line)).unwrap()["options"][section][key]
@@ -138,7 +141,7 @@ fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
     assert_contains(&log, &["destroys nothing", "service.role", "remain"]);
     assert_contains(&shell.run("etcdctl get key"), &["kept"]);
 
-    // As the log advises.
+    // Install the service again with its original role and uninstall that, as the log advises.
     shell.install(&one_member(&json!({})));
     shell.healthy(1);
     shell.wait_until_replaceable();
@@ -163,7 +166,8 @@ fn a_second_update_is_applied_or_else_not_complete() {
     }
     assert_eq!(shell.option_in_force("backup", "keep_last"), 13);
 
-    // Another client of Cosmos does not wait for the health check.
+    // Simulate another Cosmos client, which sends a second update without waiting for Marathon's
+    // health check.
     shell.wait_until_replaceable();
     shell.update_through_cosmos(&json!({"backup": {"keep_last": 14}}));
     shell.wait_for_app(|app| app["tasks"][0]["version"] == app["version"]);
@@ -185,7 +189,7 @@ fn a_second_update_is_applied_or_else_not_complete() {
 fn another_zookeeper_path_is_refused_and_can_be_set_back() {
     let cluster = StrictDcos::start("etcd-strict-zookeeper", 1);
     let shell = Shell::new(&cluster.machine);
-    // Any file of the gateway will do as a key.
+    // Any file that the gateway serves will do as the CA encryption key.
     let key = format!(
         "{}/dcos-metadata/dcos-version.json",
         cluster.machine.variable("DCOS_URL").unwrap()
@@ -221,7 +225,7 @@ fn a_second_app_never_speaks_for_the_service() {
             "application/vnd.dcos.package.install-{kind}+json;charset=utf-8;version=v{version}"
         )
     };
-    // As the Go client does for --app-id.
+    // Install a second app with the request that the Go `dcos` client sends for `--app-id`.
     shell.run(&format!(
         r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" -H 'Content-Type: {}' -H 'Accept: {}' -d '{{"packageName": "etcd", "appId": "/etcd2"}}' $DCOS_URL/package/install"#,
         media_type("request", 1),

@@ -1,4 +1,5 @@
-//! The ways out of an upgrade that the new scheduler refuses, as `docs/operations/upgrade.md` has them.
+//! Tests the two procedures in `docs/operations/upgrade.md` for an upgrade that the new scheduler
+//! refuses: rolling back, and continuing with corrected options.
 
 use etcd_api::ServiceStatus;
 use serde_json::json;
@@ -29,7 +30,8 @@ fn a_forced_update_of_the_app_leads_back_or_on() {
     for programs in previous_release::programs() {
         previous_release::build_package(&cluster.machine, &programs);
     }
-    // A service cannot be scaled in to one member.
+    // The new scheduler refuses the second set of options, because they would scale the service in
+    // to one member.
     let [accepted, refused] = [3, 1].map(|count| json!({"node": {"count": count}}));
     shell.run(&format!(
         "echo '{accepted}' >before-upgrade.json

@@ -1,4 +1,5 @@
-//! The default backup store follows the scheduler from sandbox to sandbox.
+//! Tests that backups in the default store, which is in the scheduler's sandbox, are carried over
+//! to each new sandbox.
 
 use std::fs;
 
@@ -11,7 +12,7 @@ use super::faults::{assert_contains, deployed};
 use crate::previous_release::{self, VERSIONS};
 use crate::shell::Shell;
 
-/// Kills the scheduler in the newest sandbox, as the kernel would.
+/// A script that kills this cluster's scheduler with SIGKILL, as the kernel would.
 const KILL_SCHEDULER: &str = r#"for pid in $(grep -lxF etcd-scheduler /proc/[0-9]*/comm | cut -d / -f 3); do
     if readlink /proc/$pid/cwd | grep -q "^$(realpath .local)/"; then kill -KILL $pid; fi
 done"#;
@@ -34,7 +35,7 @@ impl Shell {
         parse(&listed).unwrap()
     }
 
-    /// Waits until so many volumes have data that a restore has replaced.
+    /// Waits until exactly `count` volumes still have the old data that a restore has set aside.
     fn wait_for_replaced_copies(&self, count: usize) {
         self.wait_for("find .local/ -name 'aside-*' | wc -l", |found| {
             found.trim() == count.to_string()
@@ -170,7 +171,8 @@ fn a_kill_during_the_fetch_loses_nothing() {
         deployed("etcd-strict-fetch", &json!({"backup": {"verify": false}}));
     shell.run("for key in $(seq 60); do head -c 750000 /dev/urandom | base64 -w 0 | etcdctl put /large/$key; done");
     let ids = [(); 3].map(|()| shell.create_backup());
-    // A large archive is written under a name with `#` until it is complete.
+    // Kill the scheduler again while it copies the backups. A large archive has a `#` in its file
+    // name until it is completely written.
     let wait_for_copy = "timeout 60 sh -c 'until ls .local/services/etcd/runs/*/state/backups/*/*/*/*#* 2>/dev/null; do :; done'";
     shell.run(&format!(
         "{KILL_SCHEDULER}; {wait_for_copy}; {KILL_SCHEDULER}"

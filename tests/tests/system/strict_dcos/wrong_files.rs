@@ -1,4 +1,5 @@
-//! A missing or wrong file, URL or binary in an update restarts no member, also together with a TLS switch.
+//! Tests that an update with a missing or wrong file, URL or binary restarts no member, even if the
+//! same update enables TLS.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -16,7 +17,7 @@ use crate::shell::Shell;
 
 const CA_KEY: &str = "a key for the CAs that is long enough to be accepted";
 
-/// Options with a mistake, and a part of the message that has to name it.
+/// Options that contain a mistake, and a text that the resulting error message must contain.
 struct Mistake {
     options: Value,
     message: &'static str,
@@ -26,7 +27,8 @@ fn mistake(options: Value, message: &'static str) -> Mistake {
     Mistake { options, message }
 }
 
-/// Serves `/key`, a login and something that is no archive. Every other path is missing.
+/// Starts an HTTP server with a CA encryption key at `/key`, ZooKeeper credentials at `/login`, and
+/// invalid content below `/wrong/`. Every other path returns 404.
 fn start_server(runtime: &tokio::runtime::Runtime) -> SocketAddr {
     use axum::routing::get;
 
@@ -42,7 +44,8 @@ fn start_server(runtime: &tokio::runtime::Runtime) -> SocketAddr {
     address
 }
 
-/// Writes a CA, a certificate for a name that no agent has, and a file with neither.
+/// Writes the test files: a CA, a certificate for a name that no agent has, the file `wrong` with
+/// invalid content, and fake etcd binaries in `no-etcd`.
 fn write_files(shell: &Shell) {
     shell.run(
         "echo 'not what is expected' >wrong; mkdir no-etcd
@@ -55,7 +58,8 @@ fn write_files(shell: &Shell) {
     );
 }
 
-/// The mistakes that a running service on any platform can be sent, each alone and with a TLS switch.
+/// Returns the mistakes that apply on both plain Mesos and DC/OS. Each appears once alone, and once
+/// in an update that also enables TLS.
 fn common_mistakes(shell: &Shell, server: SocketAddr) -> Vec<Mistake> {
     let path = |name: &str| shell.0.join(name);
     let version = shell.run("dcos-etcd status --json | jq -j '.pods[0].etcd_version'");
@@ -92,7 +96,8 @@ fn with_and_without_tls(mistakes: Vec<Mistake>) -> Vec<Mistake> {
     all
 }
 
-/// Sends the options, waits until the command or `status` names the mistake, and returns whether they were accepted.
+/// Sends the wrong options, and waits until the command or `status` reports the mistake. Returns
+/// whether the command accepted the options.
 fn send(shell: &Shell, mistake: &Mistake) -> bool {
     fs::write(shell.0.join("mistake.json"), mistake.options.to_string()).unwrap();
     println!("{}", mistake.options);
@@ -205,7 +210,8 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
         assert_no_restart(&shell, &before);
     }
 
-    // DC/OS' web form asks no scheduler first, so only the new one can refuse these.
+    // DC/OS' web form does not ask the running scheduler first, so only the restarted scheduler can
+    // refuse these options.
     for (certificate, key) in [
         ("missing", "ca.key"),
         ("wrong", "ca.key"),
@@ -246,7 +252,8 @@ fn client_certificates_need_a_protected_state_and_protected_backups() {
     );
     assert_eq!(shell.option_in_force("etcd", "client_cert_auth"), true);
 
-    // The new scheduler has another sandbox and port, and still knows who has asked for its options.
+    // The restarted scheduler has another sandbox and port, but the history must still attribute
+    // the update to its requester and not to DC/OS.
     let history = shell.run("dcos-etcd update history");
     assert!(
         history.contains("client_cert_auth") && !history.contains("DC/OS"),

@@ -1,4 +1,5 @@
-//! Each option that changes the cluster, and what its change must bring about.
+//! Test cases for `update start --wait`: each option that affects the members, and the expected
+//! result of changing it.
 
 use self::Expected::{
     Argument, Authentication, Members, Replaced, Restarted, RootPassword,
@@ -8,7 +9,7 @@ use self::Expected::{
 pub(crate) enum Expected {
     /// Each member has a new process.
     Restarted,
-    /// The same, and its command line has this.
+    /// Each member has a new process, whose command line contains this text.
     Argument(&'static str),
     /// Each member has a new ID.
     Replaced,
@@ -17,7 +18,8 @@ pub(crate) enum Expected {
     RootPassword,
 }
 
-/// An option, its new value with any further arguments, and what follows.
+/// A test case: an option, its new value followed by any further shell text, and the expected
+/// result.
 pub(crate) type Row = (&'static str, &'static str, Expected);
 
 pub(crate) const TUNING: &[Row] = &[
@@ -87,7 +89,8 @@ pub(crate) const MEMBERSHIP: &[Row] = &[
     ),
 ];
 
-/// The first wait ends at the pause.
+/// The value and follow-up commands for enabling TLS. The first `--wait` exits when the TLS switch
+/// pauses, so the script resumes the plan and waits again.
 const AFTER_THE_PAUSE: &str = "true 2>paused && exit 1; grep -i error paused && exit 1; \
     dcos-etcd tls issue --cn root --out .; dcos-etcd plan resume switch-tls; \
     dcos-etcd update start --wait --set etcd.tls_enabled=true";
@@ -113,7 +116,7 @@ pub(crate) const SECURITY: &[Row] = &[
     ),
 ];
 
-/// From etcd 3.5.
+/// Test cases that start on etcd 3.5.
 pub(crate) const VERSIONS: &[Row] = &[
     ("etcd.enable_v2", "true", Argument("--enable-v2")),
     ("etcd.enable_v2", "false", Restarted),
