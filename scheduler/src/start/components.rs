@@ -89,7 +89,8 @@ pub(super) async fn build(
         service_account(&started.options, marathon)?,
         credentials.revoked.clone(),
     );
-    let mut beginning = begin(&started, &store, &artifacts, &secrets, served).await?;
+    let mut beginning =
+        build_initial_state(&started, &store, &artifacts, &secrets, served).await?;
     let options = &beginning.options;
     let certificates =
         certificates(&store, options, marathon, &secrets, &mut beginning.model)?;
@@ -197,7 +198,7 @@ pub(super) async fn build(
     api.set_rollback(&rollback::advice(&api.store, &api.started, &model.state));
     Ok(Components {
         owners: state_owners(&api)?,
-        past: keeper(&api),
+        past: history_writer(&api),
         api,
         beginning,
         channels: LoopChannels {
@@ -233,7 +234,7 @@ fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
     })
 }
 
-fn keeper(api: &ApiState) -> Keeper {
+fn history_writer(api: &ApiState) -> Keeper {
     Keeper {
         store: Arc::clone(&api.store),
         events: Arc::clone(&api.events),
@@ -244,7 +245,7 @@ fn keeper(api: &ApiState) -> Keeper {
 
 /// Builds the event loop's initial state from the options, the etcd and executor binaries, and the
 /// persisted state.
-async fn begin(
+async fn build_initial_state(
     started: &StartOptions,
     store: &Store,
     artifacts: &Artifacts,
@@ -253,7 +254,7 @@ async fn begin(
 ) -> Result<InitialState, StartError> {
     let findings = Box::pin(startup::inspect(store, started, served, secrets)).await?;
     let mut beginning = startup::begin(store, started, &findings)?;
-    look_for_programs(artifacts, &mut beginning.model);
+    record_missing_binaries(artifacts, &mut beginning.model);
     teardown::replace_framework(store, &mut beginning)?;
     if started.marathon.removes_service {
         remove_service(&mut beginning.model);
@@ -320,7 +321,7 @@ fn remove_service(model: &mut Model) {
 
 /// Records in the model which of the needed binaries are missing, and deletes the copies of
 /// binaries that are not needed.
-fn look_for_programs(artifacts: &Artifacts, model: &mut Model) {
+fn record_missing_binaries(artifacts: &Artifacts, model: &mut Model) {
     artifacts.forget_all_but(model.programs());
     let needed: Vec<Programs> = model.programs().cloned().collect();
     for programs in needed {

@@ -136,9 +136,10 @@ fn access(
         let authorities = masters::authorities(options)?;
         let (service, removes) =
             (options.service.name.as_str(), marathon.removes_service);
-        let asked = AdminRouter::new(url, service, authorities.as_deref(), removes);
+        let admin_router =
+            AdminRouter::new(url, service, authorities.as_deref(), removes);
         return Ok(Access::Dcos(
-            asked.map_err(ServiceAccountError::Certificates)?,
+            admin_router.map_err(ServiceAccountError::Certificates)?,
         ));
     }
     Ok(match scheduler.client_ca {

@@ -19,7 +19,7 @@ pub(super) struct Doors {
     pub(super) tls: Option<Arc<Tls>>,
     /// The plain HTTP listener from which agents fetch binaries. `None` if the API has no TLS, in
     /// which case agents use the API's listener.
-    programs: Option<TcpListener>,
+    binaries_listener: Option<TcpListener>,
     /// The base URL from which agents fetch binaries.
     base_url: String,
     /// The URL of the API and the web UI.
@@ -38,21 +38,22 @@ impl Doors {
             return Ok(Doors {
                 api,
                 tls: None,
-                programs: None,
+                binaries_listener: None,
                 web_url: base_url.clone(),
                 base_url,
             });
         };
-        let wanted = scheduler.programs_listen.as_ref();
-        let wanted = wanted.and_then(|address| address.parse().ok());
-        let beside = SocketAddr::new(address.ip(), 0);
-        let (programs, for_agents) = listen(wanted.unwrap_or(beside)).await?;
+        let configured = scheduler.programs_listen.as_ref();
+        let configured = configured.and_then(|address| address.parse().ok());
+        let any_port = SocketAddr::new(address.ip(), 0);
+        let (binaries_listener, for_agents) =
+            listen(configured.unwrap_or(any_port)).await?;
         let base_url = scheduler.advertised_url(for_agents);
         Ok(Doors {
             api,
             tls: Some(tls),
-            programs: Some(programs),
-            web_url: with_tls(&base_url, address.port()),
+            binaries_listener: Some(binaries_listener),
+            web_url: https_url(&base_url, address.port()),
             base_url,
         })
     }
@@ -60,7 +61,7 @@ impl Doors {
     /// Serves `router` instead of the API at the API's address, until the future is dropped.
     pub(super) async fn serve_router(self, router: axum::Router) {
         // Close the port for binaries, so that agents do not hang on a port that nobody serves.
-        drop(self.programs);
+        drop(self.binaries_listener);
         http::server::serve(self.api, router, self.tls, std::future::pending()).await;
     }
 
@@ -86,7 +87,7 @@ impl Doors {
             self.tls,
             stopped(shutdown),
         );
-        let served = match self.programs {
+        let served = match self.binaries_listener {
             Some(listener) => tokio::select! {
                 served = server => served,
                 () = http::serve_programs(listener, api) => unreachable!("it serves until it is dropped"),
@@ -111,7 +112,7 @@ pub(super) fn tls(options: &Options) -> Result<Option<Tls>, StartError> {
 }
 
 /// Returns an HTTPS URL with the host of `url` and the given port.
-fn with_tls(url: &str, port: u16) -> String {
+fn https_url(url: &str, port: u16) -> String {
     let host = reqwest::Url::parse(url).ok();
     let host = host.as_ref().and_then(reqwest::Url::host_str);
     format!("https://{}:{port}", host.unwrap_or_default())

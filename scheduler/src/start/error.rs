@@ -75,7 +75,7 @@ impl StartError {
         match self {
             StartError::Store(StoreError::Credentials { .. }) => EXIT_OPTIONS,
             StartError::Store(StoreError::CredentialsNotFetched { .. }) => EXIT_SYSTEM,
-            _ if self.may_pass() => EXIT_SYSTEM,
+            _ if self.may_be_temporary() => EXIT_SYSTEM,
             StartError::Store(_)
             | StartError::Begin(StartupError::Store(_))
             | StartError::Loop(LoopError::Store(_)) => EXIT_STORE,
@@ -121,7 +121,7 @@ impl StartError {
     }
 
     /// Whether the error may be temporary, because a disk may be full, broken or not mounted yet.
-    fn may_pass(&self) -> bool {
+    fn may_be_temporary(&self) -> bool {
         use io::ErrorKind::{InvalidData, IsADirectory, NotFound, PermissionDenied};
         match self {
             StartError::Artifacts(ArtifactError::Unreadable { path, .. }) => {

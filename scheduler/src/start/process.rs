@@ -95,13 +95,13 @@ pub fn main() -> ExitCode {
     match run(StartOptions::new(&loaded, marathon), &refused_identity) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if options.scheduler.standby && error.is_lock_lost() => {
-            tracing::warn!("standing by again: {}", chain(&error));
+            tracing::warn!("standing by again: {}", error_chain(&error));
             let error = binary.map_or_else(|error| error, restart);
             tracing::error!(%error, "cannot restart as a standby");
             ExitCode::from(EXIT_SYSTEM)
         }
         Err(error) => {
-            tracing::error!("{}", chain(&error));
+            tracing::error!("{}", error_chain(&error));
             ExitCode::from(error.exit_code())
         }
     }
@@ -149,13 +149,13 @@ fn what_would_change(
     // installed.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let token_file = arguments.api_token_file.as_deref();
-    let told = plan_update::from_scheduler(url, token_file, options);
-    Ok(runtime.block_on(told)?)
+    let preview = plan_update::from_scheduler(url, token_file, options);
+    Ok(runtime.block_on(preview)?)
 }
 
 /// How long the process waits for the runtime's tasks at exit. They take longer only if a disk
 /// hangs.
-const TASKS_END_WITHIN: Duration = Duration::from_secs(1);
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long an idle thread of the blocking pool lives. Each holds about 2 MB of the allocator's pages until it ends. Tokio
 /// wakes its threads in turn, so with its default of 10 s, a few polling clients keep all threads of the largest burst alive.
@@ -194,12 +194,12 @@ fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartErro
         }
     });
     // All tasks belong to the runtime, and end with it.
-    runtime.shutdown_timeout(TASKS_END_WITHIN);
+    runtime.shutdown_timeout(TASK_SHUTDOWN_TIMEOUT);
     ended
 }
 
 /// Formats an error and all its sources as one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

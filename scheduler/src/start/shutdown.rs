@@ -20,28 +20,28 @@ use etcd_backup_service::BackupService;
 
 /// The time limit for [`save_state`], so that a hanging disk or state store cannot prevent the
 /// scheduler from exiting.
-const SAVED_WITHIN: Duration = Duration::from_secs(5);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stores what the next scheduler needs, and waits for open API requests. `api_closed` completes
 /// when the last request has been answered.
 pub(super) async fn save_state(
     backups: &BackupService,
     owners: &StateOwners,
-    past: &Keeper,
+    history_writer: &Keeper,
     api_closed: oneshot::Receiver<()>,
 ) {
     // Run the steps concurrently, so that a step that hangs does not use up the time of the others.
     let steps = async {
         tokio::join!(
-            past.end(),
+            history_writer.write_at_shutdown(),
             owners.secrets.refresh(),
             backups.shut_down(),
             api_closed
         )
     };
-    if timeout(SAVED_WITHIN, Box::pin(steps)).await.is_err() {
+    if timeout(SAVE_TIMEOUT, Box::pin(steps)).await.is_err() {
         warn!(
-            "the scheduler exits although a write or a request has not ended within {SAVED_WITHIN:?}"
+            "the scheduler exits although a write or a request has not ended within {SAVE_TIMEOUT:?}"
         );
     }
 }

@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// all binaries and lists the backups.
 const VALIDATE_INTERVAL: Duration = Duration::from_secs(60);
 const LOGIN_INTERVAL: Duration = Duration::from_secs(10);
-const LOGIN_WITHIN: Duration = Duration::from_secs(6);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(6);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks the Mesos CA file and the state directory, which do not depend on the stored options.
@@ -113,7 +113,7 @@ struct Reporter {
 
 impl Reporter {
     fn run(mut self) {
-        while self.pause() {
+        while self.wait_for_next_poll() {
             if let Err(error) =
                 Store::observe(&self.place).and_then(|store| self.observe(&store))
             {
@@ -134,7 +134,7 @@ impl Reporter {
     }
 
     /// Sleeps for one poll interval, and returns whether this scheduler is still a standby.
-    fn pause(&self) -> bool {
+    fn wait_for_next_poll(&self) -> bool {
         std::thread::sleep(POLL_INTERVAL);
         !self.lock.is_closed()
     }
@@ -152,7 +152,7 @@ impl Reporter {
                 self.login.as_ref().filter(|_| Instant::now() >= login_due)
             {
                 if let Ok(is_accepted) =
-                    self.runtime.block_on(login.is_accepted(LOGIN_WITHIN))
+                    self.runtime.block_on(login.is_accepted(LOGIN_TIMEOUT))
                 {
                     is_rejected = !is_accepted;
                 }
@@ -186,7 +186,7 @@ impl Reporter {
                 secrets.clone(),
             ));
             if !is_refused && (Instant::now() >= due || inputs != validated) {
-                let mut report = self.own_report();
+                let mut report = self.local_report();
                 let problems = &mut report.status.problems;
                 problems.extend(is_rejected.then(|| REJECTED.to_owned()));
                 if zookeeper.state_access()? == StateAccess::Refused {
@@ -213,7 +213,7 @@ impl Reporter {
                 (due, validated) = (Instant::now() + interval, inputs);
                 zookeeper.report_standby(report)?;
             }
-            if !self.pause() {
+            if !self.wait_for_next_poll() {
                 break;
             }
         }
@@ -221,7 +221,7 @@ impl Reporter {
     }
 
     /// Returns the part of the standby's report that is known without contacting any server.
-    fn own_report(&self) -> StandbyReport {
+    fn local_report(&self) -> StandbyReport {
         let problems = self
             .url
             .clone()
@@ -255,7 +255,7 @@ impl Reporter {
         {
             report.status.problems.extend(
                 self.runtime
-                    .block_on(login.validate_cluster(&options, &service, LOGIN_WITHIN))
+                    .block_on(login.validate_cluster(&options, &service, LOGIN_TIMEOUT))
                     .err(),
             );
         }

@@ -17,7 +17,7 @@ use crate::controllers::options::zookeeper_place::place;
 
 /// How long a stopping standby waits to leave the queue for the lock. If ZooKeeper does not answer
 /// in time, the standby's entry disappears when its session expires.
-const LEAVE_WITHIN: Duration = Duration::from_secs(1);
+const LEAVE_QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -42,7 +42,7 @@ pub(super) async fn acquire(
     shutdown: watch::Receiver<bool>,
 ) -> Result<Option<Store>, StartError> {
     let options = &started.options;
-    let place = place_of_start(started, credentials).await?;
+    let place = zookeeper_location(started, credentials).await?;
     let Some(observed) = place.clone().filter(|_| options.scheduler.standby) else {
         return tokio::select! {
             store = wait_for_lock(options, place, None) => Ok(Some(store?)),
@@ -72,7 +72,7 @@ pub(super) async fn acquire(
         () = stopped(shutdown) => Ok(None),
     };
     readiness.send_replace(Readiness::Stopping);
-    if let Ok(Ok(store)) = tokio::time::timeout(LEAVE_WITHIN, waiting).await {
+    if let Ok(Ok(store)) = tokio::time::timeout(LEAVE_QUEUE_TIMEOUT, waiting).await {
         store.release();
     }
     ended
@@ -115,7 +115,7 @@ async fn wait_for_lock(
     }
 }
 
-async fn place_of_start(
+async fn zookeeper_location(
     started: &StartOptions,
     credentials: &Credentials,
 ) -> Result<Option<ZooKeeperPlace>, StartError> {

@@ -30,7 +30,7 @@ const FAULT_ENDS_AFTER: Duration = Duration::from_secs(30);
 const BACKOFF_ENDS_AFTER: Duration = Duration::from_secs(600);
 /// How long to wait before a task that has returned counts as failed. Many tasks return when the
 /// event loop ends, which is just before the shutdown begins.
-const SHUTDOWN_BEGINS_WITHIN: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// How an essential task has failed.
 enum Failure {
@@ -78,7 +78,7 @@ impl Supervisor {
         F: Future<Output = ()> + Send + 'static,
     {
         let input = input.clone();
-        let restarts = Restarts {
+        let restarts = RestartLoop {
             name,
             faults: self.faults.clone(),
             shutdown: self.shutdown.clone(),
@@ -146,13 +146,13 @@ pub(super) fn run_essential<F: Future>(
 }
 
 /// The restart loop of one non-essential task.
-struct Restarts {
+struct RestartLoop {
     name: &'static str,
     faults: watch::Sender<CrashedTasks>,
     shutdown: CancellationToken,
 }
 
-impl Restarts {
+impl RestartLoop {
     async fn run<F: Future<Output = ()>>(self, start: impl Fn() -> F) {
         let mut failures = 0;
         loop {
@@ -169,7 +169,7 @@ impl Restarts {
             };
             drop(task);
             if outcome.is_ok() {
-                sleep(SHUTDOWN_BEGINS_WITHIN).await;
+                sleep(SHUTDOWN_GRACE_PERIOD).await;
             }
             if self.shutdown.is_cancelled() {
                 return;

@@ -80,12 +80,12 @@ pub(super) fn register_state(
     supervisor: &Supervisor,
     api: &ApiState,
     owners: &StateOwners,
-    past: &Keeper,
+    history_writer: &Keeper,
 ) {
     supervisor.spawn("ca-key", &api.certificates, Certificates::watch_key);
     supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
     supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
-    supervisor.spawn("event-store", past, Keeper::keep);
+    supervisor.spawn("event-store", history_writer, Keeper::write_periodically);
     let state_file = StateFileWatcher::new(
         api.published.clone(),
         api.findings.clone(),

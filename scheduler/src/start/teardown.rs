@@ -13,10 +13,10 @@ use crate::state::clock;
 /// operator has confirmed that ID in `service.replace_framework`.
 pub(super) fn replace_framework(
     store: &Store,
-    beginning: &mut InitialState,
+    initial_state: &mut InitialState,
 ) -> Result<(), StoreError> {
-    let model = &mut beginning.model;
-    let named = beginning
+    let model = &mut initial_state.model;
+    let named = initial_state
         .options
         .service
         .replace_framework
@@ -47,6 +47,6 @@ pub(super) fn replace_framework(
     }
     let state = &mut model.state;
     state.replace_framework(FrameworkId(uuid::Uuid::new_v4().to_string()));
-    beginning.version = store.save(state, beginning.version)?;
+    initial_state.version = store.save(state, initial_state.version)?;
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::adapters::marathon::Marathon;
 /// to the state or the reservations of another service. `scheduler.mesos_ca` is included because,
 /// without that CA, the scheduler cannot distinguish the masters from an impostor that wants its
 /// credential.
-const IDENTITY: [&str; 8] = [
+const IDENTITY_OPTIONS: [&str; 8] = [
     "service.name",
     "service.role",
     "service.pre_reserved_role",
@@ -60,13 +60,13 @@ impl UninstallOptions {
         let mut refused: Vec<&str> = errors.iter().filter_map(LoadError::about).collect();
         let mut ignored: Vec<String> = errors.iter().map(ToString::to_string).collect();
         use_package_etcd(&mut loaded.options, marathon);
-        require_tokens(&mut loaded.options);
+        require_authentication(&mut loaded.options);
         if let Err(error) = masters::authorities(&loaded.options) {
             ignored.push(error.to_string());
             loaded.options.scheduler.mesos_ca = None;
             refused.push(MESOS_CA);
         }
-        let refused_identity = IDENTITY
+        let refused_identity = IDENTITY_OPTIONS
             .into_iter()
             .filter(|option| refused.contains(option))
             .collect();
@@ -96,7 +96,7 @@ fn use_package_etcd(options: &mut Options, marathon: &Marathon) {
 
 /// Falls back to DC/OS authentication if the API would otherwise listen beyond loopback without it,
 /// unless the operator has set `scheduler.insecure_api`.
-fn require_tokens(options: &mut Options) {
+fn require_authentication(options: &mut Options) {
     let scheduler = &mut options.scheduler;
     let is_exposed = !scheduler.listen.ip().is_loopback();
     if is_exposed && !scheduler.insecure_api && scheduler.dcos_url.is_none() {

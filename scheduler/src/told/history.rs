@@ -17,20 +17,20 @@ use crate::adapters::members::tls::MemberTls;
 use crate::state::published::{Published, PublishedReceiver};
 use crate::state::{clock, freshness};
 
-const EVERY: Duration = Duration::from_secs(30);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 /// The samples of one day, which take about 0.1 MB.
-const KEPT: usize = 2880;
+const MAX_SAMPLES: usize = 2880;
 
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// etcd's metric of WAL fsync latency. Each client write waits until it is in the WAL of a
 /// majority.
-const LOG_WRITES: &str = "etcd_disk_wal_fsync_duration_seconds";
+const WAL_FSYNC_METRIC: &str = "etcd_disk_wal_fsync_duration_seconds";
 /// The mean WAL fsync time from which a disk counts as slow. It equals etcd's default heartbeat
 /// interval.
-const SLOW_SECONDS: f64 = 0.1;
+const SLOW_FSYNC_SECONDS: f64 = 0.1;
 /// The total WAL fsync time between two samples that is also required before a disk counts as slow.
 /// An idle member has too few writes for a meaningful mean.
-const WAITED_SECONDS: f64 = 1.0;
+const MIN_TOTAL_FSYNC_SECONDS: f64 = 1.0;
 
 /// The service's health and load at one point in time. Samples are persisted by the module `past`.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -52,13 +52,13 @@ pub(crate) struct Sample {
 pub(crate) struct History {
     samples: Mutex<VecDeque<Sample>>,
     /// The number and total duration of each member's WAL fsyncs between the last two samples.
-    written: Mutex<Writes>,
+    written: Mutex<MemberCounters>,
     /// The lowest number of healthy voters since the last sample. `None` until all members have
     /// been probed.
     fewest_healthy: Mutex<Option<u32>>,
 }
 
-type Writes = BTreeMap<SlotName, Total>;
+type MemberCounters = BTreeMap<SlotName, Total>;
 
 impl History {
     /// Creates a history that continues the samples of the previous scheduler.
@@ -85,7 +85,7 @@ impl History {
         let (current, fewest) = (sample(now, None), *self.fewest_healthy());
         let dip = fewest.filter(|fewest| *fewest < current.healthy);
         samples.extend(dip.map(|healthy| Sample { healthy, ..current }));
-        samples.extend(self.is_known(now).then_some(current));
+        samples.extend(self.has_probe_results(now).then_some(current));
         samples
     }
     fn fewest_healthy(&self) -> std::sync::MutexGuard<'_, Option<u32>> {
@@ -95,7 +95,7 @@ impl History {
     }
     /// Whether there is anything to sample. A scheduler that has just started knows nothing about
     /// the members.
-    fn is_known(&self, now: &Published) -> bool {
+    fn has_probe_results(&self, now: &Published) -> bool {
         self.fewest_healthy().is_some() || !now.probes.is_empty()
     }
     /// Tracks the lowest number of healthy voters between samples, because an outage can be shorter
@@ -119,22 +119,23 @@ impl History {
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         let Total { sum, count } = *written.get(&pod)?;
         let mean = sum / count;
-        (mean >= SLOW_SECONDS && sum >= WAITED_SECONDS).then_some((mean * 1e3) as u64)
+        (mean >= SLOW_FSYNC_SECONDS && sum >= MIN_TOTAL_FSYNC_SECONDS)
+            .then_some((mean * 1e3) as u64)
     }
 
     /// Records a sample. `written` has each member's WAL fsyncs since the previous sample.
     pub(crate) fn note_writes(
         &self,
         now: &Published,
-        written: Writes,
+        written: MemberCounters,
         requests_per_s: Option<u32>,
     ) {
-        let current = sample(now, slowest(&written));
+        let current = sample(now, slowest_fsync_us(&written));
         let fewest = self
             .fewest_healthy()
             .as_mut()
             .map(|fewest| std::mem::replace(fewest, current.healthy));
-        self.note(Sample {
+        self.push_sample(Sample {
             requests_per_s,
             healthy: current.healthy.min(fewest.unwrap_or(u32::MAX)),
             ..current
@@ -142,9 +143,9 @@ impl History {
         *self.written.lock().unwrap_or_else(PoisonError::into_inner) = written;
     }
 
-    fn note(&self, sample: Sample) {
+    fn push_sample(&self, sample: Sample) {
         let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        while samples.len() >= KEPT {
+        while samples.len() >= MAX_SAMPLES {
             samples.pop_front();
         }
         samples.push_back(sample);
@@ -169,23 +170,23 @@ impl History {
         let mut before = Default::default();
         while published.has_changed().is_ok() {
             let now = freshness::current(&published);
-            if self.is_known(&now) {
+            if self.has_probe_results(&now) {
                 let totals = totals(&now, tls).await;
                 let (writes, requests) = &before;
                 self.note_writes(
                     &now,
-                    between(writes, &totals.0),
-                    rate(&between(requests, &totals.1)),
+                    counter_deltas(writes, &totals.0),
+                    rate(&counter_deltas(requests, &totals.1)),
                 );
                 before = totals;
             }
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
     }
 }
 
 /// Returns the requests per second, summed over all members.
-fn rate(requests: &Writes) -> Option<u32> {
+fn rate(requests: &MemberCounters) -> Option<u32> {
     let rates = requests.values().map(|it| it.sum / it.count);
     rates.reduce(|a, b| a + b).map(|it| it.round() as u32)
 }
@@ -193,16 +194,19 @@ fn rate(requests: &Writes) -> Option<u32> {
 /// Fetches two cumulative counters from each running member: its WAL fsyncs, and its requests. For
 /// the requests, `count` holds the current time in seconds, so that a difference of `sum` divided
 /// by a difference of `count` is a rate.
-async fn totals(published: &Published, tls: &MemberTls) -> (Writes, Writes) {
+async fn totals(
+    published: &Published,
+    tls: &MemberTls,
+) -> (MemberCounters, MemberCounters) {
     let members = running_members(published).into_iter();
     let asked = members.map(|(pod, url)| async move {
-        let metrics = client::metrics(tls, &url, ANSWERS_WITHIN).await?;
+        let metrics = client::metrics(tls, &url, METRICS_TIMEOUT).await?;
         let requests = Total {
             sum: metrics_page::requests(&metrics),
             count: clock::now().0 as f64 / 1e3,
         };
         Some((
-            (pod, metrics_page::total(&metrics, LOG_WRITES)?),
+            (pod, metrics_page::total(&metrics, WAL_FSYNC_METRIC)?),
             (pod, requests),
         ))
     });
@@ -211,7 +215,7 @@ async fn totals(published: &Published, tls: &MemberTls) -> (Writes, Writes) {
 
 /// Returns how much each member's counters have grown between two polls. Members whose `count` has
 /// not grown are left out.
-fn between(before: &Writes, now: &Writes) -> Writes {
+fn counter_deltas(before: &MemberCounters, now: &MemberCounters) -> MemberCounters {
     let written = now.iter().filter_map(|(pod, now)| {
         let before = before.get(pod)?;
         let (sum, count) = (now.sum - before.sum, now.count - before.count);
@@ -222,7 +226,7 @@ fn between(before: &Writes, now: &Writes) -> Writes {
 }
 
 /// Returns the mean WAL fsync time of the slowest member, in microseconds.
-fn slowest(written: &Writes) -> Option<u32> {
+fn slowest_fsync_us(written: &MemberCounters) -> Option<u32> {
     written
         .values()
         .map(|it| (it.sum / it.count * 1e6) as u32)
@@ -272,12 +276,12 @@ mod tests {
         // This state has no probe results yet, so it does not count as an outage.
         history.observe(&down);
         history.observe(&up);
-        history.note_writes(&up, Writes::new(), None);
+        history.note_writes(&up, MemberCounters::new(), None);
         history.observe(&down);
         history.observe(&up);
         assert_eq!(shown(), [3, 0, 3]);
-        history.note_writes(&up, Writes::new(), None);
-        history.note_writes(&up, Writes::new(), None);
+        history.note_writes(&up, MemberCounters::new(), None);
+        history.note_writes(&up, MemberCounters::new(), None);
         assert_eq!(shown(), [3, 0, 3, 3]);
     }
     use crate::samples;
@@ -286,11 +290,11 @@ mod tests {
     fn samples_do_not_grow() {
         let published = samples::published(&samples::healthy_model());
         let history = History::default();
-        for number in 0..KEPT + 2 {
-            history.note(sample(&published, u32::try_from(number).ok()));
+        for number in 0..MAX_SAMPLES + 2 {
+            history.push_sample(sample(&published, u32::try_from(number).ok()));
         }
         let samples = history.up_to(&published);
-        assert_eq!(samples.len(), KEPT + 1);
+        assert_eq!(samples.len(), MAX_SAMPLES + 1);
         assert_eq!(samples[0].log_write_us, Some(2));
         assert_eq!((samples[0].healthy, samples[0].database_bytes), (3, 20_480));
     }
@@ -303,7 +307,11 @@ mod tests {
         };
         let before = totals(&[(1.0, 100.0), (1.0, 100.0), (9.0, 900.0)]);
         let now = totals(&[(1.5, 200.0), (1.2, 200.0), (0.1, 10.0)]);
-        assert_eq!(slowest(&between(&before, &now)), Some(5000));
-        assert_eq!(slowest(&between(&now, &now)), None, "nothing was written");
+        assert_eq!(slowest_fsync_us(&counter_deltas(&before, &now)), Some(5000));
+        assert_eq!(
+            slowest_fsync_us(&counter_deltas(&now, &now)),
+            None,
+            "nothing was written"
+        );
     }
 }

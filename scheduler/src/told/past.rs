@@ -26,17 +26,17 @@ mod redaction;
 const FORMAT: u32 = 1;
 
 /// How long a write is delayed after an event, since more events often follow soon.
-const WRITTEN_AFTER: Duration = Duration::from_secs(10);
+const WRITE_DELAY: Duration = Duration::from_secs(10);
 
 /// The pause after each write. It limits the write rate, because ZooKeeper keeps every write in its
 /// transaction log for a while.
-const PAUSE: Duration = Duration::from_secs(50);
+const PAUSE_AFTER_WRITE: Duration = Duration::from_secs(50);
 
 /// How often the samples are written when there are no new events.
-const SAMPLES_EVERY: Duration = Duration::from_secs(600);
+const IDLE_WRITE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The size limit of the uncompressed JSON. A thousand events with the longest texts stay below it.
-const LARGEST_BYTES: usize = 16 * 1024 * 1024;
+const MAX_JSON_BYTES: usize = 16 * 1024 * 1024;
 
 /// The events and samples that a scheduler stores for its successor.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -66,7 +66,8 @@ impl Past {
         let store = Arc::clone(store);
         task::spawn_blocking(move || {
             let packed = store.past();
-            let past = packed.and_then(|it| it.map(|it| Past::unpacked(&it)).transpose());
+            let past =
+                packed.and_then(|it| it.map(|it| Past::decompress(&it)).transpose());
             past.map(Option::unwrap_or_default).unwrap_or_else(|error| {
                 warn!(%error, "the events and samples from before this start are lost");
                 Past::default()
@@ -89,11 +90,11 @@ impl Past {
 
     /// Serializes and compresses the events and samples for the store. If the result is too large,
     /// the oldest events are left out.
-    fn packed(mut self) -> io::Result<Vec<u8>> {
+    fn compress(mut self) -> io::Result<Vec<u8>> {
         loop {
             let json = serde_json::to_vec(&self)?;
             let packed = zstd::bulk::compress(&json, 0)?;
-            let fits = packed.len() <= PAST_LIMIT_BYTES && json.len() <= LARGEST_BYTES;
+            let fits = packed.len() <= PAST_LIMIT_BYTES && json.len() <= MAX_JSON_BYTES;
             if fits || self.events.is_empty() {
                 return Ok(packed);
             }
@@ -101,10 +102,12 @@ impl Past {
         }
     }
 
-    fn unpacked(packed: &[u8]) -> io::Result<Past> {
+    fn decompress(packed: &[u8]) -> io::Result<Past> {
         let mut json = Vec::new();
         let unpacked = zstd::Decoder::new(packed)?;
-        unpacked.take(LARGEST_BYTES as u64).read_to_end(&mut json)?;
+        unpacked
+            .take(MAX_JSON_BYTES as u64)
+            .read_to_end(&mut json)?;
         let FormatOnly { format } = serde_json::from_slice(&json)?;
         if format != FORMAT {
             let why = format!("another release wrote them in format {format}");
@@ -132,28 +135,28 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Writes the events and samples periodically, so that few are lost if the scheduler is killed.
-    pub(crate) async fn keep(self) {
+    pub(crate) async fn write_periodically(self) {
         let (mut news, mut failed) = (self.events.news(), false);
         loop {
             if !failed {
                 // A write follows both after a new event and after the timeout.
-                let _ = time::timeout(SAMPLES_EVERY, news.changed()).await;
+                let _ = time::timeout(IDLE_WRITE_INTERVAL, news.changed()).await;
             }
-            time::sleep(WRITTEN_AFTER).await;
+            time::sleep(WRITE_DELAY).await;
             news.mark_unchanged();
             failed = !self.write(false, !failed).await;
-            time::sleep(PAUSE).await;
+            time::sleep(PAUSE_AFTER_WRITE).await;
         }
     }
 
     /// Writes the events and samples for the last time, at a clean shutdown.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn write_at_shutdown(&self) {
         self.write(true, true).await;
     }
 
     /// Writes the events and samples, and returns whether that succeeded. A failure is logged only
-    /// if `is_news` is set, so that repeated failures cause one warning.
-    async fn write(&self, has_ended: bool, is_news: bool) -> bool {
+    /// if `warn_on_failure` is set, so that repeated failures cause one warning.
+    async fn write(&self, is_clean_shutdown: bool, warn_on_failure: bool) -> bool {
         let uninstall = self.published.borrow().state.uninstall().cloned();
         if uninstall.is_some_and(|uninstall| uninstall.complete) {
             // Write nothing, because the uninstall is deleting the state.
@@ -162,7 +165,7 @@ impl Keeper {
         let (events, whole_from) = self.events.all();
         let past = Past {
             format: FORMAT,
-            whole_from: has_ended.then_some(whole_from),
+            whole_from: is_clean_shutdown.then_some(whole_from),
             is_redacted: true,
             events,
             samples: self.history.all(),
@@ -170,7 +173,7 @@ impl Keeper {
         let store = Arc::clone(&self.store);
         let written = task::spawn_blocking(move || {
             let started = std::time::Instant::now();
-            let packed = past.packed()?;
+            let packed = past.compress()?;
             store.put_past(&packed)?;
             let (bytes, took) = (packed.len(), started.elapsed());
             debug!(bytes, ?took, "events and samples are written");
@@ -178,7 +181,7 @@ impl Keeper {
         });
         let written = written.await.map_err(io::Error::other).flatten();
         if let Err(error) = &written
-            && is_news
+            && warn_on_failure
         {
             warn!(%error, "the next scheduler will not know the newest events and samples");
         }
@@ -248,7 +251,7 @@ mod tests {
         let json = serde_json::to_vec(&whole).unwrap();
         let (events, samples) = (whole.events.clone(), whole.samples.clone());
         let started = std::time::Instant::now();
-        let packed = whole.packed().unwrap();
+        let packed = whole.compress().unwrap();
         println!(
             "{} bytes of {} in {:?}",
             packed.len(),
@@ -256,7 +259,7 @@ mod tests {
             started.elapsed()
         );
         assert!(packed.len() < 150_000, "{}", packed.len());
-        let read = Past::unpacked(&packed).unwrap();
+        let read = Past::decompress(&packed).unwrap();
         assert_eq!((read.events, read.samples), (events, samples));
         assert_eq!(read.whole_from, Some(7));
     }
@@ -267,9 +270,9 @@ mod tests {
             let words = (0..100).map(|word| format!("{:x}", noise(number * 100 + word)));
             words.collect::<String>()
         };
-        let packed = past(1000, long).packed().unwrap();
+        let packed = past(1000, long).compress().unwrap();
         assert!(packed.len() <= PAST_LIMIT_BYTES, "{}", packed.len());
-        let read = Past::unpacked(&packed).unwrap();
+        let read = Past::decompress(&packed).unwrap();
         assert_eq!(read.events.len(), 500);
         assert_eq!(read.events[499], event(999, long(999)));
     }
@@ -284,7 +287,7 @@ mod tests {
             {"sequence": 3, "at_ms": 1, "text": "x", "why": "Value: '\"https://h/s3cr3t\"' at http://a:2379",
              "what": {"kind": "subscription_lost"}}]}"#;
         let packed = zstd::bulk::compress(stored.as_bytes(), 0).unwrap();
-        let events = Past::unpacked(&packed).unwrap().events;
+        let events = Past::decompress(&packed).unwrap().events;
         assert_eq!(
             Vec::from_iter(events.iter().map(|event| event.why.as_deref())),
             [
@@ -308,7 +311,7 @@ mod tests {
             events.after(None, EVENTS_KEPT).events.len()
         };
         assert_eq!(events(None).await, 1);
-        let good = past(3, |_| String::new()).packed().unwrap();
+        let good = past(3, |_| String::new()).compress().unwrap();
         assert_eq!(events(Some(&good)).await, 4);
         assert_eq!(events(Some(b"no archive")).await, 1);
         let text = |text: &str| zstd::bulk::compress(text.as_bytes(), 0).unwrap();

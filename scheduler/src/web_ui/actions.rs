@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::buttons::Action;
-use super::document::{Frame, Location};
+use super::document::{Location, PageLayout};
 use super::quantities::{copyable, with_code};
 use super::restore_preview;
 use crate::api::access::judge_scope;
@@ -22,7 +22,7 @@ use crate::state::commands::{Actor, Command};
 
 /// The form fields that identify an action.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct ActionForm {
     #[serde(rename = "do")]
     action: String,
     /// The name of the pod, agent, plan or backup that the action applies to.
@@ -80,27 +80,27 @@ fn command_lines(action: &Action, text: &str) -> Markup {
 }
 
 /// Parses the requested action, and fails unless `scope` allows it.
-fn judged(asked: &Asked, scope: Scope) -> Result<Action, Refusal> {
-    let unknown = || Refusal::NoSuchPath(format!("This action on {}", asked.on));
-    let action = Action::parse(&asked.action, &asked.on).ok_or_else(unknown)?;
+fn authorized_action(request: &ActionForm, scope: Scope) -> Result<Action, Refusal> {
+    let unknown = || Refusal::NoSuchPath(format!("This action on {}", request.on));
+    let action = Action::parse(&request.action, &request.on).ok_or_else(unknown)?;
     judge_scope(scope, action.scope)?;
     Ok(action)
 }
 
 /// Serves the preview of an action, with a form to confirm it.
-pub(super) async fn ask(
+pub(super) async fn show_preview(
     Authorized(PreviewAction { action, on }): Authorized<PreviewAction>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     Extension(scope): Extension<Scope>,
     headers: HeaderMap,
 ) -> Response {
-    let asked = Asked {
+    let request = ActionForm {
         action,
         on,
         sure: None,
     };
-    let action = match judged(&asked, scope) {
+    let action = match authorized_action(&request, scope) {
         Ok(action) => action,
         Err(refusal) => {
             return super::refused(&refusal.to_string(), refusal.into_response());
@@ -108,7 +108,7 @@ pub(super) async fn ask(
     };
     let preview = match &action.command {
         Some(Command::Restore { .. }) => {
-            restore_preview::preview(&state, by, &asked.on, scope).await
+            restore_preview::preview(&state, by, &request.on, scope).await
         }
         Some(command) => {
             let remarks = asking::preview(&state, by, command.clone()).await;
@@ -134,25 +134,25 @@ pub(super) async fn ask(
                 @for remark in remarks { p.panel { (with_code(remark)) } }
                 (command_lines(&action, &remarks.concat()))
                 (preview.details)
-                (confirmation(&asked, &action))
+                (confirmation(&request, &action))
             }
         }
     };
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "./",
         service: &state.published().target.service,
         title: &action.title,
         scope,
-        seen_ms: None,
+        observed_at_ms: None,
     };
-    frame.around(&headers, &content)
+    layout.respond(&headers, &content)
 }
 
-fn confirmation(asked: &Asked, action: &Action) -> Markup {
+fn confirmation(request: &ActionForm, action: &Action) -> Markup {
     html! {
         form.confirm method="post" action="do" {
-            input type="hidden" name="do" value=(asked.action);
-            input type="hidden" name="on" value=(asked.on);
+            input type="hidden" name="do" value=(request.action);
+            input type="hidden" name="on" value=(request.on);
             @if let Some(risk) = action.risk {
                 label { input type="checkbox" name="sure" value="yes" required; " " (risk) }
             }
@@ -163,17 +163,17 @@ fn confirmation(asked: &Asked, action: &Action) -> Markup {
 }
 
 /// Executes an action that the operator has confirmed in its preview.
-pub(super) async fn carry_out(
+pub(super) async fn submit(
     _: Authorized<SubmitAction>,
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     Extension(scope): Extension<Scope>,
-    Form(asked): Form<Asked>,
+    Form(request): Form<ActionForm>,
 ) -> Response {
-    let done = match judged(&asked, scope) {
+    let done = match authorized_action(&request, scope) {
         Ok(Action {
             risk: Some(risk), ..
-        }) if asked.sure.is_none() => {
+        }) if request.sure.is_none() => {
             let answer = StatusCode::BAD_REQUEST.into_response();
             return super::refused(&format!("Confirm this first: {risk}"), answer);
         }

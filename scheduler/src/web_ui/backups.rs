@@ -11,8 +11,8 @@ use etcd_backup::catalog::utc;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::document::{Frame, Location};
-use super::quantities::{bytes, moment, since};
+use super::document::{Location, PageLayout};
+use super::quantities::{bytes, since, timestamp};
 use crate::api::backups::archive;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
@@ -36,7 +36,7 @@ pub(super) async fn show(
     _: Authorized<BackupsPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     let now = clock::now().0;
     let content = html! {
@@ -47,14 +47,14 @@ pub(super) async fn show(
             Err(why) => p.trouble { (why) },
         }
     };
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "backups",
         service: &state.published().target.service,
         title: "Backups",
         scope,
-        seen_ms: None,
+        observed_at_ms: None,
     };
-    frame.around(&asked, &content)
+    layout.respond(&request_headers, &content)
 }
 
 fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
@@ -63,7 +63,7 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
         p {
             "In " code { (list.store) } ". "
             @match list.next_at_ms {
-                Some(next) => { "The next one is due at " (moment(next, now)) "." }
+                Some(next) => { "The next one is due at " (timestamp(next, now)) "." }
                 None => "None is scheduled.",
             }
         }
@@ -76,7 +76,7 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
                 @for range in list.recoverable.iter().rev() {
                     @if let Some(gap) = &range.gap { p.trouble { (gap) "." } }
                     p {
-                        (moment(range.from_ms, now)) " to " (moment(range.until_ms, now))
+                        (timestamp(range.from_ms, now)) " to " (timestamp(range.until_ms, now))
                         ", revisions " (range.first_revision) " to " (range.last_revision)
                         " of cluster " code { (range.cluster_id) }
                         @if range.is_foreign { " (another installation)" }

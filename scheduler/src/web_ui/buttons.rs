@@ -59,12 +59,12 @@ impl Action {
         let pod = || Pod::try_from(on.to_owned()).ok().map(|pod| pod.0);
         let target = (!on.is_empty()).then(|| on.to_owned());
         Some(match name {
-            "restart" => Self::like::<RestartPod>(
+            "restart" => Self::from_request::<RestartPod>(
                 format!("Restart {on}"),
                 Command::RestartPod { pod: pod()? },
             )
             .with_flags(format!("pod restart {on}"), &["--force"]),
-            "replace" => Self::like::<ReplacePod>(
+            "replace" => Self::from_request::<ReplacePod>(
                 format!("Replace {on}"),
                 Command::replace(pod()?, NewPlace::Any),
             )
@@ -73,20 +73,20 @@ impl Action {
                 &["--to HOST", "--force", "--in-place"],
             )
             .with_risk(DELETES_OLD_MEMBER),
-            "reset" => Self::like::<ResetPod>(
+            "reset" => Self::from_request::<ResetPod>(
                 format!("Reset {on}"),
                 Command::replace(pod()?, NewPlace::InPlace),
             )
             .with_risk(DELETES_OLD_MEMBER),
-            "keep" => Self::like::<CancelReplacement>(
+            "keep" => Self::from_request::<CancelReplacement>(
                 format!("Keep the old member of {on}"),
                 Command::CancelReplace { pod: pod()? },
             ),
-            "pause" => Self::like::<PausePod>(
+            "pause" => Self::from_request::<PausePod>(
                 format!("Pause {on}"),
                 Command::PausePod { pod: pod()? },
             ),
-            "resume" => Self::like::<ResumePod>(
+            "resume" => Self::from_request::<ResumePod>(
                 format!("Resume {on}"),
                 Command::ResumePod { pod: pod()? },
             ),
@@ -94,7 +94,7 @@ impl Action {
                 let command = Command::DrainAgent {
                     host: Hostname(target?),
                 };
-                Self::like::<DrainAgent>(format!("Drain agent {on}"), command)
+                Self::from_request::<DrainAgent>(format!("Drain agent {on}"), command)
                     .with_risk(DELETES_OLD_MEMBER)
             }
             "start" if on == PlanName::RollingRestart.as_str() => {
@@ -125,7 +125,7 @@ impl Action {
                     pod: target,
                     ..Defragment::default()
                 };
-                Self::like_start::<Defragment>(
+                Self::from_plan_start::<Defragment>(
                     title,
                     plan_starts::defragment(&request).ok()?,
                 )
@@ -139,7 +139,7 @@ impl Action {
                 Action {
                     description: "Delete old revisions, defragment all members, and clear the alarm NOSPACE.".to_owned(),
                     risk: Some("Old revisions are deleted. Watches that need one of them fail."),
-                    ..Self::like_start::<Defragment>("Free space".to_owned(), command)
+                    ..Self::from_plan_start::<Defragment>("Free space".to_owned(), command)
                 }
             }
             "restore" => {
@@ -147,20 +147,23 @@ impl Action {
                     backup: target?,
                     ..Restore::default()
                 };
-                Self::like_start::<Restore>(format!("Restore backup {on}"), plan_starts::restore(&request).ok()?)
+                Self::from_plan_start::<Restore>(format!("Restore backup {on}"), plan_starts::restore(&request).ok()?)
                     .with_flags(restore_command(on), RESTORE_FLAGS)
                     .with_risk("All current data is replaced by that of the backup. Later writes are lost.")
             }
-            "start-cluster" => Self::like::<StartCluster>(
+            "start-cluster" => Self::from_request::<StartCluster>(
                 "Start the cluster".to_owned(),
                 Command::StartCluster,
             ),
-            "back-up" => Self::like::<CreateBackup>("Back up".to_owned(), None),
+            "back-up" => Self::from_request::<CreateBackup>("Back up".to_owned(), None),
             _ => return None,
         })
     }
 
-    fn like<R: ApiRequest>(title: String, command: impl Into<Option<Command>>) -> Self {
+    fn from_request<R: ApiRequest>(
+        title: String,
+        command: impl Into<Option<Command>>,
+    ) -> Self {
         Action {
             title,
             description: parameters::description::<R>(),
@@ -171,11 +174,11 @@ impl Action {
         }
     }
 
-    fn like_start<P: PlanStart>(title: String, command: Command) -> Self {
+    fn from_plan_start<P: PlanStart>(title: String, command: Command) -> Self {
         Action {
             description: parameters::description::<P>(),
             scope: P::SCOPE,
-            ..Self::like::<ControlPlan>(title, command)
+            ..Self::from_request::<ControlPlan>(title, command)
         }
     }
 
@@ -188,7 +191,7 @@ impl Action {
         let part = PlanPart::plan(PlanName::parse(plan)?);
         Some(Action {
             description: description.to_owned(),
-            ..Self::like::<ControlPlan>(
+            ..Self::from_request::<ControlPlan>(
                 format!("{label} plan {plan}"),
                 Command::TellPlan { verb, part },
             )

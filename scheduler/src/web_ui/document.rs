@@ -9,21 +9,21 @@ use etcd_api::requests::web_ui::GetPageFile;
 use maud::{DOCTYPE, Markup, html};
 use sha2::{Digest, Sha256};
 
-use super::quantities::{moment, with_code};
+use super::quantities::{timestamp, with_code};
 use super::session;
 use crate::api::Authorized;
 use crate::api::refusal::{Refusal, Refused};
 
 /// The Content Security Policy. It allows only the web UI's own files, and no inline scripts. This
 /// is a second line of defence, since names and log lines are escaped anyway.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; \
     frame-ancestors 'none'";
 
 /// The `Cache-Control` value of HTML pages, which are never cached.
-const NEVER_KEPT: &str = "no-store";
+const PAGE_CACHE_CONTROL: &str = "no-store";
 /// The `Cache-Control` value of static files, which are cached but revalidated on each use.
-const ASKED_FOR: &str = "no-cache";
+const FILE_CACHE_CONTROL: &str = "no-cache";
 
 const STYLE: &str = include_str!("files/style.css");
 const SCRIPT: &str = include_str!("files/script.js");
@@ -31,7 +31,7 @@ const ICON: &str = include_str!("files/icon.svg");
 
 /// The layout around the content of a page: title, navigation and footer.
 #[derive(Clone, Copy)]
-pub(super) struct Frame<'a> {
+pub(super) struct PageLayout<'a> {
     pub(super) service: &'a str,
     pub(super) title: &'a str,
     /// The `href` of the navigation tab to highlight.
@@ -40,18 +40,33 @@ pub(super) struct Frame<'a> {
     pub(super) scope: Scope,
     /// When the scheduler observed the state that the page shows. If set, the page refreshes
     /// automatically.
-    pub(super) seen_ms: Option<u64>,
+    pub(super) observed_at_ms: Option<u64>,
 }
 
-impl Frame<'_> {
+impl PageLayout<'_> {
     /// Returns the whole page with `content` inside the layout, or 304 Not Modified if the browser
     /// already has that content.
-    pub(super) fn around(self, asked: &HeaderMap, content: &Markup) -> Response {
+    pub(super) fn respond(
+        self,
+        request_headers: &HeaderMap,
+        content: &Markup,
+    ) -> Response {
         // The ETag covers only the content, so that the changing timestamp in the footer does not
         // count as a change.
-        let tag = tag(&content.0);
-        let text = document(self.title, "", self.seen_ms.is_some(), &self.body(content));
-        sent(asked, "text/html; charset=utf-8", NEVER_KEPT, &tag, text.0)
+        let etag = etag(&content.0);
+        let text = document(
+            self.title,
+            "",
+            self.observed_at_ms.is_some(),
+            &self.body(content),
+        );
+        build_response(
+            request_headers,
+            "text/html; charset=utf-8",
+            PAGE_CACHE_CONTROL,
+            &etag,
+            text.0,
+        )
     }
 
     fn body(self, content: &Markup) -> Markup {
@@ -72,10 +87,10 @@ impl Frame<'_> {
                 }
             }
             p #lost role="alert" hidden {}
-            main #content data-live[self.seen_ms.is_some()] { (content) }
+            main #content data-live[self.observed_at_ms.is_some()] { (content) }
             footer {
-                @if let Some(seen) = self.seen_ms {
-                    p #seen { "As of " (moment(seen, u64::MAX)) " UTC." }
+                @if let Some(seen) = self.observed_at_ms {
+                    p #seen { "As of " (timestamp(seen, u64::MAX)) " UTC." }
                 }
                 p { "All times are UTC. Scheduler " (env!("CARGO_PKG_VERSION")) "." }
             }
@@ -148,41 +163,41 @@ impl Location {
 
     /// Renders an API refusal as an error page.
     pub(super) async fn explain(&self, refused: Refused) -> Response {
-        let (status, words) = refused.in_text().await;
-        refused_at(self, &words, status.into_response())
+        let (status, message) = refused.in_text().await;
+        refused_at(self, &message, status.into_response())
     }
 }
 
 /// Renders an error page for a request whose path is directly in the web UI's base directory.
-pub(crate) fn refused(words: &str, answer: Response) -> Response {
-    refused_at(&Location::default(), words, answer)
+pub(crate) fn refused(message: &str, answer: Response) -> Response {
+    refused_at(&Location::default(), message, answer)
 }
 
 /// Replaces the body of `answer` with an error page, or with the sign-in form if its status is 401.
 pub(crate) fn refused_at(
     location: &Location,
-    words: &str,
+    message: &str,
     mut answer: Response,
 ) -> Response {
     let status = answer.status();
     let content = html! {
         main #content.narrow {
             @if status == StatusCode::UNAUTHORIZED {
-                (session::form(location, words))
+                (session::form(location, message))
             } @else {
                 h1 { "This was not done" }
-                p { (with_code(words)) }
+                p { (with_code(message)) }
                 p { a href={ "./" (location.root) } { "Back to the overview" } }
             }
         }
     };
     let text = document("etcd", location.root, false, &content).0;
-    let tag = tag(&text);
-    let page = sent(
+    let etag = etag(&text);
+    let page = build_response(
         &HeaderMap::new(),
         "text/html; charset=utf-8",
-        NEVER_KEPT,
-        &tag,
+        PAGE_CACHE_CONTROL,
+        &etag,
         text,
     );
     let (parts, body) = page.into_parts();
@@ -194,7 +209,7 @@ pub(crate) fn refused_at(
 
 pub(super) async fn file(
     Authorized(GetPageFile { file: name }): Authorized<GetPageFile>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     let (content_type, text) = match name.as_str() {
         "style.css" => ("text/css; charset=utf-8", STYLE),
@@ -202,33 +217,39 @@ pub(super) async fn file(
         "icon.svg" => ("image/svg+xml", ICON),
         _ => return Refusal::NoSuchPath(format!("/page/files/{name}")).into_response(),
     };
-    sent(&asked, content_type, ASKED_FOR, &tag(text), text.to_owned())
+    build_response(
+        &request_headers,
+        content_type,
+        FILE_CACHE_CONTROL,
+        &etag(text),
+        text.to_owned(),
+    )
 }
 
-fn tag(text: &str) -> String {
+fn etag(text: &str) -> String {
     let sum = Sha256::digest(text.as_bytes());
     format!("\"{}\"", hex::encode(&sum[..12]))
 }
 
-fn sent(
-    asked: &HeaderMap,
+fn build_response(
+    request_headers: &HeaderMap,
     content_type: &'static str,
-    kept: &'static str,
-    tag: &str,
+    cache_control: &'static str,
+    etag: &str,
     text: String,
 ) -> Response {
-    let has_it = asked.get(header::IF_NONE_MATCH);
-    let has_it = has_it.is_some_and(|known| known.as_bytes() == tag.as_bytes());
+    let is_cached = request_headers.get(header::IF_NONE_MATCH);
+    let is_cached = is_cached.is_some_and(|known| known.as_bytes() == etag.as_bytes());
     let fixed = [
         (header::CONTENT_TYPE, content_type),
-        (header::CACHE_CONTROL, kept),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CACHE_CONTROL, cache_control),
+        (header::CONTENT_SECURITY_POLICY, CSP),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         // Send the referrer only with requests to the web UI's own origin.
         (header::REFERRER_POLICY, "same-origin"),
     ];
-    let headers = (fixed, [(header::ETAG, tag.to_owned())]);
-    match has_it {
+    let headers = (fixed, [(header::ETAG, etag.to_owned())]);
+    match is_cached {
         true => (StatusCode::NOT_MODIFIED, headers).into_response(),
         false => (headers, text).into_response(),
     }

@@ -12,30 +12,30 @@ use etcd_api::requests::web_ui::EventsPage;
 use etcd_api::{Event, What};
 use maud::{Markup, html};
 
-use super::document::Frame;
-use super::quantities::{moment, since, with_code};
+use super::document::PageLayout;
+use super::quantities::{since, timestamp, with_code};
 use crate::api::{ApiState, Authorized};
 use crate::told::events::{EVENTS_KEPT, EventLog};
 
 /// The number of events on one page.
-const MANY: usize = 200;
+const EVENTS_PER_PAGE: usize = 200;
 
 /// A filter for the event list.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct EventFilter {
     /// Show only lines whose first event has a lower sequence number than this.
     before: Option<u64>,
     /// Show only the events of this pod, including those of its leaving member.
     pod: Option<String>,
 }
 
-impl Wanted {
+impl EventFilter {
     pub(super) fn of_pod(name: &str) -> Self {
         let pod = Some(name.to_owned());
-        Wanted { before: None, pod }
+        EventFilter { before: None, pod }
     }
 
-    fn is_about(&self, event: &Event) -> bool {
+    fn matches(&self, event: &Event) -> bool {
         let successor = |name: &str| name.trim_end_matches("-leaving").to_owned();
         let wanted = self.pod.as_deref().map(successor);
         wanted.is_none() || event.pod.as_deref().map(successor) == wanted
@@ -74,56 +74,59 @@ pub(super) fn waits_since(
 }
 
 /// Serves the page behind the button "Older events".
-pub(super) async fn older(
+pub(super) async fn show_older(
     Authorized(EventsPage { before, pod }): Authorized<EventsPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
-    let wanted = Wanted { before, pod };
+    let filter = EventFilter { before, pod };
     let published = state.published();
     let content = html! {
-        h1 { "Older events" @if let Some(pod) = &wanted.pod { " of " (pod) } }
-        (list(&newest(&state.events), &wanted, MANY, published.at.0))
+        h1 { "Older events" @if let Some(pod) = &filter.pod { " of " (pod) } }
+        (list(&newest(&state.events), &filter, EVENTS_PER_PAGE, published.at.0))
     };
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "./",
         service: &published.target.service,
         title: "Older events",
         scope,
-        seen_ms: None,
+        observed_at_ms: None,
     };
-    frame.around(&asked, &content)
+    layout.respond(&request_headers, &content)
 }
 
-/// Renders the newest lines, until there are `most_lines` of them or they contain [`MANY`] events.
+/// Renders the newest lines, until there are `max_lines` of them or they contain [`EVENTS_PER_PAGE`] events.
 /// The events of one request are never split across pages.
 pub(super) fn list(
     events: &[Arc<Event>],
-    wanted: &Wanted,
-    most_lines: usize,
+    filter: &EventFilter,
+    max_lines: usize,
     now_ms: u64,
 ) -> Markup {
-    let lines = lines(events, wanted);
+    let lines = lines(events, filter);
     let mut count = 0;
-    let has_room = |line: &&Line<'_>| {
-        let has_room = count < MANY;
+    let fits_on_page = |line: &&Line<'_>| {
+        let fits_on_page = count < EVENTS_PER_PAGE;
         count += 1 + line.led_to.len();
-        has_room
+        fits_on_page
     };
-    let shown: Vec<&Line<'_>> =
-        lines.iter().take(most_lines).take_while(has_room).collect();
+    let shown: Vec<&Line<'_>> = lines
+        .iter()
+        .take(max_lines)
+        .take_while(fits_on_page)
+        .collect();
     let cut_at = shown.last().filter(|_| shown.len() < lines.len());
     html! {
         @if shown.is_empty() {
             p.faint { "No event is known." }
         } @else {
-            ol.events { @for line in &shown { (one(line, now_ms)) } }
+            ol.events { @for line in &shown { (render_line(line, now_ms)) } }
         }
         @if let Some(last) = cut_at {
             form.action action="events" {
                 input type="hidden" name="before" value=(last.event.sequence);
-                @if let Some(pod) = &wanted.pod { input type="hidden" name="pod" value=(pod); }
+                @if let Some(pod) = &filter.pod { input type="hidden" name="pod" value=(pod); }
                 button.plain { "Older events" }
             }
         }
@@ -132,11 +135,11 @@ pub(super) fn list(
 
 /// Groups events under the requests that caused them. Both `events` and the result are ordered
 /// newest first. An event whose request has dropped out of the log gets a line of its own.
-fn lines<'a>(events: &'a [Arc<Event>], wanted: &Wanted) -> Vec<Line<'a>> {
+fn lines<'a>(events: &'a [Arc<Event>], filter: &EventFilter) -> Vec<Line<'a>> {
     let mut lines: BTreeMap<u64, Line<'a>> = BTreeMap::new();
     for event in events.iter().rev() {
         match event.follows.and_then(|request| lines.get_mut(&request)) {
-            Some(line) if wanted.is_about(event) => line.led_to.push(event),
+            Some(line) if filter.matches(event) => line.led_to.push(event),
             Some(_) => {}
             None => {
                 let led_to = Vec::new();
@@ -145,39 +148,39 @@ fn lines<'a>(events: &'a [Arc<Event>], wanted: &Wanted) -> Vec<Line<'a>> {
         }
     }
     let is_wanted = |line: &Line<'_>| {
-        wanted.before.is_none_or(|it| line.event.sequence < it)
-            && (wanted.is_about(line.event) || !line.led_to.is_empty())
+        filter.before.is_none_or(|it| line.event.sequence < it)
+            && (filter.matches(line.event) || !line.led_to.is_empty())
     };
     lines.into_values().rev().filter(is_wanted).collect()
 }
 
 /// Renders one line of the event list. The page's script uses the line's `id` to keep it expanded
 /// when newer lines arrive.
-fn one(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
+fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
     html! {
         li id={ "event-" (event.sequence) } {
             @match led_to.last() {
-                None => div.event { (told(event, now_ms, &html! {})) },
+                None => div.event { (render_event(event, now_ms, &html! {})) },
                 Some(last) => details {
                     @let plural = if led_to.len() == 1 { "" } else { "s" };
                     summary.event {
-                        (told(event, now_ms, &html! {
+                        (render_event(event, now_ms, &html! {
                             " " span.mark.idle.opens {
                                 (led_to.len()) " event" (plural) " in " (since(event.at_ms, last.at_ms))
                             }
                         }))
                     }
-                    ol { @for event in led_to { li.event { (told(event, now_ms, &html! {})) } } }
+                    ol { @for event in led_to { li.event { (render_event(event, now_ms, &html! {})) } } }
                 },
             }
         }
     }
 }
 
-fn told(event: &Event, now_ms: u64, more: &Markup) -> Markup {
+fn render_event(event: &Event, now_ms: u64, more: &Markup) -> Markup {
     let by = event.asked_by.as_ref().filter(|_| event.follows.is_none());
     html! {
-        (moment(event.at_ms, now_ms))
+        (timestamp(event.at_ms, now_ms))
         span {
             (event.text)
             @if let Some(by) = by { span.by { " by " (by) } }

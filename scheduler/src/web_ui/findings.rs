@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use super::quantities::{copyable, with_code};
 
-pub(super) fn all(report: &DoctorReport) -> Markup {
+pub(super) fn render(report: &DoctorReport) -> Markup {
     let (serious, all) = (report.serious(), report.findings.len());
     html! {
         details #doctor {

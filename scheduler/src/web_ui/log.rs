@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 /// The JSON fields that are left out of a line's details, because they are shown separately or help
 /// only etcd's developers.
-const NO_DETAILS: [&str; 6] = ["level", "ts", "msg", "caller", "logger", "stacktrace"];
+const OMITTED_FIELDS: [&str; 6] =
+    ["level", "ts", "msg", "caller", "logger", "stacktrace"];
 
 /// Renders the log lines newest first, like the event list.
 pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
@@ -14,14 +15,14 @@ pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
         @match log {
             Err(why) => p.faint { (why) },
             Ok(lines) if lines.is_empty() => p.faint { "etcd has written nothing yet." },
-            Ok(lines) => ol.log { @for line in lines.iter().rev() { li { (readable(line)) } } },
+            Ok(lines) => ol.log { @for line in lines.iter().rev() { li { (render_line(line)) } } },
         }
     }
 }
 
 /// Renders one log line. A line that is not JSON, such as the output of a crash, is shown
 /// unchanged.
-fn readable(line: &str) -> Markup {
+fn render_line(line: &str) -> Markup {
     let fields: Map<String, Value> = serde_json::from_str(line).unwrap_or_default();
     let text = |name| fields.get(name).and_then(Value::as_str);
     let (Some(at), Some(message)) = (text("ts"), text("msg")) else {
@@ -32,7 +33,7 @@ fn readable(line: &str) -> Markup {
     let clock = at.get(11..19).filter(|_| at.ends_with('Z')).unwrap_or(at);
     let level = text("level").filter(|it| !["info", "debug"].contains(it));
     let details = fields.iter();
-    let details = details.filter(|(name, _)| !NO_DETAILS.contains(&name.as_str()));
+    let details = details.filter(|(name, _)| !OMITTED_FIELDS.contains(&name.as_str()));
     html! {
         time title=(at) { (clock) }
         span {
@@ -59,7 +60,7 @@ mod tests {
 
     /// Returns the rendered line as plain text, with tags removed and whitespace collapsed.
     fn read(line: &str) -> String {
-        let shown = readable(line).into_string();
+        let shown = render_line(line).into_string();
         let parts = shown
             .split('<')
             .filter_map(|it| Some(it.split_once('>')?.1));

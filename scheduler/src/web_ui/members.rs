@@ -11,23 +11,28 @@ use etcd_planner::model::state::Placement;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::quantities::{bytes, moment};
+use super::quantities::{bytes, timestamp};
 use super::remedies::unlisted_reason;
 use crate::api::agents::agents;
 use crate::state::published::Published;
 
 /// The lag, in Raft entries, below which a member is shown as in sync. Some lag is normal, because
 /// members are probed at different times and clients write in between.
-const IN_SYNC_WITHIN: u64 = 1000;
+const IN_SYNC_LAG_ENTRIES: u64 = 1000;
 
-pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -> Markup {
+pub(super) fn render(
+    published: &Published,
+    status: &ServiceStatus,
+    scope: Scope,
+) -> Markup {
     let mut zones: BTreeMap<String, Vec<Agent>> = BTreeMap::new();
     for agent in agents(published) {
         let zone = zone_of(published, &agent);
         zones.entry(zone).or_default().push(agent);
     }
-    let placed = |pod: &&PodStatus| pod.host.is_none();
-    let without_agent: Vec<&PodStatus> = status.pods.iter().filter(placed).collect();
+    let has_no_agent = |pod: &&PodStatus| pod.host.is_none();
+    let without_agent: Vec<&PodStatus> =
+        status.pods.iter().filter(has_no_agent).collect();
     for agents in zones.values_mut() {
         // Agents that have only retained volumes and no pod come last.
         agents.sort_by_key(|agent| (agent.pods.is_empty(), agent.pods.first().cloned()));
@@ -36,7 +41,7 @@ pub(super) fn all(published: &Published, status: &ServiceStatus, scope: Scope) -
         @for (zone, agents) in &zones {
             @if !zone.is_empty() { h3 { "Zone " (zone) } }
             ul.agents {
-                @for agent in agents { (on_agent(published, status, agent, scope)) }
+                @for agent in agents { (render_agent(published, status, agent, scope)) }
             }
         }
         @if !without_agent.is_empty() {
@@ -65,7 +70,7 @@ fn zone_of(published: &Published, agent: &Agent) -> String {
     domain.map_or_else(String::new, |domain| domain.zone.clone())
 }
 
-fn on_agent(
+fn render_agent(
     published: &Published,
     status: &ServiceStatus,
     agent: &Agent,
@@ -85,7 +90,7 @@ fn on_agent(
                 @if !agent.pods.is_empty() && can_stop_members(status) { (button(scope, "drain", &agent.host, "Drain")) }
             }
             @if let Some(from) = agent.maintenance_from_ms {
-                p { "Maintenance from " (moment(from, status.at_ms)) }
+                p { "Maintenance from " (timestamp(from, status.at_ms)) }
             }
             @for pod in status.pods.iter().filter(is_there) {
                 (card(published, status, pod))
@@ -145,7 +150,7 @@ pub(super) fn lag(status: &ServiceStatus, pod: &PodStatus) -> Option<String> {
     status.leader.as_ref()?;
     let newest = status.pods.iter().filter_map(|pod| pod.raft_index).max()?;
     Some(match newest - pod.raft_index? {
-        0..IN_SYNC_WITHIN => "in sync".to_owned(),
+        0..IN_SYNC_LAG_ENTRIES => "in sync".to_owned(),
         behind => format!("{behind} log entries behind"),
     })
 }

@@ -64,18 +64,18 @@ pub(crate) fn has(route: &str) -> bool {
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
-        .add(lead)
+        .add(redirect_to_web_ui)
         .add(overview::show)
         .add(crate::api::events::news)
         .add(pod::show)
-        .add(events::older)
+        .add(events::show_older)
         .add(backups::show)
         .add(backups::download)
         .add(usage::show)
         .add(options::show)
         .add(options::change)
-        .add(actions::ask)
-        .add(actions::carry_out)
+        .add(actions::show_preview)
+        .add(actions::submit)
         .add(session::sign_in)
         .add(session::sign_out)
         .add(document::file)
@@ -86,7 +86,7 @@ pub(crate) fn routes() -> Routes {
 /// On DC/OS the redirect is absolute. Admin Router adds no trailing slash to the name of a service
 /// in a folder, so a relative redirect would lose that name, but it does prepend the service's
 /// prefix to an absolute path. Other proxies may not, so the redirect is relative elsewhere.
-async fn lead(
+async fn redirect_to_web_ui(
     _: Authorized<OpenWebUi>,
     State(state): State<ApiState>,
 ) -> impl IntoResponse {

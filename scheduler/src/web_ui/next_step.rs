@@ -14,7 +14,7 @@ use super::remedies::Remedies;
 
 /// The plans that get no one-click "Continue" button as the next step, because continuing them can
 /// lock out clients or delete a volume.
-const NEED_A_DECISION: [PlanName; 3] = [
+const PLANS_WITHOUT_CONTINUE_BUTTON: [PlanName; 3] = [
     PlanName::SwitchTls,
     PlanName::RotateCa,
     PlanName::Decommission,
@@ -29,7 +29,7 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
 
 /// Renders the remedies of a condition that the scheduler would accept, with their buttons. The
 /// cause is not repeated, since it is in the headline or in the list of conditions.
-pub(super) fn shown(
+pub(super) fn render(
     condition: &Condition,
     advice: &mut Remedies,
     scope: Scope,
@@ -42,7 +42,7 @@ pub(super) fn shown(
                 p.advice { strong { "Next step: " } (advice.render(remedies).unwrap_or_default()) }
                 (candidates(&condition.candidates))
             }
-            @for way in actions.filter_map(|action| way_to(action, scope)) { (way) }
+            @for control in actions.filter_map(|action| remedy_button(action, scope)) { (control) }
         }
     }
 }
@@ -67,7 +67,7 @@ fn candidates(rows: &[Candidate]) -> Markup {
 /// Returns a button that leads to the preview of a remedy's command, or a link to the page that
 /// shows the same as the command. Commands that discard a member's data get no button, because only
 /// the operator knows whether their precondition holds.
-fn way_to(action: &Action, scope: Scope) -> Option<Markup> {
+fn remedy_button(action: &Action, scope: Scope) -> Option<Markup> {
     let (name, on) = match action {
         Action::ShowLogs {
             pod,
@@ -89,7 +89,7 @@ fn way_to(action: &Action, scope: Scope) -> Option<Markup> {
             plan,
             phase: None,
             step: None,
-        } if !NEED_A_DECISION.contains(&PlanName::parse(plan)?) => {
+        } if !PLANS_WITHOUT_CONTINUE_BUTTON.contains(&PlanName::parse(plan)?) => {
             ("continue", plan.clone())
         }
         _ => return None,
@@ -152,11 +152,11 @@ mod tests {
                 None,
             ),
         ] {
-            let found = way_to(&action, Scope::Write).map(Markup::into_string);
+            let found = remedy_button(&action, Scope::Write).map(Markup::into_string);
             assert_eq!(found.is_some(), expected.is_some(), "{action}");
             let found = found.unwrap_or_default();
             assert!(found.contains(expected.unwrap_or_default()), "{found}");
-            let for_readers = way_to(&action, Scope::Read).unwrap_or_default();
+            let for_readers = remedy_button(&action, Scope::Read).unwrap_or_default();
             assert!(!for_readers.0.contains("<form"), "{action}");
         }
     }

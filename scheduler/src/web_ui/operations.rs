@@ -5,7 +5,7 @@ use etcd_api::operations::{Operation, OperationState};
 use etcd_api::requests::Scope;
 use maud::{Markup, html};
 
-use super::quantities::{moment, with_code};
+use super::quantities::{timestamp, with_code};
 use crate::api::{ApiState, operations};
 use crate::state::published::Published;
 
@@ -84,8 +84,8 @@ fn row(operation: &Operation, now_ms: u64) -> Markup {
             span.faint {
                 " (by " (operation.author) ", "
                 @match operation.ended_at_ms {
-                    Some(at) => { "ended at " (moment(at, now_ms)) }
-                    None => { "since " (moment(operation.started_at_ms, now_ms)) }
+                    Some(at) => { "ended at " (timestamp(at, now_ms)) }
+                    None => { "since " (timestamp(operation.started_at_ms, now_ms)) }
                 }
                 ")"
             }

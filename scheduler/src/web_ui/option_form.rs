@@ -15,19 +15,19 @@ const ONLY_AT_START: &str = "the scheduler reads this option only when it starts
 
 /// The values of a submitted form that is shown again, with the validation errors in them.
 #[derive(Default)]
-pub(super) struct Entered<'a> {
+pub(super) struct SubmittedForm<'a> {
     pub(super) fields: &'a [(String, String)],
-    pub(super) mistakes: Vec<ChangeReason>,
+    pub(super) errors: Vec<ChangeReason>,
 }
 
-impl Entered<'_> {
+impl SubmittedForm<'_> {
     fn text(&self, row: &OptionRow) -> Option<String> {
         let found = self.fields.iter().find(|(name, _)| name == row.name);
         found.map(|(_, text)| text.clone())
     }
 
-    fn wrong_with(&self, row: &OptionRow) -> Vec<&str> {
-        let all = self.mistakes.iter();
+    fn errors_of(&self, row: &OptionRow) -> Vec<&str> {
+        let all = self.errors.iter();
         let own = all.filter(|it| it.option.as_deref() == Some(row.name));
         own.map(|it| it.detail.as_deref().unwrap_or(&it.reason))
             .collect()
@@ -35,7 +35,7 @@ impl Entered<'_> {
 }
 
 /// Returns why the form cannot change this option, or `None` if it can.
-fn why_fixed(row: &OptionRow) -> Option<&'static str> {
+fn read_only_reason(row: &OptionRow) -> Option<&'static str> {
     match row.change.class {
         ChangeClass::Refused { reason } => Some(reason),
         _ if row.is_etcd_source() || row.name == "backup.credentials" => {
@@ -47,12 +47,12 @@ fn why_fixed(row: &OptionRow) -> Option<&'static str> {
 
 /// Returns the options that can be changed with the form.
 pub(super) fn changeable() -> impl Iterator<Item = &'static OptionRow> {
-    option_table().filter(|row| why_fixed(row).is_none())
+    option_table().filter(|row| read_only_reason(row).is_none())
 }
 
 /// Returns an option's value as the text of its form field, with secrets redacted. A field whose
 /// text is unchanged is left out of the update, so a redacted value is never written back.
-pub(super) fn written(row: &OptionRow, options: &Options) -> String {
+pub(super) fn field_text(row: &OptionRow, options: &Options) -> String {
     match redact(row.name, &(row.value)(options)) {
         Value::Text(text) => text,
         Value::List(items) => items.join(","),
@@ -63,36 +63,36 @@ pub(super) fn written(row: &OptionRow, options: &Options) -> String {
 
 /// Renders the whole form. The fields have no client-side validation, because browsers would report
 /// only one error at a time.
-pub(super) fn all(
+pub(super) fn render(
     shown: &TargetId,
-    present: &Options,
-    entered: &Entered<'_>,
+    current: &Options,
+    submitted: &SubmittedForm<'_>,
     may_change: bool,
 ) -> Markup {
     html! {
-        (mistakes(&entered.mistakes))
+        (error_summary(&submitted.errors))
         form method="post" action="options" {
             input type="hidden" name=(SHOWN_TARGET) value=(shown.0);
             fieldset disabled[!may_change] {
                 legend.skip { "Options" }
-                @for name in SECTIONS { (section(name, present, entered)) }
+                @for name in SECTIONS { (section(name, current, submitted)) }
             }
             @if may_change { button { "Show what would change" } }
         }
     }
 }
 
-fn mistakes(mistakes: &[ChangeReason]) -> Markup {
+fn error_summary(errors: &[ChangeReason]) -> Markup {
     let has_field = |option: &&str| {
         let (section, _) = option.split_once('.').unwrap_or_default();
         SECTIONS.contains(&section)
     };
     html! {
-        @if !mistakes.is_empty() {
+        @if !errors.is_empty() {
             div.mistakes role="alert" {
                 strong { "Nothing was changed. Correct this first:" }
                 ul {
-                    @for mistake in mistakes {
+                    @for mistake in errors {
                         li {
                             @match mistake.option.as_deref().filter(has_field) {
                                 Some(option) => a href={ "#" (option) } { (option) },
@@ -108,31 +108,33 @@ fn mistakes(mistakes: &[ChangeReason]) -> Markup {
 
 /// Renders one collapsible section of options, with the read-only options last. After a refused
 /// submission, the sections with changed or invalid fields are expanded.
-fn section(name: &str, present: &Options, entered: &Entered<'_>) -> Markup {
+fn section(name: &str, current: &Options, submitted: &SubmittedForm<'_>) -> Markup {
     let rows = option_table().filter(|row| row.name.split('.').next() == Some(name));
     let mut rows: Vec<&OptionRow> = rows.collect();
-    rows.sort_by_key(|row| why_fixed(row).is_some());
+    rows.sort_by_key(|row| read_only_reason(row).is_some());
     let is_touched = |row: &&OptionRow| {
-        let is_new = |text| text != written(row, present);
-        entered.text(row).is_some_and(is_new) || !entered.wrong_with(row).is_empty()
+        let is_new = |text| text != field_text(row, current);
+        submitted.text(row).is_some_and(is_new) || !submitted.errors_of(row).is_empty()
     };
-    let is_open = match entered.mistakes.is_empty() {
+    let is_open = match submitted.errors.is_empty() {
         true => name == "node",
         false => rows.iter().any(is_touched),
     };
     html! {
         details.panel open[is_open] {
             summary { (etcd_config::section_title(name)) }
-            @for row in rows { (option(row, present, entered)) }
+            @for row in rows { (option(row, current, submitted)) }
         }
     }
 }
 
-fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
+fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> Markup {
     let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
     let meaning = meaning.split_once(". ").map_or(&*meaning, |it| it.0);
-    let value = entered.text(row).unwrap_or_else(|| written(row, present));
-    let wrong = entered.wrong_with(row);
+    let value = submitted
+        .text(row)
+        .unwrap_or_else(|| field_text(row, current));
+    let wrong = submitted.errors_of(row);
     html! {
         div.option {
             label for=(row.name) { (row.name) }
@@ -141,7 +143,7 @@ fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
                 p.mistake id={ (row.name) "-mistake" } { (with_code(&wrong.join(". "))) }
             }
             p.faint { (with_code(meaning.trim_end_matches('.'))) }
-            @if let Some(why) = why_fixed(row) {
+            @if let Some(why) = read_only_reason(row) {
                 p.faint.fixed { span.mark.idle { "not here" } " " (why) }
             }
         }
@@ -149,12 +151,12 @@ fn option(row: &OptionRow, present: &Options, entered: &Entered<'_>) -> Markup {
 }
 
 fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Markup {
-    let (name, is_fixed) = (row.name, why_fixed(row).is_some());
+    let (name, is_read_only) = (row.name, read_only_reason(row).is_some());
     let invalid = is_wrong.then_some("true");
     let mistake = is_wrong.then(|| format!("{name}-mistake"));
     let choice = |words: Vec<String>| {
         html! {
-            select id=(name) name=(name) disabled[is_fixed]
+            select id=(name) name=(name) disabled[is_read_only]
                 aria-invalid=[invalid] aria-describedby=[&mistake] {
                 @for word in &words {
                     option value=(word) selected[*word == value] { (word) }
@@ -164,7 +166,7 @@ fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Markup {
     };
     let input = |keys: Option<&str>, unit: &str| {
         html! {
-            input id=(name) name=(name) value=(value) inputmode=[keys] disabled[is_fixed]
+            input id=(name) name=(name) value=(value) inputmode=[keys] disabled[is_read_only]
                 autocapitalize="off" spellcheck="false"
                 aria-invalid=[invalid] aria-describedby=[&mistake];
             (unit)

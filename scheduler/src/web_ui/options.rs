@@ -15,8 +15,8 @@ use etcd_planner::model::state::TargetId;
 use maud::{Markup, html};
 use serde_json::json;
 
-use super::document::{Frame, Location};
-use super::option_form::{self, Entered, SHOWN_TARGET, changeable, written};
+use super::document::{Location, PageLayout};
+use super::option_form::{self, SHOWN_TARGET, SubmittedForm, changeable, field_text};
 use crate::api::configurations::cancel::previous_options;
 use crate::api::configurations::options::stored_options;
 use crate::api::configurations::update::{Requested, UpdateRequest, update};
@@ -37,7 +37,7 @@ const EDIT: &str = "edit";
 
 /// Converts the text of a form field to the JSON value that an options file would have. An invalid
 /// number stays a string, which the validation of the options then refuses.
-fn read(kind: Kind, text: &str) -> serde_json::Value {
+fn parse_field(kind: Kind, text: &str) -> serde_json::Value {
     let text = text.trim();
     match kind {
         Kind::Switch => json!(text == "true"),
@@ -62,10 +62,10 @@ pub(crate) fn changed(shown: &Options, fields: &[(String, String)]) -> serde_jso
     let mut changes = json!({});
     for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);
-        let sent = sent.filter(|(_, text)| *text != written(row, shown));
+        let sent = sent.filter(|(_, text)| *text != field_text(row, shown));
         if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
         {
-            changes[section][key] = read(row.kind, text);
+            changes[section][key] = parse_field(row.kind, text);
         }
     }
     changes
@@ -75,9 +75,9 @@ pub(super) async fn show(
     _: Authorized<OptionsPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
-    form(&state, scope, &asked, &Entered::default()).await
+    form(&state, scope, &request_headers, &SubmittedForm::default()).await
 }
 
 /// Serves the options form, with the values that the operator has entered and their validation
@@ -85,16 +85,16 @@ pub(super) async fn show(
 async fn form(
     state: &ApiState,
     scope: Scope,
-    asked: &HeaderMap,
-    entered: &Entered<'_>,
+    request_headers: &HeaderMap,
+    submitted: &SubmittedForm<'_>,
 ) -> Response {
-    let shown = shown_target(state, entered.fields);
-    let present = match stored_options(state, &shown).await {
-        Ok(present) => present.in_process_of(&state.started.options),
+    let shown = shown_target(state, submitted.fields);
+    let current = match stored_options(state, &shown).await {
+        Ok(current) => current.in_process_of(&state.started.options),
         Err(refused) => return Location::default().explain(refused).await,
     };
-    let is_kept_elsewhere = state.started.marathon.app.is_some();
-    let may_change = scope >= Scope::Write && !is_kept_elsewhere;
+    let is_managed_by_dcos = state.started.marathon.app.is_some();
+    let may_change = scope >= Scope::Write && !is_managed_by_dcos;
     let before = previous_options(state, &state.published()).await;
     let can_go_back = may_change && before.is_ok();
     let content = html! {
@@ -115,25 +115,25 @@ async fn form(
                 button.plain { "Back to the previous options" }
             }
         }
-        (option_form::all(&shown, &present, entered, may_change))
+        (option_form::render(&shown, &current, submitted, may_change))
     };
-    framed(state, scope, asked, &content)
+    respond_with_layout(state, scope, request_headers, &content)
 }
 
-fn framed(
+fn respond_with_layout(
     state: &ApiState,
     scope: Scope,
-    asked: &HeaderMap,
+    request_headers: &HeaderMap,
     content: &Markup,
 ) -> Response {
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "options",
         service: &state.published().target.service,
         title: "Options",
         scope,
-        seen_ms: None,
+        observed_at_ms: None,
     };
-    frame.around(asked, content)
+    layout.respond(request_headers, content)
 }
 
 /// Handles both steps of an update: the options form gets a preview of the change, and the
@@ -143,7 +143,7 @@ pub(super) async fn change(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Response {
     let field = |wanted: &str| {
@@ -151,11 +151,11 @@ pub(super) async fn change(
         found.map(|(_, text)| text.as_str())
     };
     if field(EDIT).is_some() {
-        let entered = Entered {
+        let submitted = SubmittedForm {
             fields: &fields,
-            mistakes: Vec::new(),
+            errors: Vec::new(),
         };
-        return form(&state, scope, &asked, &entered).await;
+        return form(&state, scope, &request_headers, &submitted).await;
     }
     let mut headers = HeaderMap::new();
     if let Some(target) = field(TARGET).and_then(|it| HeaderValue::from_str(it).ok()) {
@@ -167,7 +167,7 @@ pub(super) async fn change(
         (None, Ok(shown)) => changed(&shown, &fields).to_string(),
         (None, Err(refused)) => return Location::default().explain(refused).await,
     };
-    let (wanted, dry_run, again) = match field(PREVIOUS) {
+    let (wanted, dry_run, repeat_field) = match field(PREVIOUS) {
         Some(step) => (Requested::Cancel, step == SHOW, (PREVIOUS, "change")),
         None => {
             let wanted = Requested::Merge(changes.as_bytes());
@@ -180,16 +180,19 @@ pub(super) async fn change(
         headers: &headers,
     };
     match Box::pin(update(&state, &by, &sent)).await {
-        Ok(change) if dry_run => {
-            framed(&state, scope, &asked, &preview(&change, again, &fields))
-        }
+        Ok(change) if dry_run => respond_with_layout(
+            &state,
+            scope,
+            &request_headers,
+            &preview(&change, repeat_field, &fields),
+        ),
         Ok(_) => (StatusCode::SEE_OTHER, [(header::LOCATION, "./")]).into_response(),
         Err(refused) if dry_run && field(PREVIOUS).is_none() => {
-            let entered = Entered {
+            let submitted = SubmittedForm {
                 fields: &fields,
-                mistakes: all_mistakes(&state, &by, &changes, refused).await,
+                errors: collect_all_errors(&state, &by, &changes, refused).await,
             };
-            let form = form(&state, scope, &asked, &entered).await;
+            let form = form(&state, scope, &request_headers, &submitted).await;
             (StatusCode::BAD_REQUEST, form).into_response()
         }
         Err(refused) => Location::default().explain(refused).await,
@@ -199,26 +202,26 @@ pub(super) async fn change(
 /// Collects all validation errors of a refused change. Validation runs in stages and stops at the
 /// first stage that fails, so this function repeats it without the invalid options until no new
 /// error is found.
-async fn all_mistakes(
+async fn collect_all_errors(
     state: &ApiState,
     by: &Actor,
     changes: &str,
     mut refused: Refused,
 ) -> Vec<ChangeReason> {
     let mut rest: serde_json::Value = serde_json::from_str(changes).unwrap_or_default();
-    let mut mistakes: Vec<ChangeReason> = Vec::new();
+    let mut errors: Vec<ChangeReason> = Vec::new();
     loop {
-        let mut is_less = false;
+        let mut has_removed_option = false;
         let mut found = reasons(refused).await;
-        found.retain(|new| mistakes.iter().all(|known| known.option != new.option));
+        found.retain(|new| errors.iter().all(|known| known.option != new.option));
         for option in found.iter().filter_map(|it| it.option.as_deref()) {
             let (section, key) = option.split_once('.').unwrap_or_default();
             let section = rest.get_mut(section).and_then(|it| it.as_object_mut());
-            is_less |= section.and_then(|it| it.remove(key)).is_some();
+            has_removed_option |= section.and_then(|it| it.remove(key)).is_some();
         }
-        mistakes.extend(found);
-        if !is_less {
-            return mistakes;
+        errors.extend(found);
+        if !has_removed_option {
+            return errors;
         }
         let rest = rest.to_string();
         let sent = UpdateRequest {
@@ -227,7 +230,7 @@ async fn all_mistakes(
             headers: &HeaderMap::new(),
         };
         match Box::pin(update(state, by, &sent)).await {
-            Ok(_) => return mistakes,
+            Ok(_) => return errors,
             Err(again) => refused = again,
         }
     }
@@ -251,11 +254,11 @@ async fn reasons(refused: Refused) -> Vec<ChangeReason> {
     }]
 }
 
-/// Renders the preview of a change. `again` is the name and value of the hidden field with which
+/// Renders the preview of a change. `repeat_field` is the name and value of the hidden field with which
 /// the confirmation form repeats the request.
 fn preview(
     preview: &ChangePreview,
-    again: (&str, &str),
+    repeat_field: (&str, &str),
     typed: &[(String, String)],
 ) -> Markup {
     let change = &preview.change;
@@ -278,7 +281,7 @@ fn preview(
         @for warning in &change.warnings { p.trouble { (warning) } }
         @if !change.changes.is_empty() {
             form.confirm method="post" action="options" {
-                input type="hidden" name=(again.0) value=(again.1);
+                input type="hidden" name=(repeat_field.0) value=(repeat_field.1);
                 input type="hidden" name=(TARGET) value=(change.previous_id);
                 button { "Change these options" }
                 button.plain form="typed" { "Back" }
@@ -297,14 +300,14 @@ mod tests {
 
     #[test]
     fn only_changed_fields_are_sent() {
-        let mut present = Options::default();
-        present.etcd.root_password = Some("https://vault/root".to_owned());
+        let mut current = Options::default();
+        current.etcd.root_password = Some("https://vault/root".to_owned());
         let fields = changeable().map(|row| {
-            let text = written(row, &present);
+            let text = field_text(row, &current);
             (row.name.to_owned(), text)
         });
         let mut fields: Vec<(String, String)> = fields.collect();
-        assert_eq!(changed(&present, &fields), json!({}));
+        assert_eq!(changed(&current, &fields), json!({}));
         for (name, text) in [
             ("etcd.heartbeat_interval", "120"),
             ("etcd.tls_enabled", "true"),
@@ -318,6 +321,6 @@ mod tests {
             "etcd": {"heartbeat_interval": 120, "tls_enabled": true},
             "node": {"cpus": 0.5, "mem": "much"},
         });
-        assert_eq!(changed(&present, &fields), expected);
+        assert_eq!(changed(&current, &fields), expected);
     }
 }

@@ -16,9 +16,9 @@ use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::document::Frame;
+use super::document::PageLayout;
 use super::operations::Operations;
-use super::quantities::{moment, since, with_code};
+use super::quantities::{since, timestamp, with_code};
 use super::remedies::Remedies;
 use super::{clients, events, findings, members, next_step, plans, plots};
 use crate::api::{ApiState, Authorized, doctor, status};
@@ -27,7 +27,7 @@ use etcd_backup_service::BackupService;
 
 /// The age of the published state beyond which the page warns that it is stale. The event loop
 /// normally publishes every five seconds.
-const LOOKS_WITHIN: Duration = Duration::from_secs(20);
+const STALE_AFTER: Duration = Duration::from_secs(20);
 
 /// The number of lines in the overview's event list.
 const NEWEST_EVENTS: usize = 20;
@@ -36,7 +36,7 @@ pub(super) async fn show(
     _: Authorized<OverviewPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     let published = state.published();
     let status = status::whole(&state);
@@ -61,17 +61,17 @@ pub(super) async fn show(
     let events = events::newest(&state.events);
     let operations = Operations::of(&state, &published, scope);
     let (span, plots) =
-        plots::all(&state.history.up_to(&published), &events, status.at_ms);
+        plots::render(&state.history.up_to(&published), &events, status.at_ms);
     let content = html! {
-        (safety(&summary, &status, &state.backups, &report, &mut remedies, scope))
-        (hangs(&published))
+        (health_header(&summary, &status, &state.backups, &report, &mut remedies, scope))
+        (stale_warning(&published))
         section aria-labelledby="now" {
             h2 #now { "Now" }
-            (under_way(&summary, in_headline.as_ref(), &status, &events, &operations, &mut remedies))
+            (current_activity(&summary, in_headline.as_ref(), &status, &events, &operations, &mut remedies))
         }
         section aria-labelledby="members" {
             h2 #members { "Members" }
-            (members::all(&published, &status, scope))
+            (members::render(&published, &status, scope))
             div.actions {
                 @if members::can_stop_members(&status) {
                     (button(scope, "back-up", "", "Back up"))
@@ -83,7 +83,7 @@ pub(super) async fn show(
         (clients::endpoints(&state, &published))
         section aria-labelledby="plans" {
             h2 #plans { "Plans" }
-            (plans::all(&published, scope))
+            (plans::render(&published, scope))
         }
         section aria-labelledby="history" {
             h2 #history { (span) }
@@ -91,21 +91,21 @@ pub(super) async fn show(
         }
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &events::Wanted::default(), NEWEST_EVENTS, status.at_ms))
+            (events::list(&events, &events::EventFilter::default(), NEWEST_EVENTS, status.at_ms))
         }
     };
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "./",
         service: &status.service,
         title: &format!("{}: {}", status.service, summary.health),
         scope,
-        seen_ms: Some(status.at_ms),
+        observed_at_ms: Some(status.at_ms),
     };
-    frame.around(&asked, &content)
+    layout.respond(&request_headers, &content)
 }
 
 /// Renders the header: the verdict, the headline, the age of the last backup, and the next step.
-fn safety(
+fn health_header(
     summary: &Summary,
     status: &ServiceStatus,
     backups: &BackupService,
@@ -154,18 +154,18 @@ fn safety(
             @if let Some(point) = status.recovery_point_ms {
                 p { "Continuous backup: RPO " (since(point, status.at_ms)) " (the writes that are lost if all members fail)." }
             }
-            @if let Some(condition) = most_urgent(conditions) { (next_step::shown(condition, remedies, scope)) }
-            (findings::all(report))
+            @if let Some(condition) = most_urgent(conditions) { (next_step::render(condition, remedies, scope)) }
+            (findings::render(report))
         }
     }
 }
 
 /// Renders a warning that the page is out of date, if the event loop has published nothing
 /// recently.
-fn hangs(published: &Published) -> Markup {
+fn stale_warning(published: &Published) -> Markup {
     let silent = published.taken.elapsed();
     html! {
-        @if silent > LOOKS_WITHIN {
+        @if silent > STALE_AFTER {
             p.trouble role="alert" {
                 "The scheduler last looked at the service " (silent.as_secs()) " s ago. What follows \
                  is from then. See the scheduler's log."
@@ -176,7 +176,7 @@ fn hangs(published: &Published) -> Markup {
 
 /// Renders the section "Now": the current activity, faults, waiting reasons, operations and
 /// warnings.
-fn under_way(
+fn current_activity(
     summary: &Summary,
     in_headline: Option<&Condition>,
     status: &ServiceStatus,
@@ -292,7 +292,7 @@ fn list_item(
             (with_code(cause))
             @if let Some(advice) = remedies.render(&condition.remedies) { ". " (advice) }
             @if let Some(at) = events::waits_since(events, pod.as_deref(), condition.code.name()) {
-                span.faint { " since " (moment(at, now_ms)) " (" (since(at, now_ms)) ")" }
+                span.faint { " since " (timestamp(at, now_ms)) " (" (since(at, now_ms)) ")" }
             }
         }
     }

@@ -13,14 +13,14 @@ use super::remedies::unlisted_reason;
 use crate::state::published::Published;
 
 /// Renders the active plans in full, followed by a collapsed list of the other plans.
-pub(super) fn all(published: &Published, scope: Scope) -> Markup {
+pub(super) fn render(published: &Published, scope: Scope) -> Markup {
     let (active, others): (Vec<_>, Vec<_>) = published
         .status
         .plans
         .iter()
         .partition(|plan| plan.is_active());
     html! {
-        @for plan in &active { (one(published, plan, scope)) }
+        @for plan in &active { (render_plan(published, plan, scope)) }
         @if active.is_empty() {
             p.faint { "No plan has anything to do." }
         }
@@ -43,7 +43,7 @@ fn reason(plan: &PlanView) -> Markup {
     }
 }
 
-fn unlisted(
+fn reason_unless_listed(
     published: &Published,
     subject: impl Into<Subject>,
     reason: Option<&WaitingReason>,
@@ -57,7 +57,7 @@ fn unlisted(
     )
 }
 
-fn one(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
+fn render_plan(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
     let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
     let subject = Subject::Plan(plan.name.to_owned());
     let is_failure_listed = plan.name == PlanName::Update.as_str()
@@ -71,10 +71,10 @@ fn one(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
         section.plan aria-label=(label) {
             h3 { (plan.name) " " span.faint { (done) " of " (all) " " (unit) " complete" } }
             progress max=(all) value=(done) aria-label=(label) {}
-            @if let Some(reason) = unlisted(published, subject.clone(), plan.waiting.as_ref()) { span.faint { (reason) } }
+            @if let Some(reason) = reason_unless_listed(published, subject.clone(), plan.waiting.as_ref()) { span.faint { (reason) } }
             @if is_failure_listed { p.trouble { "The update has failed." } }
             @else { @for error in &plan.errors { p.trouble { (error) } } }
-            @for phase in &plan.phases { (phase_of(published, &subject, phase)) }
+            @for phase in &plan.phases { (render_phase(published, &subject, phase)) }
             @match waits_for_operator(plan) {
                 true => (button(scope, "continue", plan.name, "Continue")),
                 false => (button(scope, "interrupt", plan.name, "Pause")),
@@ -93,17 +93,17 @@ fn waits_for_operator(plan: &PlanView) -> bool {
         || plan.waiting.iter().chain(phases).next().is_some()
 }
 
-fn phase_of(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup {
+fn render_phase(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup {
     html! {
         div.phase {
             @if phase.steps.len() > 1 { h4 { (phase.name) } }
-            @if let Some(reason) = unlisted(published, plan.clone(), phase.waiting.as_ref()) { p { (reason) } }
-            ol.steps { @for step in &phase.steps { (step_of(published, step)) } }
+            @if let Some(reason) = reason_unless_listed(published, plan.clone(), phase.waiting.as_ref()) { p { (reason) } }
+            ol.steps { @for step in &phase.steps { (render_step(published, step)) } }
         }
     }
 }
 
-fn step_of(published: &Published, step: &StepView) -> Markup {
+fn render_step(published: &Published, step: &StepView) -> Markup {
     // The step statuses come from the DC/OS SDK, which has none for a step that is blocked by a
     // fault.
     let is_blocked = matches!(step.status, Status::Starting | Status::Started)
@@ -112,7 +112,7 @@ fn step_of(published: &Published, step: &StepView) -> Markup {
         li {
             @if is_blocked { span.mark.bad { "blocked" } } @else { (mark(step.status)) }
             " " (step.pod)
-            @if let Some(reason) = unlisted(published, step.pod, step.waiting.as_ref()) { ": " (reason) }
+            @if let Some(reason) = reason_unless_listed(published, step.pod, step.waiting.as_ref()) { ": " (reason) }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use etcd_api::{Event, What};
 use maud::{Markup, html};
 
-use super::quantities::{bytes, moment};
+use super::quantities::{bytes, timestamp};
 use crate::told::history::Sample;
 
 /// The size of a plot, in SVG user units.
@@ -14,7 +14,7 @@ const WIDTH: u64 = 720;
 const HEIGHT: u64 = 48;
 /// The width of a bucket of samples, in SVG user units. Only the lowest and the highest sample in
 /// each bucket are drawn.
-const STEP: u64 = 3;
+const BUCKET_WIDTH: u64 = 3;
 
 /// The line is interrupted where samples are further apart than this, which means that the
 /// scheduler was down.
@@ -34,28 +34,28 @@ const SPANS: [(u64, &str); 4] = [
 #[derive(Clone, Copy)]
 struct Span {
     from_ms: u64,
-    long_ms: u64,
+    length_ms: u64,
 }
 
 impl Span {
-    fn place(self, at_ms: u64) -> Option<u64> {
-        let place = at_ms.checked_sub(self.from_ms)? * WIDTH / self.long_ms;
-        (place <= WIDTH).then_some(place)
+    fn x_position(self, at_ms: u64) -> Option<u64> {
+        let x_position = at_ms.checked_sub(self.from_ms)? * WIDTH / self.length_ms;
+        (x_position <= WIDTH).then_some(x_position)
     }
 }
 
 /// Returns the heading for the time range, such as "The last hour", and the plots.
-pub(super) fn all(
+pub(super) fn render(
     samples: &[Sample],
     events: &[Arc<Event>],
     now_ms: u64,
 ) -> (&'static str, Markup) {
     let oldest = samples.first().map_or(now_ms, |sample| sample.at.0);
     let holds_all = |(long, _): &&(u64, &str)| now_ms.saturating_sub(oldest) <= *long;
-    let &(long_ms, name) = SPANS.iter().find(holds_all).unwrap_or(&SPANS[3]);
+    let &(length_ms, name) = SPANS.iter().find(holds_all).unwrap_or(&SPANS[3]);
     let span = Span {
-        from_ms: now_ms.saturating_sub(long_ms),
-        long_ms,
+        from_ms: now_ms.saturating_sub(length_ms),
+        length_ms,
     };
     let marks = marks(span, events);
     let healthy = |sample: &Sample| Some(u64::from(sample.healthy));
@@ -80,8 +80,8 @@ pub(super) fn all(
     (name, drawn)
 }
 
-fn line(kind: &str, place: u64, height: u64) -> Markup {
-    html! { line class=(kind) x1=(place) x2=(place) y1="0" y2=(height) {} }
+fn line(kind: &str, x_position: u64, height: u64) -> Markup {
+    html! { line class=(kind) x1=(x_position) x2=(x_position) y1="0" y2=(height) {} }
 }
 
 fn marks(span: Span, events: &[Arc<Event>]) -> Markup {
@@ -93,11 +93,11 @@ fn marks(span: Span, events: &[Arc<Event>]) -> Markup {
             What::LeaderMoved { from: Some(_), .. } => "moved",
             _ => return None,
         };
-        Some((kind, span.place(event.at_ms)?, &event.text))
+        Some((kind, span.x_position(event.at_ms)?, &event.text))
     });
     html! {
-        @for (kind, place, text) in marked {
-            g { title { (text) } (line(kind, place, HEIGHT)) }
+        @for (kind, x_position, text) in marked {
+            g { title { (text) } (line(kind, x_position, HEIGHT)) }
         }
     }
 }
@@ -108,11 +108,11 @@ fn plot(
     span: Span,
     marks: &Markup,
     value: impl Fn(&Sample) -> Option<u64>,
-    written: impl Fn(u64) -> String,
+    format_value: impl Fn(u64) -> String,
 ) -> Markup {
     let values = samples
         .iter()
-        .filter_map(|sample| Some((span.place(sample.at.0)?, value(sample)?)));
+        .filter_map(|sample| Some((span.x_position(sample.at.0)?, value(sample)?)));
     let values: Vec<(u64, u64)> = values.collect();
     let (lowest, highest) = values
         .iter()
@@ -122,8 +122,12 @@ fn plot(
     let Some((_, newest)) = values.last() else {
         return html! {};
     };
-    let gap = (GAP_MS * WIDTH / span.long_ms).max(2 * STEP);
-    let (newest, lowest, top) = (written(*newest), written(lowest), written(highest));
+    let gap = (GAP_MS * WIDTH / span.length_ms).max(2 * BUCKET_WIDTH);
+    let (newest, lowest, top) = (
+        format_value(*newest),
+        format_value(lowest),
+        format_value(highest),
+    );
     let text = format!("last {newest}, lowest {lowest}, highest {top}");
     html! {
         figure.plot {
@@ -135,7 +139,7 @@ fn plot(
                 path d=(path(&values, highest, gap)) {}
             }
             div.axis aria-hidden="true" {
-                @for half in 0..=2 { (moment(span.from_ms + half * span.long_ms / 2, span.from_ms + span.long_ms)) }
+                @for half in 0..=2 { (timestamp(span.from_ms + half * span.length_ms / 2, span.from_ms + span.length_ms)) }
             }
         }
     }
@@ -147,7 +151,7 @@ fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
     let mut path = String::new();
     let mut last = None;
     let extremes = values
-        .chunk_by(|left, right| left.0 / STEP == right.0 / STEP)
+        .chunk_by(|left, right| left.0 / BUCKET_WIDTH == right.0 / BUCKET_WIDTH)
         .flat_map(|near| {
             let (lowest, highest) = (
                 near.iter().map(|point| point.1).min(),
@@ -160,17 +164,17 @@ fn path(values: &[(u64, u64)], highest: u64, longest_gap: u64) -> String {
             kept.dedup_by_key(|point| point.1);
             kept
         });
-    for (place, value) in extremes {
+    for (x_position, value) in extremes {
         // The subtraction saturates, because the clock may have been set back between two samples.
-        let gap = last.map(|last| place.saturating_sub(last));
+        let gap = last.map(|last| x_position.saturating_sub(last));
         let height = HEIGHT - 2 - value * (HEIGHT - 4) / highest.max(1);
         let command = if gap.is_some_and(|gap| gap <= longest_gap) {
             'L'
         } else {
             'M'
         };
-        path.push_str(&format!("{command}{place} {height}"));
-        last = Some(*place);
+        path.push_str(&format!("{command}{x_position} {height}"));
+        last = Some(*x_position);
     }
     path
 }

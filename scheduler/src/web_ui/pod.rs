@@ -14,21 +14,21 @@ use etcd_conditions::Pod;
 use maud::{Markup, html};
 
 use super::actions::button;
-use super::document::Frame;
-use super::quantities::{bytes, moment, with_code};
+use super::document::PageLayout;
+use super::quantities::{bytes, timestamp, with_code};
 use super::{events, log, members};
 use crate::api::{ApiState, Authorized, logs, status};
 use crate::state::published::Published;
 
 /// The number of lines in the pod's event list. It is small so that the details and the log stay
 /// near the top.
-const NEWEST: usize = 12;
+const NEWEST_EVENTS: usize = 12;
 
 pub(super) async fn show(
     Authorized(PodPage { name }): Authorized<PodPage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     // Fetch the log first, so that the state that is read afterwards is still current when the page
     // is rendered.
@@ -36,13 +36,13 @@ pub(super) async fn show(
     let published = state.published();
     let status = status::whole(&state);
     let events = events::newest(&state.events);
-    let of_pod = events::Wanted::of_pod(&name);
-    let frame = Frame {
+    let of_pod = events::EventFilter::of_pod(&name);
+    let layout = PageLayout {
         tab: "./",
         service: &status.service,
         title: &format!("{}: {name}", status.service),
         scope,
-        seen_ms: Some(status.at_ms),
+        observed_at_ms: Some(status.at_ms),
     };
     let Some(pod) = status.pods.iter().find(|pod| pod.name == name) else {
         let content = no_such_pod(&name, &events);
@@ -50,7 +50,7 @@ pub(super) async fn show(
         // 404.
         return (
             StatusCode::NOT_FOUND,
-            frame.around(&HeaderMap::new(), &content),
+            layout.respond(&HeaderMap::new(), &content),
         )
             .into_response();
     };
@@ -61,7 +61,7 @@ pub(super) async fn show(
         (actions(&published, pod, scope))
         section aria-labelledby="events" {
             h2 #events { "Events" }
-            (events::list(&events, &of_pod, NEWEST, status.at_ms))
+            (events::list(&events, &of_pod, NEWEST_EVENTS, status.at_ms))
         }
         section aria-labelledby="facts" {
             h2 #facts { "Facts" }
@@ -72,7 +72,7 @@ pub(super) async fn show(
             (log::last_lines(&lines))
         }
     };
-    frame.around(&asked, &content)
+    layout.respond(&request_headers, &content)
 }
 
 /// Renders the action buttons of a pod. The slot of a leaving member has none.
@@ -85,19 +85,19 @@ fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
     };
     let is_replaced =
         recorded.is_to_be_replaced() || published.state.slots().has(index.leaving());
-    let does = |action, label| button(scope, action, &pod.name, label);
+    let action_button = |action, label| button(scope, action, &pod.name, label);
     html! {
         div.actions {
-            (does("restart", "Restart"))
+            (action_button("restart", "Restart"))
             @match is_replaced {
-                true => (does("keep", "Keep the old member")),
-                false => { (does("replace", "Replace")) (does("reset", "Reset")) }
+                true => (action_button("keep", "Keep the old member")),
+                false => { (action_button("replace", "Replace")) (action_button("reset", "Reset")) }
             }
             @match recorded.paused().is_some() {
-                true => (does("resume", "Resume")),
-                false => (does("pause", "Pause")),
+                true => (action_button("resume", "Resume")),
+                false => (action_button("pause", "Pause")),
             }
-            (does("defragment", "Defragment"))
+            (action_button("defragment", "Defragment"))
         }
     }
 }
@@ -150,8 +150,8 @@ fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Mark
             (row("State in Mesos", text(&pod.task_state)))
             (row("Executor", text(&pod.executor)))
             (row("No answer", text(&pod.probe_error)))
-            (row("Down since", pod.down_since_ms.map(|it| moment(it, status.at_ms))))
-            (row("Replaced from", pod.replaced_from_ms.map(|it| moment(it, status.at_ms))))
+            (row("Down since", pod.down_since_ms.map(|it| timestamp(it, status.at_ms))))
+            (row("Replaced from", pod.replaced_from_ms.map(|it| timestamp(it, status.at_ms))))
             @if failures.in_a_row > 0 {
                 dt { "Failed launches" }
                 dd {

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 const SECONDS_A_DAY: u64 = 24 * 3600;
 
 /// Renders a timestamp in UTC. The date is left out if it is the same as that of `now_ms`.
-pub(super) fn moment(at_ms: u64, now_ms: u64) -> Markup {
+pub(super) fn timestamp(at_ms: u64, now_ms: u64) -> Markup {
     let seconds = at_ms / 1000;
     let at = i64::try_from(seconds).unwrap_or_default();
     let at = Timestamp::from_second(at).unwrap_or_default();
@@ -44,8 +44,8 @@ pub(super) fn with_commands(
     command_line: impl Fn(&str) -> Option<String>,
 ) -> Markup {
     html! {
-        @for (place, part) in text.split('`').enumerate() {
-            @if place % 2 == 0 { (part) }
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 0 { (part) }
             @else if let Some(line) = command_line(part) { (copyable(&line)) }
             @else { code { (part) } }
         }
@@ -60,7 +60,7 @@ mod tests {
     fn moments() {
         let now = 1_763_700_000_000;
         let check = |at: u64, expected: &str| {
-            assert_eq!(moment(at, now).into_string(), expected);
+            assert_eq!(timestamp(at, now).into_string(), expected);
         };
         check(
             now,

@@ -9,7 +9,7 @@ use etcd_api::requests::restores::CheckRestore;
 use maud::{Markup, html};
 
 use super::actions::{Preview, button};
-use super::quantities::{moment, since};
+use super::quantities::{since, timestamp};
 use crate::api::refusal::{Refusal, Refused};
 use crate::api::{ApiState, backups, diagnostic};
 use crate::state::clock;
@@ -72,7 +72,7 @@ fn contents(backup: &Backup) -> Markup {
     let now = clock::now().0;
     html! {
         p.panel {
-            "The backup is from " (moment(backup.begun_at_ms, now)) ", " (since(backup.begun_at_ms, now)) " ago. "
+            "The backup is from " (timestamp(backup.begun_at_ms, now)) ", " (since(backup.begun_at_ms, now)) " ago. "
             @match backup.content.as_ref().and_then(|content| content.keys) {
                 Some(1) => "It has 1 key.",
                 Some(keys) => { "It has " (keys) " keys." }

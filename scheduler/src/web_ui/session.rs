@@ -20,11 +20,11 @@ use crate::api::refusal::Refusal;
 use crate::api::{ApiState, Authorized};
 
 /// The lifetime of the cookie in seconds, which is enough for a long shift.
-const VALID_FOR: u32 = 12 * 3600;
+const COOKIE_MAX_AGE_SECONDS: u32 = 12 * 3600;
 
 /// Returns the name of the cookie. The name includes the port, because browsers share cookies
 /// between all ports of a host, where other schedulers may listen.
-fn cookie(headers: &HeaderMap) -> String {
+fn cookie_name(headers: &HeaderMap) -> String {
     let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
     let port = host.and_then(|host| host.rsplit_once(':'));
     let port = port.filter(|(_, port)| port.bytes().all(|it| it.is_ascii_digit()));
@@ -33,7 +33,7 @@ fn cookie(headers: &HeaderMap) -> String {
 
 /// Returns the API token from the sign-in cookie, if the request has one.
 pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
-    let wanted = cookie(headers);
+    let wanted = cookie_name(headers);
     let cookies = headers.get_all(header::COOKIE).iter();
     let cookies = cookies.filter_map(|it| it.to_str().ok());
     let mut pairs = cookies
@@ -45,18 +45,20 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
 
 /// The header in which browsers report where a request originates. They send it only over HTTPS and
 /// to localhost.
-const SITE: &str = "sec-fetch-site";
+const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Whether the browser reports that the request comes from a page of another site.
 pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
-    headers.get(SITE).is_some_and(|site| site == "cross-site")
+    headers
+        .get(SEC_FETCH_SITE)
+        .is_some_and(|site| site == "cross-site")
 }
 
 /// Whether the browser reports that the request comes from this scheduler's own web UI. Without
 /// `Sec-Fetch-Site`, this compares `Host` with `Origin`, which browsers send with every
 /// state-changing request.
 pub(crate) fn is_own(headers: &HeaderMap) -> bool {
-    if let Some(site) = headers.get(SITE) {
+    if let Some(site) = headers.get(SEC_FETCH_SITE) {
         return site == "same-origin";
     }
     let text = |name| {
@@ -83,11 +85,11 @@ pub(super) async fn sign_in(
     Form(Credentials { token, page }): Form<Credentials>,
 ) -> Response {
     let token = token.trim();
-    let judged = state.access.judge(Scope::Read, "", Some(token)).await;
-    match judged {
+    let authorization = state.access.judge(Scope::Read, "", Some(token)).await;
+    match authorization {
         Ok(_) => {
             let value = BASE64_URL_SAFE_NO_PAD.encode(token);
-            back_with(&headers, &page, &value, VALID_FOR)
+            redirect_with_cookie(&headers, &page, &value, COOKIE_MAX_AGE_SECONDS)
         }
         Err(refusal) => {
             let answer = StatusCode::UNAUTHORIZED.into_response();
@@ -97,16 +99,21 @@ pub(super) async fn sign_in(
 }
 
 pub(super) async fn sign_out(_: Authorized<SignOut>, headers: HeaderMap) -> Response {
-    back_with(&headers, "", "", 0)
+    redirect_with_cookie(&headers, "", "", 0)
 }
 
 /// Returns a redirect to `page` that sets the sign-in cookie to `value`.
-fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Response {
+fn redirect_with_cookie(
+    headers: &HeaderMap,
+    page: &str,
+    value: &str,
+    seconds: u32,
+) -> Response {
     let origin = headers.get(header::ORIGIN);
     let is_secure = origin.is_some_and(|it| it.as_bytes().starts_with(b"https:"));
     let cookie = format!(
         "{}={value}; Max-Age={seconds}; HttpOnly; SameSite=Strict{}",
-        cookie(headers),
+        cookie_name(headers),
         if is_secure { "; Secure" } else { "" }
     );
     // The redirect target starts with `./`, so `page` cannot lead to another site.
@@ -123,11 +130,11 @@ fn back_with(headers: &HeaderMap, page: &str, value: &str, seconds: u32) -> Resp
 }
 
 /// Renders the sign-in form, which asks for an API token.
-pub(super) fn form(location: &Location, words: &str) -> Markup {
+pub(super) fn form(location: &Location, message: &str) -> Markup {
     html! {
         h1 { "Sign in to etcd" }
-        @if words != Refusal::NoToken.to_string() {
-            p.trouble role="alert" { (words) }
+        @if message != Refusal::NoToken.to_string() {
+            p.trouble role="alert" { (message) }
         }
         form #sign-in method="post" action={ (location.root) "sign-in" } {
             input type="hidden" name="page" value=(location.page);

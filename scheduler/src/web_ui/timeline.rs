@@ -3,7 +3,7 @@
 use etcd_api::backups::{BackupList, BackupState};
 use maud::{Markup, html};
 
-use super::quantities::moment;
+use super::quantities::timestamp;
 
 const WIDTH: u64 = 720;
 
@@ -52,7 +52,7 @@ pub(super) fn render(list: &BackupList, now_ms: u64) -> Markup {
                     line.full.unusable[is_unusable] x1=(x) x2=(x) y1="4" y2="44" { title { (backup.id) } }
                 }
             }
-            div.axis { @for half in 0..=2 { (moment(from_ms + half * length_ms / 2, now_ms)) } }
+            div.axis { @for half in 0..=2 { (timestamp(from_ms + half * length_ms / 2, now_ms)) } }
             figcaption.faint {
                 "Lines are full backups, dashed if unusable."
                 @if !ranges.is_empty() { " Any time in a green band can be restored; red bands are gaps." }

@@ -10,8 +10,8 @@ use etcd_api::requests::web_ui::UsagePage;
 use maud::{Markup, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::document::Frame;
-use super::quantities::moment;
+use super::document::PageLayout;
+use super::quantities::timestamp;
 use crate::api::{ApiState, Authorized};
 use crate::state::clock;
 
@@ -21,7 +21,7 @@ pub(super) async fn show(
     Authorized(UsagePage { prefix }): Authorized<UsagePage>,
     State(state): State<ApiState>,
     Extension(scope): Extension<Scope>,
-    asked: HeaderMap,
+    request_headers: HeaderMap,
 ) -> Response {
     let prefix = prefix.unwrap_or_default();
     let measured = state.backups.recent_usage(&prefix).await;
@@ -40,20 +40,20 @@ pub(super) async fn show(
                     Err(why) => p.trouble { (why) },
                 }
                 p.faint {
-                    "Measured at " (moment(measured.at_ms, clock::now().0))
+                    "Measured at " (timestamp(measured.at_ms, clock::now().0))
                     ". After a minute, a reload measures again."
                 }
             }
         }
     };
-    let frame = Frame {
+    let layout = PageLayout {
         tab: "usage",
         service: &state.published().target.service,
         title: "Usage",
         scope,
-        seen_ms: None,
+        observed_at_ms: None,
     };
-    let mut answer = frame.around(&asked, &content);
+    let mut answer = layout.respond(&request_headers, &content);
     if measured.is_err() {
         let seconds = HeaderValue::from_static("2");
         answer.headers_mut().insert(header::REFRESH, seconds);

@@ -26,12 +26,12 @@ use crate::start::masters;
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
 use crate::start::supervisor::Supervisor;
 
-const MASTERS_WITHIN: Duration = Duration::from_secs(20);
+const MASTERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The result of one check, as a message for the operator.
 type Outcome = Result<String, String>;
 
-pub(super) struct Checked {
+pub(super) struct CheckResults {
     pub(super) have_passed: bool,
     pub(super) installation: Installation,
 }
@@ -47,8 +47,11 @@ pub(super) enum Installation {
 
 /// Checks ZooKeeper, Mesos, the backup store and the etcd binaries, and prints the outcome of each
 /// check.
-pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, InitError> {
-    let (state, service) = match state(options).await {
+pub(super) async fn run(
+    options: &Options,
+    files: &Files,
+) -> Result<CheckResults, InitError> {
+    let (state, service) = match read_state_store(options).await {
         Ok((access, service)) => (Ok(access), service),
         Err(error) => (Err(error), None),
     };
@@ -77,7 +80,7 @@ pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, Ini
         }
         Some(StateAccess::Refused) => Err(ZOOKEEPER_REFUSES.to_owned()),
     });
-    let mut backups = store(options, files).await;
+    let mut backups = check_backup_store(options, files).await;
     let mut installation = if is_installed {
         Installation::Existing
     } else {
@@ -99,11 +102,11 @@ pub(super) async fn run(options: &Options, files: &Files) -> Result<Checked, Ini
     }
     let have_passed = [
         report("ZooKeeper", zookeeper),
-        report("Mesos", mesos(options, is_installed, service).await),
+        report("Mesos", check_mesos(options, is_installed, service).await),
         report("backup store", backups),
-        report("etcd", binaries(options).await),
+        report("etcd", check_binaries(options).await),
     ];
-    Ok(Checked {
+    Ok(CheckResults {
         have_passed: !have_passed.contains(&false),
         installation,
     })
@@ -117,7 +120,7 @@ fn report(name: &str, outcome: Outcome) -> bool {
     outcome.is_ok()
 }
 
-async fn state(
+async fn read_state_store(
     options: &Options,
 ) -> Result<(Option<StateAccess>, Option<Registration>), String> {
     let Some(url) = &options.scheduler.zookeeper else {
@@ -145,7 +148,7 @@ async fn state(
         .map_err(|error| error.to_string())
 }
 
-async fn mesos(
+async fn check_mesos(
     options: &Options,
     is_installed: bool,
     service: Option<Registration>,
@@ -162,7 +165,7 @@ async fn mesos(
         masters::of_options(options, &supervisor).map_err(|error| error.to_string())?;
     let login = MesosLogin::new(options, masters, credential)
         .map_err(|error| error.to_string())?;
-    if !login.is_accepted(MASTERS_WITHIN).await? {
+    if !login.is_accepted(MASTERS_TIMEOUT).await? {
         let missing =
             "the master requires a credential. Add --set scheduler.mesos_credential=FILE";
         return Err(scheduler
@@ -173,7 +176,7 @@ async fn mesos(
     }
     if let Some(service) = service {
         login
-            .validate_cluster(options, &service, MASTERS_WITHIN)
+            .validate_cluster(options, &service, MASTERS_TIMEOUT)
             .await?;
     }
     match login.client.get_agents().await {
@@ -182,7 +185,7 @@ async fn mesos(
         Ok(answer) if is_installed => {
             Ok(format!("the master lists {} agents", answer.agents.len()))
         }
-        Ok(answer) => capacity(options, &answer.agents),
+        Ok(answer) => check_capacity(options, &answer.agents),
         Err(error) if error.is_forbidden() => Err(format!(
             "{error}. Add --set scheduler.mesos_credential=FILE"
         )),
@@ -192,7 +195,7 @@ async fn mesos(
 
 /// Checks that enough agents have the ports and the free resources for a member. Placement
 /// constraints and disk profiles are not considered here; the scheduler applies them.
-fn capacity(options: &Options, agents: &[Agent]) -> Outcome {
+fn check_capacity(options: &Options, agents: &[Agent]) -> Outcome {
     let agents: Vec<&Agent> = agents.iter().filter(|agent| agent.active).collect();
     let is_own =
         |resource| offers::reserved(resource, options.service.name.as_str()).is_some();
@@ -321,7 +324,7 @@ fn shortage(options: &Options, agent: &Agent) -> Option<String> {
     (!missing.is_empty()).then(|| missing.join(", "))
 }
 
-async fn store(options: &Options, files: &Files) -> Outcome {
+async fn check_backup_store(options: &Options, files: &Files) -> Outcome {
     let Some(url) = &options.backup.store else {
         return Ok("it is not used".to_owned());
     };
@@ -350,7 +353,7 @@ async fn store(options: &Options, files: &Files) -> Outcome {
     };
     let store = listed.await.map_err(|error| error.to_string())?;
     match store.directory().and_then(Path::parent) {
-        Some(directory) if is_closed_to(directory, &options.scheduler.state_dir) => {
+        Some(directory) if is_unwritable_for(directory, &options.scheduler.state_dir) => {
             Err(format!(
                 "the scheduler's user cannot write to {0}. Run `chown --reference={1} {0}`",
                 directory.display(),
@@ -365,7 +368,7 @@ async fn store(options: &Options, files: &Files) -> Outcome {
 }
 
 /// Whether the scheduler's user, who owns `state_dir`, certainly cannot write to `directory`.
-fn is_closed_to(directory: &Path, state_dir: &Path) -> bool {
+fn is_unwritable_for(directory: &Path, state_dir: &Path) -> bool {
     let (Ok(directory), Ok(owner)) = (directory.metadata(), state_dir.metadata()) else {
         return false;
     };
@@ -387,7 +390,7 @@ fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
         })
 }
 
-async fn binaries(options: &Options) -> Outcome {
+async fn check_binaries(options: &Options) -> Outcome {
     let served = at_source(options, &[], &EtcdHistory::default())
         .await
         .map_err(|error| error.to_string())?;

@@ -204,7 +204,7 @@ impl Files {
     ) -> Result<(), InitError> {
         let [ca_certificate, ca_key] =
             ["api-ca.crt", "api-ca.key"].map(|name| self.directory.join(name));
-        let half = |present: &Path, missing: &Path| {
+        let incomplete_pair = |present: &Path, missing: &Path| {
             InitError::Usage(format!(
                 "{} exists, and {} does not. Put it back, or remove both",
                 present.display(),
@@ -219,8 +219,8 @@ impl Files {
                 )));
             }
             _ if init.renew_api_certificate => {}
-            (true, false) => return Err(half(certificate, key)),
-            (false, true) => return Err(half(key, certificate)),
+            (true, false) => return Err(incomplete_pair(certificate, key)),
+            (false, true) => return Err(incomplete_pair(key, certificate)),
             (true, true) => {
                 let names = api_ca::names_in(certificate);
                 if ca_certificate.exists()
@@ -252,8 +252,12 @@ impl Files {
             fs::read_to_string(&ca_key),
         ) {
             (Ok(certificate), Ok(key)) => KeptAuthority { certificate, key },
-            _ if ca_certificate.exists() => return Err(half(&ca_certificate, &ca_key)),
-            _ if ca_key.exists() => return Err(half(&ca_key, &ca_certificate)),
+            _ if ca_certificate.exists() => {
+                return Err(incomplete_pair(&ca_certificate, &ca_key));
+            }
+            _ if ca_key.exists() => {
+                return Err(incomplete_pair(&ca_key, &ca_certificate));
+            }
             _ => api_ca::create()?,
         };
         let names = init

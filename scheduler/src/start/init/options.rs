@@ -32,7 +32,7 @@ pub(super) fn resolve(
         let mut all = defaults(init, address, file.parent().unwrap_or(file))?;
         all.append(&mut flags);
         let loaded = load(None, all)?;
-        return Ok((loaded.options.clone(), Some(text(&loaded))));
+        return Ok((loaded.options.clone(), Some(options_file_text(&loaded))));
     }
     let current = load(Some(file), Vec::new())?.options;
     let scheduler = &current.scheduler;
@@ -68,7 +68,7 @@ pub(super) fn resolve(
     }
     Ok((
         loaded.options.clone(),
-        (!changes.is_empty()).then(|| text(&loaded)),
+        (!changes.is_empty()).then(|| options_file_text(&loaded)),
     ))
 }
 
@@ -135,7 +135,7 @@ fn flags(init: &Init) -> Vec<Override> {
         ("backup.store", "--store", &init.store),
     ];
     let named = named.into_iter().filter_map(|(option, flag, value)| {
-        Some(set(option, flag, json!(value.as_ref()?)))
+        Some(option_override(option, flag, json!(value.as_ref()?)))
     });
     named
         .chain(init.set.iter().map(|text| parse_set(text)))
@@ -189,8 +189,16 @@ fn defaults(
                 .to_owned(),
         )
     })?;
-    all.push(set("scheduler.zookeeper", "--masters", json!(zookeeper)));
-    all.push(set("scheduler.standby", "--schedulers", json!(has_standby)));
+    all.push(option_override(
+        "scheduler.zookeeper",
+        "--masters",
+        json!(zookeeper),
+    ));
+    all.push(option_override(
+        "scheduler.standby",
+        "--schedulers",
+        json!(has_standby),
+    ));
     Ok(all)
 }
 
@@ -206,7 +214,7 @@ fn example(text: &str, directory: &Path) -> Vec<Override> {
                 .and_then(|path| path.strip_prefix(EXAMPLE_DIRECTORY));
             let value =
                 name.map_or_else(|| value.clone(), |name| json!(directory.join(name)));
-            all.push(set(&format!("{section}.{key}"), "init", value));
+            all.push(option_override(&format!("{section}.{key}"), "init", value));
         }
     }
     all
@@ -220,11 +228,13 @@ fn addresses(ip: IpAddr, api_port: u16, programs_port: Option<u16>) -> Vec<Overr
     let address = |port| json!(SocketAddr::new(ip, port));
     ports
         .into_iter()
-        .filter_map(|(option, port)| Some(set(option, "--schedulers", address(port?))))
+        .filter_map(|(option, port)| {
+            Some(option_override(option, "--schedulers", address(port?)))
+        })
         .collect()
 }
 
-fn set(option: &str, flag: &str, value: Value) -> Override {
+fn option_override(option: &str, flag: &str, value: Value) -> Override {
     Override {
         option: option.to_owned(),
         flag: flag.to_owned(),
@@ -241,6 +251,6 @@ fn load(file: Option<&Path>, overrides: Vec<Override>) -> Result<Loaded, InitErr
     load::load(&sources).map_err(InitError::Options)
 }
 
-fn text(loaded: &Loaded) -> String {
+fn options_file_text(loaded: &Loaded) -> String {
     format!("{:#}\n", GivenOptions::of(loaded).to_json())
 }

@@ -17,7 +17,7 @@ use crate::state::published::Published;
 
 /// How long a request stays open after a defragmentation, since the new size of the database is
 /// measured a little later.
-const MEASURED_WITHIN: Duration = Duration::from_secs(30);
+const SIZE_MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The operator requests in progress. Each is identified by the sequence number of its event.
 #[derive(Debug, Default)]
@@ -40,16 +40,16 @@ impl Requests {
     /// forgets the requests that are complete.
     pub(super) fn assign(&mut self, events: &mut [NewEvent], after: &Published) {
         for event in events {
-            event.follows = self.of(event, after);
+            event.follows = self.request_of_event(event, after);
         }
-        self.of_pods.retain(|pod, _| !is_at_rest(*pod, after));
+        self.of_pods.retain(|pod, _| !is_pod_idle(*pod, after));
         let pods = &self.of_pods;
         let is_open =
             |request: &u64| pods.values().any(|it| it == request) || has_work(after);
         self.of_service = self.of_service.filter(is_open);
     }
 
-    fn of(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
+    fn request_of_event(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
         match (&event.what, event.pod) {
             (What::CertificateExpires { .. } | What::FaultBegan { .. }, _) => None,
             (What::WaitingChanged { code: Some(code) }, _)
@@ -62,7 +62,8 @@ impl Requests {
                     code.is_some() && after.status.faults_of(pod).next().is_none()
                 }) =>
             {
-                pod.and_then(|pod| self.at_work(pod)).or(self.of_service)
+                pod.and_then(|pod| self.request_of_pod(pod))
+                    .or(self.of_service)
             }
             (
                 What::StopAsked { .. }
@@ -70,14 +71,15 @@ impl Requests {
                 | What::PlacementChosen { .. },
                 Some(pod),
             ) => {
-                let request = self.at_work(pod).or(self.of_service)?;
+                let request = self.request_of_pod(pod).or(self.of_service)?;
                 self.begin(request, Some(pod));
                 Some(request)
             }
             (what, Some(pod)) => {
                 let is_fine = after.status.health.healthy.contains(&pod)
                     || matches!(what, What::Defragmented { .. });
-                self.at_work(pod).or(self.of_service.filter(|_| is_fine))
+                self.request_of_pod(pod)
+                    .or(self.of_service.filter(|_| is_fine))
             }
             // A leader transfers its leadership before a requested stop. If the old leader is down
             // without a request, the leader change belongs to no request.
@@ -85,7 +87,8 @@ impl Requests {
                 let name = from.as_deref()?.trim_end_matches("-leaving");
                 let pod = name.parse().ok()?;
                 let is_fine = after.status.health.healthy.contains(&pod);
-                self.at_work(pod).or(self.of_service.filter(|_| is_fine))
+                self.request_of_pod(pod)
+                    .or(self.of_service.filter(|_| is_fine))
             }
             (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
             | (What::ClusterFormed { .. }, None) => self.of_service,
@@ -93,7 +96,7 @@ impl Requests {
         }
     }
 
-    fn at_work(&self, pod: SlotName) -> Option<u64> {
+    fn request_of_pod(&self, pod: SlotName) -> Option<u64> {
         self.of_pods.get(&pod.current()).copied()
     }
 }
@@ -104,10 +107,13 @@ pub(crate) fn has_work(now: &Published) -> bool {
     let mut plans = now.status.plans.iter();
     plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
         || now.state.slots().values().any(Slot::is_to_be_replaced)
-        || now.pods().iter().any(|pod| is_defragmented(*pod, now))
+        || now
+            .pods()
+            .iter()
+            .any(|pod| is_being_defragmented(*pod, now))
 }
 
-fn is_at_rest(pod: SlotName, now: &Published) -> bool {
+fn is_pod_idle(pod: SlotName, now: &Published) -> bool {
     let slots = now.state.slots();
     let is_done = slots.get(pod).is_none_or(|slot| {
         let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
@@ -120,19 +126,19 @@ fn is_at_rest(pod: SlotName, now: &Published) -> bool {
     is_done
         && !slots.has(pod.leaving())
         && !now.facts.waiting.contains_key(&pod)
-        && !is_defragmented(pod, now)
+        && !is_being_defragmented(pod, now)
 }
 
 /// Whether the pod is waiting for its defragmentation, or for the measurement of its database size
 /// afterwards.
-fn is_defragmented(pod: SlotName, now: &Published) -> bool {
+fn is_being_defragmented(pod: SlotName, now: &Published) -> bool {
     let maintenance = now.state.maintenance();
     let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
     steps.any(|(index, step)| {
         *index == pod
             && match step.stage {
                 Stage::Done { at, size_after, .. } => {
-                    size_after.is_none() && now.at < at.plus(MEASURED_WITHIN)
+                    size_after.is_none() && now.at < at.plus(SIZE_MEASUREMENT_TIMEOUT)
                 }
                 _ => maintenance.open().is_some(),
             }
