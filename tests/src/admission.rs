@@ -13,16 +13,16 @@ use crate::scheduler::PATIENCE;
 
 /// The number of tests per core that are admitted however busy the machine is, since other
 /// processes may keep it busy.
-const ALWAYS_FOR_EACH_CORE: usize = 2;
+const MIN_TESTS_PER_CORE: usize = 2;
 
 /// A further test is admitted if the cores were idle for at least this share of one measurement
 /// interval.
 const IDLE_SHARE: f64 = 0.2;
-const A_LOOK: Duration = Duration::from_secs(1);
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Admits tests one at a time, so that each measurement includes the load of the test admitted
 /// before.
-static DOOR: Mutex<()> = Mutex::new(());
+static ADMISSION_LOCK: Mutex<()> = Mutex::new(());
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a test as running until it is dropped. It is stored in a thread-local, because each test
@@ -41,11 +41,13 @@ pub fn wait_for_room() {
 
 impl Admitted {
     fn wait() -> Self {
-        let _door = DOOR.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = ADMISSION_LOCK
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let started = Instant::now();
         #[expect(clippy::missing_spin_loop, reason = "`idle_share` sleeps")]
-        while RUNNING.load(Ordering::Relaxed) >= ALWAYS_FOR_EACH_CORE * cores
+        while RUNNING.load(Ordering::Relaxed) >= MIN_TESTS_PER_CORE * cores
             && idle_share().is_some_and(|share| share < IDLE_SHARE)
             && started.elapsed() < PATIENCE
         {}
@@ -65,7 +67,7 @@ impl Drop for Admitted {
 fn idle_share() -> Option<f64> {
     let read = || fs::read_to_string("/proc/stat").ok();
     let before = read()?;
-    thread::sleep(A_LOOK);
+    thread::sleep(MEASUREMENT_INTERVAL);
     idle_between(&before, &read()?)
 }
 

@@ -1,7 +1,7 @@
 //! A headless Chromium, driven over WebDriver. It comes from Debian's packages `chromium` and
 //! `chromium-driver`.
 //!
-//! The WebDriver protocol needs only two methods here, `ask` and `find`. The crate `fantoccini`
+//! The WebDriver protocol needs only two methods here, `send_command` and `find`. The crate `fantoccini`
 //! would replace them, but needs about as much code for Chromium's emulation commands, and adds
 //! more than 20 crates to the build, among them ICU and a second version of `http`.
 
@@ -38,8 +38,8 @@ impl Browser {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()?;
-        let said = driver.stdout.take().context("chromedriver says nothing")?;
-        let mut lines = BufReader::new(said).lines().map_while(Result::ok);
+        let output = driver.stdout.take().context("chromedriver says nothing")?;
+        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
         let port = lines.find_map(|line| {
             let (_, port) = line.split_once("started successfully on port ")?;
             Some(port.trim_end_matches('.').to_owned())
@@ -69,13 +69,18 @@ impl Browser {
             "timeouts": {"script": PATIENCE.as_millis()},
         });
         let wanted = json!({"capabilities": {"alwaysMatch": options}});
-        let session = browser.ask(Method::POST, "", &wanted).await?;
+        let session = browser.send_command(Method::POST, "", &wanted).await?;
         let id = session["sessionId"].as_str().context("no session")?;
         browser.session = format!("{}/{id}", browser.session);
         Ok(browser)
     }
 
-    async fn ask(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
+    async fn send_command(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value> {
         let mut request = self
             .client
             .request(method, format!("{}{path}", self.session));
@@ -90,14 +95,16 @@ impl Browser {
     }
 
     pub async fn open(&self, url: &str) -> Result<()> {
-        self.ask(Method::POST, "/url", &json!({"url": url})).await?;
+        self.send_command(Method::POST, "/url", &json!({"url": url}))
+            .await?;
         Ok(())
     }
 
     /// Runs JavaScript in the current page, and returns its result. A returned promise is awaited.
     pub async fn run(&self, script: &str) -> Result<Value> {
         let body = json!({"script": script, "args": []});
-        self.ask(Method::POST, "/execute/sync", &body).await
+        self.send_command(Method::POST, "/execute/sync", &body)
+            .await
     }
 
     /// Returns the visible text of the page.
@@ -125,7 +132,7 @@ impl Browser {
         let started = Instant::now();
         let body = json!({"using": "xpath", "value": xpath});
         loop {
-            match self.ask(Method::POST, "/element", &body).await {
+            match self.send_command(Method::POST, "/element", &body).await {
                 Ok(found) => {
                     let id = found[ELEMENT].as_str();
                     return Ok(format!("/element/{}", id.context("no element")?));
@@ -144,7 +151,7 @@ impl Browser {
             "//*[self::button or self::a or self::summary][normalize-space()='{text}']"
         );
         let found = self.find(&xpath).await?;
-        self.ask(Method::POST, &format!("{found}/click"), &json!({}))
+        self.send_command(Method::POST, &format!("{found}/click"), &json!({}))
             .await?;
         Ok(())
     }
@@ -152,7 +159,7 @@ impl Browser {
     /// Ticks the page's only checkbox.
     pub async fn tick(&self) -> Result<()> {
         let found = self.find("//input[@type='checkbox']").await?;
-        self.ask(Method::POST, &format!("{found}/click"), &json!({}))
+        self.send_command(Method::POST, &format!("{found}/click"), &json!({}))
             .await?;
         Ok(())
     }
@@ -160,10 +167,10 @@ impl Browser {
     /// Replaces the content of the input field `name` with `text`.
     pub async fn fill(&self, name: &str, text: &str) -> Result<()> {
         let found = self.find(&format!("//input[@name='{name}']")).await?;
-        self.ask(Method::POST, &format!("{found}/clear"), &json!({}))
+        self.send_command(Method::POST, &format!("{found}/clear"), &json!({}))
             .await?;
         let body = json!({"text": text});
-        self.ask(Method::POST, &format!("{found}/value"), &body)
+        self.send_command(Method::POST, &format!("{found}/value"), &body)
             .await?;
         Ok(())
     }
@@ -179,7 +186,8 @@ impl Browser {
             ("Emulation.setDeviceMetricsOverride", size),
         ] {
             let body = json!({"cmd": command, "params": parameters});
-            self.ask(Method::POST, "/goog/cdp/execute", &body).await?;
+            self.send_command(Method::POST, "/goog/cdp/execute", &body)
+                .await?;
         }
         Ok(())
     }
@@ -192,12 +200,14 @@ impl Browser {
 
     /// Returns a screenshot of the window, as PNG.
     pub async fn picture(&self) -> Result<Vec<u8>> {
-        let picture = self.ask(Method::GET, "/screenshot", &Value::Null).await?;
+        let picture = self
+            .send_command(Method::GET, "/screenshot", &Value::Null)
+            .await?;
         Ok(BASE64_STANDARD.decode(picture.as_str().unwrap_or_default())?)
     }
 
     pub async fn close(self) -> Result<()> {
-        self.ask(Method::DELETE, "", &Value::Null).await?;
+        self.send_command(Method::DELETE, "", &Value::Null).await?;
         Ok(())
     }
 }

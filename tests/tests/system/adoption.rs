@@ -39,8 +39,8 @@ async fn at_rest_beside_a_second_service_in_the_same_role() {
     assert_eq!(task_ids(&after), task_ids(&before));
     assert_eq!(after.framework_id, before.framework_id);
     let (_, events) = service.get("/v1/events").await.unwrap();
-    let told = "the scheduler took over etcd-0, etcd-1, etcd-2 without its state";
-    assert!(events.contains(told), "{events}");
+    let expected = "the scheduler took over etcd-0, etcd-1, etcd-2 without its state";
+    assert!(events.contains(expected), "{events}");
 
     service.dcos_etcd("pod replace etcd-1").await.unwrap();
     let is_replaced =

@@ -97,7 +97,7 @@ async fn log_in(status: &ServiceStatus) -> Client {
     }
 }
 
-async fn take(step: Step, service: &mut Service, before: &ServiceStatus) {
+async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
     match step {
         Step::Tls => {
             tls::switch_on(service);
@@ -136,13 +136,13 @@ async fn take(step: Step, service: &mut Service, before: &ServiceStatus) {
         Step::StateLoss => {
             crate::adoption::lose_state(service);
             if tls::of(&client_urls(before)).is_some() {
-                let says_so = |it: &ServiceStatus| {
+                let advises_teardown = |it: &ServiceStatus| {
                     it.waiting
                         .as_ref()
                         .is_some_and(|it| it.text.contains("teardown"))
                 };
                 service
-                    .wait_for("the teardown is advised", says_so)
+                    .wait_for("the teardown is advised", advises_teardown)
                     .await
                     .unwrap();
                 let master = service
@@ -217,15 +217,15 @@ async fn every_request_works_after_every_operation() {
         } else {
             None
         };
-        take(*step, &mut service, &status).await;
+        run_step(*step, &mut service, &status).await;
         status = at_rest(&mut service).await;
         if let Some(mut client) = logged_in {
             let error = client.get("key", None).await.unwrap_err().to_string();
             assert!(error.contains("invalid auth token"), "{error}");
         }
         requests::change_and_undo(&mut service).await;
-        let moment = format!("backup get /step/{number} --at 0s");
-        assert_eq!(run(&service, &moment).await.trim(), "kept");
+        let get_from_backup = format!("backup get /step/{number} --at 0s");
+        assert_eq!(run(&service, &get_from_backup).await.trim(), "kept");
         requests::read_all(&service, steps[..=number].contains(&Step::Tls)).await;
         for earlier in 0..=number {
             assert!(

@@ -37,7 +37,7 @@ struct Site {
 impl Site {
     /// Returns the first code block of the guide that contains `words`, with the example address
     /// replaced by the test's.
-    fn block(&self, words: &str) -> String {
+    fn guide_block(&self, words: &str) -> String {
         let block = GUIDE
             .split("```")
             .skip(1)
@@ -51,14 +51,14 @@ impl Site {
             .replace("10.0.0.9", &self.address)
     }
 
-    fn follow(&self, words: &str) {
-        self.shell.run(&self.block(words));
+    fn run_guide_block(&self, words: &str) {
+        self.shell.run(&self.guide_block(words));
     }
 
     fn configure_patroni(&self, more: &str) {
         fs::write(
             self.shell.0.join("patroni.yml"),
-            format!("{POSTGRESQL}{}{more}", self.block("scope: pg")),
+            format!("{POSTGRESQL}{}{more}", self.guide_block("scope: pg")),
         )
         .unwrap();
     }
@@ -127,7 +127,7 @@ impl Site {
             &format!(
                 "ETCDCTL_ENDPOINTS={}; {}",
                 client_urls(&before).join(","),
-                self.block("grpc-proxy")
+                self.guide_block("grpc-proxy")
             ),
         );
         self.shell
@@ -191,9 +191,9 @@ impl Site {
              echo export ETCDCTL_ENDPOINTS=https://{}:23790 ETCDCTL_{{CACERT={plan}/ca.crt,CERT={plan}/root.crt,KEY={plan}/root.key}} >client.env",
             self.address
         ));
-        self.follow("--cn patroni");
-        self.configure_patroni(&self.block("protocol: https"));
-        self.follow("systemctl restart");
+        self.run_guide_block("--cn patroni");
+        self.configure_patroni(&self.guide_block("protocol: https"));
+        self.run_guide_block("systemctl restart");
         shell.run(&format!(
             "dcos-etcd plan resume {plan} && dcos-etcd plan watch {plan}"
         ));
@@ -203,7 +203,7 @@ impl Site {
     fn secure(&self) {
         let shell = &self.shell;
         let auth = "dcos-etcd update start --set etcd.client_cert_auth=true --set etcd.auth_enabled=true";
-        self.follow("user add patroni");
+        self.run_guide_block("user add patroni");
         shell.run("etcdctl user add forgotten --no-password; dcos-etcd update start --set etcd.tls_enabled=true");
         self.move_clients("switch-tls");
         let names = shell.run(&format!("openssl s_client -connect {}:23790 | openssl x509 -noout -ext subjectAltName", self.address));
@@ -304,7 +304,7 @@ async fn patroni_and_go_clients_stay_up_through_all_operations() {
         .run("sql 'create table t (n int)'; touch committed");
     running.push(site.shell.start("commits", "for n in $(seq 99999); do sql \"insert into t values ($n)\" && echo $n >>committed; sleep 0.2; done"));
 
-    site.follow("tls_extra_names");
+    site.run_guide_block("tls_extra_names");
     site.assert_undisturbed("rolling update");
     site.shell.run("dcos-etcd pod replace etcd-1 --wait");
     site.assert_undisturbed("pod replace");

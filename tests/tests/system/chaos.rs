@@ -28,14 +28,14 @@ use crate::production::site::{
 
 const AGENTS: u8 = 4;
 /// The duration of the test unless `ETCD_CHAOS_SECONDS` is set.
-const SECONDS: u64 = 45;
+const DEFAULT_SECONDS: u64 = 45;
 /// The maximum number of overlapping faults in one round. After each round, all faults are repaired
 /// and the clients' observations are checked.
-const FAULTS_AT_MOST: usize = 4;
-const BETWEEN_FAULTS: Duration = Duration::from_secs(4);
+const MAX_FAULTS_PER_ROUND: usize = 4;
+const MAX_WAIT_BETWEEN_FAULTS: Duration = Duration::from_secs(4);
 /// The upper bound of the random wait after a round's last fault, chosen so that the wait often
 /// exceeds the ZooKeeper session timeout.
-const LAST_FAULT_STAYS: Duration = Duration::from_secs(25);
+const MAX_WAIT_BEFORE_REPAIR: Duration = Duration::from_secs(25);
 const ONE_ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 /// A command that searches for the messages that an executor logs before it preempts an OOM kill,
 /// and that an agent logs after one.
@@ -43,7 +43,7 @@ const MEMORY_RESTARTS: &str = "grep -rsE 'fills the memory|Memory limit exceeded
     --include '*log' --include 'stderr*' || true";
 
 /// An injected fault, which is repaired at the end of the round.
-enum Broken {
+enum InjectedFault {
     /// The first address of each pair cannot send to the second one.
     Cut(Vec<(Ipv4Addr, Ipv4Addr)>),
     Frozen(Pid),
@@ -76,7 +76,7 @@ fn number(variable: &str) -> Option<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn nothing_is_lost_and_nothing_stays_open() {
     Isolation::Linux.check().unwrap();
-    let seconds = number("ETCD_CHAOS_SECONDS").unwrap_or(SECONDS);
+    let seconds = number("ETCD_CHAOS_SECONDS").unwrap_or(DEFAULT_SECONDS);
     let seed = number("ETCD_CHAOS_SEED").unwrap_or(1);
     let file = std::env::var_os("ETCD_CHAOS_REPORT").map(PathBuf::from);
     let mut report = Report {
@@ -84,7 +84,7 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         file: file.map(|path| File::create(path).unwrap()),
     };
     report.note(&format!("seed {seed}, for {seconds} s"));
-    let mut dice = Rng::with_seed(seed);
+    let mut rng = Rng::with_seed(seed);
 
     let mut site = Site::start(
         AGENTS,
@@ -101,16 +101,16 @@ async fn nothing_is_lost_and_nothing_stays_open() {
             .await
             .unwrap();
         let mut broken = Vec::new();
-        for _ in 0..dice.usize(1..=FAULTS_AT_MOST) {
-            let (what, fault) = break_something(&mut site, &client, &mut dice).await;
+        for _ in 0..rng.usize(1..=MAX_FAULTS_PER_ROUND) {
+            let (what, fault) = break_something(&mut site, &client, &mut rng).await;
             report.note(&what);
             broken.extend(fault);
-            tokio::time::sleep(BETWEEN_FAULTS.mul_f64(dice.f64())).await;
+            tokio::time::sleep(MAX_WAIT_BETWEEN_FAULTS.mul_f64(rng.f64())).await;
         }
-        tokio::time::sleep(LAST_FAULT_STAYS.mul_f64(dice.f64())).await;
+        tokio::time::sleep(MAX_WAIT_BEFORE_REPAIR.mul_f64(rng.f64())).await;
         report.note("all is mended");
         for fault in broken {
-            mend(&mut site, fault).unwrap();
+            repair(&mut site, fault).unwrap();
         }
         let active = active_of(&mut site.schedulers, ONE_ACTIVE_WITHIN).await;
         report.note(&format!(
@@ -155,14 +155,17 @@ async fn clear(client: &Client) {
 async fn break_something(
     site: &mut Site,
     client: &Client,
-    dice: &mut Rng,
-) -> (String, Option<Broken>) {
-    let scheduler = dice.usize(..2);
+    rng: &mut Rng,
+) -> (String, Option<InjectedFault>) {
+    let scheduler = rng.usize(..2);
     let freeze = |name: String, pid: Option<Pid>| {
         let frozen = pid.filter(|pid| site.service.signal(*pid, Signal::STOP).is_ok());
-        (format!("{name} is frozen"), frozen.map(Broken::Frozen))
+        (
+            format!("{name} is frozen"),
+            frozen.map(InjectedFault::Frozen),
+        )
     };
-    match dice.u8(..20) {
+    match rng.u8(..20) {
         0 => freeze(
             format!("scheduler {scheduler}"),
             site.schedulers[scheduler].scheduler_pid(),
@@ -171,7 +174,7 @@ async fn break_something(
             site.schedulers[scheduler].kill_scheduler().unwrap();
             (
                 format!("scheduler {scheduler} is killed"),
-                Some(Broken::SchedulerIsDown(scheduler)),
+                Some(InjectedFault::SchedulerIsDown(scheduler)),
             )
         }
         2 => freeze("the store".to_owned(), Some(site.s3.pid())),
@@ -182,39 +185,39 @@ async fn break_something(
                 fault,
             )
         }
-        4 => (load::write_burst(client, dice.usize(1..200)).await, None),
+        4 => (load::write_burst(client, rng.usize(1..200)).await, None),
         5 => (
-            load::range_delete(client, dice.usize(1_000..60_000)).await,
+            load::range_delete(client, rng.usize(1_000..60_000)).await,
             None,
         ),
-        _ => break_cluster(site, scheduler, dice),
+        _ => break_cluster(site, scheduler, rng),
     }
 }
 
 fn break_cluster(
     site: &mut Site,
     scheduler: usize,
-    dice: &mut Rng,
-) -> (String, Option<Broken>) {
+    rng: &mut Rng,
+) -> (String, Option<InjectedFault>) {
     let service = &mut site.service;
-    let agent = usize::from(dice.u8(..AGENTS));
+    let agent = usize::from(rng.u8(..AGENTS));
     let host = *service.cluster.agents()[agent].config().address.ip();
     let lease = service.cluster.lease();
-    match dice.u8(..14) {
-        0..=2 => cut_something(service, host, dice),
-        3 | 4 => cut_something(service, lease.ip(ZOOKEEPER_HOST), dice),
+    match rng.u8(..14) {
+        0..=2 => cut_something(service, host, rng),
+        3 | 4 => cut_something(service, lease.ip(ZOOKEEPER_HOST), rng),
         5 => signal(service, agent, "etcd", Signal::KILL),
         6 => signal(service, agent, "etcd-executor", Signal::KILL),
         7 => signal(service, agent, "etcd", Signal::STOP),
         8 => {
             service.cluster.agents()[agent].kill(Signal::KILL).unwrap();
             let what = format!("the agent on {host} is killed");
-            (what, Some(Broken::AgentIsDown(agent)))
+            (what, Some(InjectedFault::AgentIsDown(agent)))
         }
-        9..=11 => cut_something(service, lease.ip(SCHEDULER_HOSTS[scheduler]), dice),
+        9..=11 => cut_something(service, lease.ip(SCHEDULER_HOSTS[scheduler]), rng),
         _ => {
-            let pod = dice.u8(..3);
-            let command = match dice.u8(..4) {
+            let pod = rng.u8(..3);
+            let command = match rng.u8(..4) {
                 0 => format!("pod restart etcd-{pod}"),
                 1 => format!("pod replace etcd-{pod}"),
                 2 => "plan start rolling-restart".to_owned(),
@@ -236,8 +239,8 @@ fn break_cluster(
 fn cut_something(
     service: &mut Service,
     from: Ipv4Addr,
-    dice: &mut Rng,
-) -> (String, Option<Broken>) {
+    rng: &mut Rng,
+) -> (String, Option<InjectedFault>) {
     let schedulers = SCHEDULER_HOSTS.map(|host| service.cluster.lease().ip(host));
     let zookeeper = service.cluster.lease().ip(ZOOKEEPER_HOST);
     let this_machine = *service.cluster.master_address().ip();
@@ -253,11 +256,11 @@ fn cut_something(
         to.extend(schedulers);
     }
     to.retain(|other| *other != from);
-    if dice.bool() {
+    if rng.bool() {
         // In half of the cases, cut the link to only one host instead of all.
-        to = vec![to[dice.usize(..to.len())]];
+        to = vec![to[rng.usize(..to.len())]];
     }
-    let both_ways = dice.bool();
+    let both_ways = rng.bool();
     let back = to.iter().filter(|to| both_ways && **to != this_machine);
     let mut cuts: Vec<_> = back.map(|to| (*to, from)).collect();
     cuts.extend(to.iter().map(|to| (from, *to)));
@@ -268,7 +271,10 @@ fn cut_something(
     } else {
         "cannot send to"
     };
-    (format!("{from} {how} {to:?}"), Some(Broken::Cut(cuts)))
+    (
+        format!("{from} {how} {to:?}"),
+        Some(InjectedFault::Cut(cuts)),
+    )
 }
 
 fn cut(service: &Service, from: Ipv4Addr, to: Ipv4Addr) -> Result<()> {
@@ -281,7 +287,7 @@ fn signal(
     agent: usize,
     program: &str,
     signal: Signal,
-) -> (String, Option<Broken>) {
+) -> (String, Option<InjectedFault>) {
     let host = agent + 2;
     let Ok(pid) = service.process_on(program, agent) else {
         return (format!("no {program} runs on host {host}"), None);
@@ -291,26 +297,32 @@ fn signal(
     let what = format!("{program} on host {host} gets {signal:?}");
     (
         what,
-        (signal == Signal::STOP).then_some(Broken::Frozen(pid)),
+        (signal == Signal::STOP).then_some(InjectedFault::Frozen(pid)),
     )
 }
 
-fn mend(site: &mut Site, broken: Broken) -> Result<()> {
+fn repair(site: &mut Site, broken: InjectedFault) -> Result<()> {
     let service = &mut site.service;
     match broken {
-        Broken::Cut(cuts) => {
+        InjectedFault::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
             cuts.into_iter()
                 .try_for_each(|(from, to)| network.mend(from, to, service.root()))
         }
-        Broken::Frozen(pid) => {
+        InjectedFault::Frozen(pid) => {
             let _ = service.signal(pid, Signal::CONT);
             Ok(())
         }
-        Broken::AgentIsDown(agent) => service.cluster.agents()[agent].start_again(),
-        Broken::SchedulerIsDown(number) if site.schedulers[number].scheduler_runs() => {
+        InjectedFault::AgentIsDown(agent) => {
+            service.cluster.agents()[agent].start_again()
+        }
+        InjectedFault::SchedulerIsDown(number)
+            if site.schedulers[number].scheduler_runs() =>
+        {
             Ok(())
         }
-        Broken::SchedulerIsDown(number) => site.schedulers[number].start_scheduler(None),
+        InjectedFault::SchedulerIsDown(number) => {
+            site.schedulers[number].start_scheduler(None)
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::Cli;
 pub(crate) const PREFIX: &str = "/etcd-test-cluster/";
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const READ_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Keys {
     cli: Cli,
@@ -91,7 +91,7 @@ impl Keys {
         let started = Instant::now();
         loop {
             match self.request(&send) {
-                Err(_) if started.elapsed() < READ_WITHIN => {
+                Err(_) if started.elapsed() < RETRY_TIMEOUT => {
                     std::thread::sleep(WRITE_INTERVAL)
                 }
                 answer => return answer,

@@ -16,28 +16,28 @@ struct Shell {
     set: String,
 }
 
-fn page(name: &str) -> String {
+fn read_doc(name: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name))
         .unwrap()
 }
 
 impl Shell {
     #[track_caller]
-    fn sets(&mut self, name: &str, line: &str) {
-        assert!(page(name).contains(line), "{name} does not have {line}");
+    fn define(&mut self, name: &str, line: &str) {
+        assert!(read_doc(name).contains(line), "{name} does not have {line}");
         self.set += &format!("{line}\n");
     }
 
     #[track_caller]
-    fn types(&self, name: &str, line: &str, expected: &str) {
-        assert!(page(name).contains(line), "{name} does not have {line}");
-        self.tries(line, expected);
+    fn run_documented(&self, name: &str, line: &str, expected: &str) {
+        assert!(read_doc(name).contains(line), "{name} does not have {line}");
+        self.run(line, expected);
     }
 
     /// Runs a command, which need not appear in the documentation, and asserts that it succeeds and
     /// prints `expected`.
     #[track_caller]
-    fn tries(&self, line: &str, expected: &str) {
+    fn run(&self, line: &str, expected: &str) {
         let nowhere = format!("{}/other", self.machine.variable("DCOS_URL").unwrap());
         let output = Command::new("timeout")
             .arg((3 * PATIENCE).as_secs().to_string())
@@ -52,11 +52,14 @@ impl Shell {
             .stdin(Stdio::null())
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        let said = String::from_utf8_lossy(&said);
-        println!("$ {line}\n{said}");
+        let printed = [output.stdout, output.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        println!("$ {line}\n{printed}");
         assert!(output.status.success(), "{line}: {}", output.status);
-        assert!(said.contains(expected), "{line} does not say {expected:?}");
+        assert!(
+            printed.contains(expected),
+            "{line} does not say {expected:?}"
+        );
     }
 }
 
@@ -74,22 +77,22 @@ fn the_first_hour() {
         machine,
         set: String::new(),
     };
-    shell.sets("README.md", ". .local/env");
-    shell.types("README.md", "dcos-etcd status", "of 3 voters healthy");
+    shell.define("README.md", ". .local/env");
+    shell.run_documented("README.md", "dcos-etcd status", "of 3 voters healthy");
     let version = env!("CARGO_PKG_VERSION");
-    shell.tries(
+    shell.run(
         "dcos-etcd version",
         &format!("dcos-etcd {version}\nscheduler {version}\n"),
     );
 
     let connect = "docs/operations/connect.md";
-    shell.types(connect, "dcos-etcd endpoints api", ":2379");
-    shell.sets(
+    shell.run_documented(connect, "dcos-etcd endpoints api", ":2379");
+    shell.define(
         connect,
         r#"export ETCDCTL_ENDPOINTS=$(dcos-etcd endpoints api | jq -r '.address | join(",")')"#,
     );
-    shell.types(connect, "etcdctl endpoint health", "is healthy");
-    shell.types(connect, "etcdctl put hello world", "OK");
+    shell.run_documented(connect, "etcdctl endpoint health", "is healthy");
+    shell.run_documented(connect, "etcdctl put hello world", "OK");
 
     for (call, expected) in [
         (
@@ -98,7 +101,7 @@ fn the_first_hour() {
         ),
         (r#"range -d '{"key": "aGVsbG8="}'"#, "d29ybGQ="),
     ] {
-        shell.types(
+        shell.run_documented(
             connect,
             &format!("curl -s ${{ETCDCTL_ENDPOINTS%%,*}}/v3/kv/{call}"),
             expected,
@@ -106,31 +109,31 @@ fn the_first_hour() {
     }
 
     let api = "docs/reference/api.md";
-    shell.sets(api, "api=$DCOS_URL/service/etcd TOKEN=$DCOS_ACS_TOKEN");
-    shell.sets(
+    shell.define(api, "api=$DCOS_URL/service/etcd TOKEN=$DCOS_ACS_TOKEN");
+    shell.define(
         api,
         r#"ask() { curl --silent --show-error -H "Authorization: Bearer $TOKEN" "$@"; }"#,
     );
-    shell.tries("ask $api/v1/metrics/prometheus", "etcd_scheduler_members 3");
+    shell.run("ask $api/v1/metrics/prometheus", "etcd_scheduler_members 3");
     let of_a_member =
         "curl -s $(ask $api/v1/metrics/targets | jq -r '.[0].targets[0]')/metrics";
-    shell.tries(
+    shell.run(
         &format!("{of_a_member} | grep ^etcd_server_has"),
         "has_leader 1",
     );
 
     let backups = "docs/operations/backup.md";
-    shell.types(backups, "dcos-etcd backup create", "");
-    shell.types(backups, "dcos-etcd backup list", "complete");
-    shell.types(
+    shell.run_documented(backups, "dcos-etcd backup create", "");
+    shell.run_documented(backups, "dcos-etcd backup list", "complete");
+    shell.run_documented(
         backups,
         "dcos-etcd backup download latest etcd.tar.gz",
         "etcd.tar.gz",
     );
 
     let replace = "dcos-etcd pod replace etcd-2 && dcos-etcd plan watch recovery";
-    shell.types("README.md", replace, "recovery: COMPLETE");
-    shell.tries("dcos-etcd events --since 5m", "replace etcd-2");
+    shell.run_documented("README.md", replace, "recovery: COMPLETE");
+    shell.run("dcos-etcd events --since 5m", "replace etcd-2");
 
     let large = "head -c 1600000 /dev/zero | tr '\\0' x | etcdctl put large";
     let many =
@@ -139,19 +142,19 @@ fn the_first_hour() {
         (large, "request is too large"),
         (many, "too many operations"),
     ] {
-        shell.tries(&format!("! {line}"), refusal);
-        assert!(page("docs/recovery/troubleshooting.md").contains(refusal));
+        shell.run(&format!("! {line}"), refusal);
+        assert!(read_doc("docs/recovery/troubleshooting.md").contains(refusal));
     }
     let larger = "dcos-etcd update start --set etcd.max_request_bytes=10485760 \
                   --set etcd.max_txn_ops=10240 --wait";
-    shell.types(connect, larger, "is complete");
-    shell.tries(large, "OK");
-    shell.tries(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
+    shell.run_documented(connect, larger, "is complete");
+    shell.run(large, "OK");
+    shell.run(&format!("{many} | uniq | sed -n 1p"), "SUCCESS");
 
-    shell.types(
+    shell.run_documented(
         "docs/recovery/troubleshooting.md",
         "dcos-etcd logs etcd-1",
         "\"msg\":",
     );
-    shell.tries("etcdctl get hello", "world");
+    shell.run("etcdctl get hello", "world");
 }

@@ -178,7 +178,7 @@ impl Installed {
         let scheduler = Some(debian.start());
         let status = debian.wait_until_well(&url).await;
         etcd::put(&status, "key", "value").await.unwrap();
-        fs::write(debian.0.join("tmp/set.json"), set().to_string()).unwrap();
+        fs::write(debian.0.join("tmp/set.json"), updated_options().to_string()).unwrap();
         let changed = debian.cli(&url, &["update", "start", "--options=/tmp/set.json"]);
         assert!(changed.status.success(), "{changed:?}");
         Installed {
@@ -202,12 +202,12 @@ impl Installed {
         assert_eq!(kept.as_deref(), Some("value"));
         let options = self.debian.cli(&self.url, &["describe"]).stdout;
         let options: Value = serde_json::from_slice(&options).unwrap();
-        assert_eq!(options["service"], set()["service"]);
+        assert_eq!(options["service"], updated_options()["service"]);
         after
     }
 }
 
-fn set() -> Value {
+fn updated_options() -> Value {
     json!({"service": {"replace_after": 3600}})
 }
 
@@ -226,8 +226,8 @@ async fn installed_started_upgraded_and_removed() {
             .join("usr/share/doc/etcd-mesos/THIRD-PARTY-LICENSES"),
     );
     assert!(licenses.unwrap().contains("Tokio Contributors"));
-    let told = debian.succeed(&["apt-get", "purge", "-y", "etcd-mesos"]);
-    assert!(told.contains("The etcd members keep running"), "{told}");
+    let output = debian.succeed(&["apt-get", "purge", "-y", "etcd-mesos"]);
+    assert!(output.contains("The etcd members keep running"), "{output}");
     let kept = etcd::get(&installed.status, "key").await.unwrap();
     assert_eq!(kept.as_deref(), Some("value"));
     assert!(debian.0.join("var/lib/etcd-mesos/scheduler.redb").exists());

@@ -24,15 +24,15 @@ impl Operator {
     }
 
     /// Moves the service to a package version, and checks that its members and options are
-    /// unchanged. `way` is "upgraded" or "downgraded", as `update package-versions` must offer it.
-    async fn go_to(
+    /// unchanged. `direction` is "upgraded" or "downgraded", as `update package-versions` must offer it.
+    async fn change_package_version(
         &self,
         version: &str,
-        way: &str,
+        direction: &str,
         before: &ServiceStatus,
     ) -> ServiceStatus {
         let options = self.dcos.succeed("etcd describe").await.unwrap();
-        let offered = format!("Package can be {way} to:\n- {version}\n");
+        let offered = format!("Package can be {direction} to:\n- {version}\n");
         self.says("etcd update package-versions", &[&offered]).await;
         let start = format!("etcd update start --package-version={version} --wait");
         self.says(&start, &["Update started", "is complete"]).await;
@@ -63,8 +63,10 @@ pub(super) async fn back_and_forth(operator: &Operator) {
     );
 
     let before = operator.status().await;
-    for (version, way) in [(later, "upgraded"), (ours, "downgraded")] {
-        let after = operator.go_to(version, way, &before).await;
+    for (version, direction) in [(later, "upgraded"), (ours, "downgraded")] {
+        let after = operator
+            .change_package_version(version, direction, &before)
+            .await;
         assert_eq!(task_ids(&after), task_ids(&before));
     }
     fs::remove_dir_all(to).unwrap();
@@ -102,7 +104,9 @@ async fn from_the_previous_release() {
     etcd::put(&before, "key", "value").await.unwrap();
 
     let witness = Witness::start(&before).await.unwrap();
-    let after = operator.go_to(ours, "upgraded", &before).await;
+    let after = operator
+        .change_package_version(ours, "upgraded", &before)
+        .await;
     let tasks = task_ids(&before);
     assert!(task_ids(&after).iter().all(|it| !tasks.contains(it)));
     let mixed = format!("dcos-etcd {earlier}\nscheduler {ours}\n");
