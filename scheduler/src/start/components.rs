@@ -292,7 +292,8 @@ fn certificates(
     model: &mut Model,
 ) -> Result<Arc<Certificates>, StartError> {
     let account = service_account(options, marathon)?;
-    let account = account.filter(|_| options.signer() == Signer::Dcos);
+    let is_signed_by_dcos = options.signer() == Signer::Dcos;
+    let account = if is_signed_by_dcos { account } else { None };
     let certificates =
         Certificates::with_secrets(Arc::clone(store), options, account, secrets.clone());
     if certificates::are_needed(&model.target, &model.state)

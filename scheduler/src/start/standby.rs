@@ -148,8 +148,8 @@ impl Reporter {
         let (mut login_due, mut is_rejected) =
             (due, *self.readiness.borrow() == Readiness::Rejected);
         while let Some(zookeeper) = store.zookeeper() {
-            if let Some(login) =
-                self.login.as_ref().filter(|_| Instant::now() >= login_due)
+            if let Some(login) = &self.login
+                && Instant::now() >= login_due
             {
                 if let Ok(is_accepted) =
                     self.runtime.block_on(login.is_accepted(LOGIN_TIMEOUT))

@@ -43,7 +43,12 @@ pub(super) async fn acquire(
 ) -> Result<Option<Store>, StartError> {
     let options = &started.options;
     let place = zookeeper_location(started, credentials).await?;
-    let Some(observed) = place.clone().filter(|_| options.scheduler.standby) else {
+    let standby_place = if options.scheduler.standby {
+        place.clone()
+    } else {
+        None
+    };
+    let Some(observed) = standby_place else {
         return tokio::select! {
             store = wait_for_lock(options, place, None) => Ok(Some(store?)),
             () = stopped(shutdown) => Ok(None),
@@ -54,11 +59,16 @@ pub(super) async fn acquire(
     // A DC/OS service account logs in only once the scheduler is active.
     let has_login =
         credentials.mesos.is_some() || started.marathon.service_account.is_none();
-    let login = has_login
-        .then(|| {
-            MesosLogin::new(options, masters.clone()?, credentials.mesos_credential())
-        })
-        .transpose()?;
+    let login = if has_login {
+        let masters = masters.clone()?;
+        Some(MesosLogin::new(
+            options,
+            masters,
+            credentials.mesos_credential(),
+        )?)
+    } else {
+        None
+    };
     if let Some(login) = &login
         && login.is_accepted(RETRY_INTERVAL).await == Ok(false)
     {

@@ -22,10 +22,9 @@ pub(super) fn replace_framework(
         .replace_framework
         .clone()
         .map(FrameworkId);
-    if named.is_none()
-        || named.as_ref() != model.state.framework_id()
-        || named != store.removed_framework()?
-    {
+    let names_current_framework =
+        named.is_some() && named.as_ref() == model.state.framework_id();
+    if !names_current_framework || named != store.removed_framework()? {
         return Ok(());
     }
     let launches = model

@@ -83,9 +83,14 @@ impl History {
     pub(crate) fn up_to(&self, now: &Published) -> Vec<Sample> {
         let mut samples = self.all();
         let (current, fewest) = (sample(now, None), *self.fewest_healthy());
-        let dip = fewest.filter(|fewest| *fewest < current.healthy);
-        samples.extend(dip.map(|healthy| Sample { healthy, ..current }));
-        samples.extend(self.has_probe_results(now).then_some(current));
+        if let Some(healthy) = fewest
+            && healthy < current.healthy
+        {
+            samples.push(Sample { healthy, ..current });
+        }
+        if self.has_probe_results(now) {
+            samples.push(current);
+        }
         samples
     }
     fn fewest_healthy(&self) -> std::sync::MutexGuard<'_, Option<u32>> {

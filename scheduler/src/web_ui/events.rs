@@ -116,7 +116,8 @@ pub(super) fn list(
         .take(max_lines)
         .take_while(fits_on_page)
         .collect();
-    let cut_at = shown.last().filter(|_| shown.len() < lines.len());
+    let has_older_lines = shown.len() < lines.len();
+    let cut_at = if has_older_lines { shown.last() } else { None };
     html! {
         @if shown.is_empty() {
             p.faint { "No event is known." }
@@ -178,7 +179,10 @@ fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
 }
 
 fn render_event(event: &Event, now_ms: u64, more: &Markup) -> Markup {
-    let by = event.asked_by.as_ref().filter(|_| event.follows.is_none());
+    let by = match event.follows {
+        Some(_) => None,
+        None => event.asked_by.as_ref(),
+    };
     html! {
         (timestamp(event.at_ms, now_ms))
         span {

@@ -30,7 +30,10 @@ fn render_line(line: &str) -> Markup {
     };
     // Shorten the timestamp to the time of day only if it is in UTC, since an agent may use another
     // time zone.
-    let clock = at.get(11..19).filter(|_| at.ends_with('Z')).unwrap_or(at);
+    let clock = match at.get(11..19) {
+        Some(time_of_day) if at.ends_with('Z') => time_of_day,
+        _ => at,
+    };
     let level = text("level").filter(|it| !["info", "debug"].contains(it));
     let details = fields.iter();
     let details = details.filter(|(name, _)| !OMITTED_FIELDS.contains(&name.as_str()));

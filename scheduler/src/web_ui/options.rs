@@ -62,8 +62,9 @@ pub(crate) fn changed(shown: &Options, fields: &[(String, String)]) -> serde_jso
     let mut changes = json!({});
     for row in changeable() {
         let sent = fields.iter().find(|(name, _)| name == row.name);
-        let sent = sent.filter(|(_, text)| *text != field_text(row, shown));
-        if let (Some((_, text)), Some((section, key))) = (sent, row.name.split_once('.'))
+        if let Some((_, text)) = sent
+            && *text != field_text(row, shown)
+            && let Some((section, key)) = row.name.split_once('.')
         {
             changes[section][key] = parse_field(row.kind, text);
         }

@@ -21,11 +21,9 @@ impl Remedies {
         let mut sentences = Vec::new();
         for remedy in remedies {
             if let Some(refusal) = &remedy.refused {
-                sentences.extend(
-                    self.shown
-                        .insert(refusal.clone())
-                        .then(|| with_code(refusal)),
-                );
+                if self.shown.insert(refusal.clone()) {
+                    sentences.push(with_code(refusal));
+                }
                 break;
             }
             let commands: String =
@@ -37,7 +35,9 @@ impl Remedies {
             } else {
                 commands
             };
-            sentences.extend(self.shown.insert(key).then(|| with_command_lines(remedy)));
+            if self.shown.insert(key) {
+                sentences.push(with_command_lines(remedy));
+            }
         }
         let (first, rest) = sentences.split_first()?;
         Some(html! { (first) @for sentence in rest { ". " (sentence) } })

@@ -337,12 +337,12 @@ impl Files {
     /// root and to the group of `state_dir`, so that the scheduler's user can read them but not
     /// change them.
     pub(super) fn write(&self, state_dir: &Path) -> Result<(), InitError> {
-        let owner = fs::metadata(state_dir)
-            .ok()
-            .filter(|owner| owner.uid() != 0);
-        let group = owner
-            .filter(|_| rustix::process::geteuid().is_root())
-            .map(|owner| owner.gid());
+        let group = match fs::metadata(state_dir) {
+            Ok(owner) if owner.uid() != 0 && rustix::process::geteuid().is_root() => {
+                Some(owner.gid())
+            }
+            _ => None,
+        };
         for (path, kind, content) in &self.all {
             let failed = |source| InitError::File {
                 path: path.clone(),

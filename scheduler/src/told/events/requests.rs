@@ -78,8 +78,7 @@ impl Requests {
             (what, Some(pod)) => {
                 let is_fine = after.status.health.healthy.contains(&pod)
                     || matches!(what, What::Defragmented { .. });
-                self.request_of_pod(pod)
-                    .or(self.of_service.filter(|_| is_fine))
+                self.request_of_pod_or_service(pod, is_fine)
             }
             // A leader transfers its leadership before a requested stop. If the old leader is down
             // without a request, the leader change belongs to no request.
@@ -87,12 +86,19 @@ impl Requests {
                 let name = from.as_deref()?.trim_end_matches("-leaving");
                 let pod = name.parse().ok()?;
                 let is_fine = after.status.health.healthy.contains(&pod);
-                self.request_of_pod(pod)
-                    .or(self.of_service.filter(|_| is_fine))
+                self.request_of_pod_or_service(pod, is_fine)
             }
             (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
             | (What::ClusterFormed { .. }, None) => self.of_service,
             _ => None,
+        }
+    }
+
+    fn request_of_pod_or_service(&self, pod: SlotName, is_fine: bool) -> Option<u64> {
+        match self.request_of_pod(pod) {
+            Some(request) => Some(request),
+            None if is_fine => self.of_service,
+            None => None,
         }
     }
 
