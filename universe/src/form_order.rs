@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 /// The keys that are written first in each JSON object that has them.
-const FIRST: [&str; 2] = ["service", "name"];
+const LEADING_KEYS: [&str; 2] = ["service", "name"];
 
 struct InFormOrder<'v>(&'v Value);
 
@@ -17,7 +17,7 @@ impl Serialize for InFormOrder<'_> {
             Value::Array(items) => serializer.collect_seq(items.iter().map(InFormOrder)),
             Value::Object(fields) => {
                 let mut fields: Vec<(&String, &Value)> = fields.iter().collect();
-                fields.sort_by_key(|(key, _)| !FIRST.contains(&key.as_str()));
+                fields.sort_by_key(|(key, _)| !LEADING_KEYS.contains(&key.as_str()));
                 let fields = fields.into_iter();
                 serializer
                     .collect_map(fields.map(|(key, value)| (key, InFormOrder(value))))

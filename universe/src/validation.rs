@@ -4,7 +4,7 @@
 use boon::{Compiler, Draft, ErrorKind, Schemas, ValidationError};
 use serde_json::Value;
 
-const LOCATION: &str = "urn:etcd:config";
+const SCHEMA_URI: &str = "urn:etcd:config";
 
 /// An option or section that does not conform to the schema.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ pub(crate) fn validate(schema: &Value, options: &Value) -> Vec<Violation> {
     }
     let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
     compiler.set_default_draft(Draft::V4);
-    let compiled = match compiler.add_resource(LOCATION, schema) {
-        Ok(()) => compiler.compile(LOCATION, &mut schemas),
+    let compiled = match compiler.add_resource(SCHEMA_URI, schema) {
+        Ok(()) => compiler.compile(SCHEMA_URI, &mut schemas),
         Err(error) => Err(error),
     };
 

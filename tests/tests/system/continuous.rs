@@ -26,7 +26,7 @@ use crate::keys::{json, patiently, refused};
 pub(crate) const KEY: &str =
     "AGE-SECRET-KEY-1QQQSYQCYQ5RQWZQFPG9SCRGWPUGPZYSNZS23V9CCRYDPK8QARC0SWRYDWG";
 
-struct Recorded {
+struct ContinuousBackupSite {
     service: Service,
     client: Client,
     operator: CommandLine,
@@ -36,20 +36,20 @@ struct Recorded {
 /// Returns the current time in RFC 3339. Sleeps before and after reading the clock, so that no
 /// earlier or later write has the same timestamp.
 async fn now() -> String {
-    const APART: Duration = Duration::from_millis(20);
-    sleep(APART).await;
+    const MARGIN: Duration = Duration::from_millis(20);
+    sleep(MARGIN).await;
     let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-    sleep(APART).await;
+    sleep(MARGIN).await;
     now
 }
 
-impl Recorded {
+impl ContinuousBackupSite {
     async fn start() -> Self {
-        Recorded::with_members(3).await
+        ContinuousBackupSite::with_members(3).await
     }
 
     async fn with_members(count: u8) -> Self {
-        Recorded::on(Service::on_agents(count).await.unwrap(), count).await
+        ContinuousBackupSite::on(Service::on_agents(count).await.unwrap(), count).await
     }
 
     async fn on(mut service: Service, count: u8) -> Self {
@@ -68,7 +68,7 @@ impl Recorded {
         service.set_option("backup", "continuous", json!(true));
         service.start_scheduler(None).unwrap();
         let status = service.wait_until_healthy().await.unwrap();
-        let recorded = Recorded {
+        let recorded = ContinuousBackupSite {
             client: etcd::client(&status).await.unwrap(),
             operator: service.command_line().unwrap(),
             service,
@@ -86,20 +86,20 @@ impl Recorded {
         put.await.header().unwrap().revision()
     }
 
-    async fn type_in(&self, words: &str) -> String {
+    async fn run_cli(&self, words: &str) -> String {
         self.operator.succeed(words).await.unwrap()
     }
 
     async fn wait_for(
         &self,
         what: &str,
-        is_so: impl Fn(&BackupList) -> bool,
+        is_reached: impl Fn(&BackupList) -> bool,
     ) -> BackupList {
         let started = Instant::now();
         loop {
             let listed = self.operator.run("backup list --json").await.unwrap();
             match serde_json::from_str(&listed.out) {
-                Ok(list) if is_so(&list) => return list,
+                Ok(list) if is_reached(&list) => return list,
                 _ => assert!(started.elapsed() < PATIENCE, "{what}: {listed:?}"),
             }
             sleep(LOOK_AGAIN).await;
@@ -109,7 +109,7 @@ impl Recorded {
     /// Waits until the continuous backup covers `revision`, and returns the recoverable ranges.
     /// Asking for the revision with `backup show` makes the scheduler upload its open segment
     /// early.
-    async fn stored(&self, revision: i64) -> Vec<RecoveryRange> {
+    async fn wait_until_stored(&self, revision: i64) -> Vec<RecoveryRange> {
         self.operator
             .run(&format!("backup show --revision {revision}"))
             .await
@@ -124,7 +124,7 @@ impl Recorded {
     /// Waits until `revision` is stored and the continuous backup is a single range. A gap may
     /// exist until a full backup has closed it.
     async fn wait_until_gapless(&self, revision: i64) {
-        self.stored(revision).await;
+        self.wait_until_stored(revision).await;
         self.wait_for("one range", |list| list.recoverable.len() == 1)
             .await;
     }
@@ -133,7 +133,7 @@ impl Recorded {
     /// recorded the write.
     async fn put_and_time(&self, key: &str, value: &str) -> (i64, String) {
         let revision = self.put(key, value).await;
-        self.stored(revision).await;
+        self.wait_until_stored(revision).await;
         (revision, now().await)
     }
 
@@ -151,11 +151,11 @@ impl Recorded {
 
 #[tokio::test]
 async fn a_key_that_no_full_backup_has_is_found_and_restored() {
-    let mut it = Recorded::start().await;
+    let mut it = ContinuousBackupSite::start().await;
     let added = it.put("/app/a", "morning").await;
     let (changed, noon) = it.put_and_time("/app/a", "noon").await;
     patiently(async || it.client.kv_client().delete("/app/a", None).await).await;
-    let history = it.type_in("backup history --prefix /app/ --since 1h").await;
+    let history = it.run_cli("backup history --prefix /app/ --since 1h").await;
     let history: Vec<_> = history
         .lines()
         .map(|it| it.split_once("  ").unwrap().1)
@@ -170,19 +170,19 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
         rows.map(|(at, what)| format!("revision {at}  {what}  /app/a"))
     );
     assert_eq!(
-        it.type_in(&format!("backup get /app/a --revision {added}"))
+        it.run_cli(&format!("backup get /app/a --revision {added}"))
             .await,
         "morning"
     );
     refused(&it.operator, "backup get latest /app/a", "has no key").await;
     refused(&it.operator, "restore --at 2d --yes", "does not cover").await;
     let diff = it
-        .type_in(&format!("backup diff --revision {changed} /app/"))
+        .run_cli(&format!("backup diff --revision {changed} /app/"))
         .await;
     assert!(diff.contains("1 deleted"), "{diff}");
 
     let file = it.service.root().join("moment.db");
-    it.type_in(&format!(
+    it.run_cli(&format!(
         "backup download {} --revision {added}",
         file.display()
     ))
@@ -193,7 +193,7 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
         .args([file.with_extension("etcd"), file]);
     assert!(etcdutl.output().unwrap().status.success());
 
-    it.type_in(&format!("restore --prefix /app/ --revision {added} --yes"))
+    it.run_cli(&format!("restore --prefix /app/ --revision {added} --yes"))
         .await;
     let status = it.service.status().await.unwrap();
     assert_eq!(
@@ -204,19 +204,19 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
     assert!(verified.verified_moment.unwrap().revision > Some(changed + 1));
 
     let (last, _) = it.put_and_time("/app/a", "evening").await;
-    it.type_in(&format!("restore --at {noon} --yes --wait"))
+    it.run_cli(&format!("restore --at {noon} --yes --wait"))
         .await;
     let status = it.service.wait_until_healthy().await.unwrap();
     assert_eq!(etcd::get(&status, "/app/a").await.unwrap().unwrap(), "noon");
     it.wait_for("a new timeline", |it| it.recoverable.len() == 2)
         .await;
     assert_eq!(
-        it.type_in(&format!("backup get /app/a --revision {last}"))
+        it.run_cli(&format!("backup get /app/a --revision {last}"))
             .await,
         "evening"
     );
     assert!(
-        it.type_in("status")
+        it.run_cli("status")
             .await
             .contains("Continuous backup: RPO")
     );
@@ -224,7 +224,7 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
 
 #[tokio::test]
 async fn interruptions_leave_no_silent_gap() {
-    let mut it = Recorded::start().await;
+    let mut it = ContinuousBackupSite::start().await;
     let (_, before) = it.put_and_time("key", "before").await;
     // This change is in the scheduler's memory only.
     it.put("key", "unstored").await;
@@ -232,7 +232,7 @@ async fn interruptions_leave_no_silent_gap() {
     let meanwhile = now().await;
     let missed = it.put("key", "missed").await;
     it.restart_scheduler().await;
-    assert_eq!(it.stored(missed).await.len(), 1);
+    assert_eq!(it.wait_until_stored(missed).await.len(), 1);
     refused(
         &it.operator,
         &format!("backup get key --at {meanwhile}"),
@@ -246,7 +246,7 @@ async fn interruptions_leave_no_silent_gap() {
     )
     .await;
     assert_eq!(
-        it.type_in(&format!("backup get key --revision {}", missed - 1))
+        it.run_cli(&format!("backup get key --revision {}", missed - 1))
             .await,
         "unstored"
     );
@@ -255,7 +255,12 @@ async fn interruptions_leave_no_silent_gap() {
         it.service
             .signal(it.service.process_on("etcd", agent).unwrap(), Signal::KILL)
             .unwrap();
-        assert_eq!(it.stored(it.put("key", "member").await).await.len(), 1);
+        assert_eq!(
+            it.wait_until_stored(it.put("key", "member").await)
+                .await
+                .len(),
+            1
+        );
         it.service.wait_until_healthy().await.unwrap();
     }
 
@@ -269,7 +274,7 @@ async fn interruptions_leave_no_silent_gap() {
     fs::rename(&away, &it.store).unwrap();
     it.wait_until_gapless(last).await;
     assert_eq!(
-        it.type_in(&format!("backup get key --revision {last}"))
+        it.run_cli(&format!("backup get key --revision {last}"))
             .await,
         "store"
     );
@@ -287,18 +292,19 @@ async fn interruptions_leave_no_silent_gap() {
         name,
     )
     .await;
-    it.stored(it.put("key", "after the damage").await).await;
-    assert!(it.type_in("backup list").await.contains(name));
+    it.wait_until_stored(it.put("key", "after the damage").await)
+        .await;
+    assert!(it.run_cli("backup list").await.contains(name));
 
     it.service.kill_scheduler().unwrap();
     it.put("key", "compacted").await;
     let newest = it.put("key", "kept").await;
     it.client.compact(newest, None).await.unwrap();
     it.restart_scheduler().await;
-    let ranges = it.stored(newest).await;
+    let ranges = it.wait_until_stored(newest).await;
     assert!(ranges[ranges.len() - 2].gap.is_some(), "{ranges:?}");
     assert!(
-        it.type_in("events")
+        it.run_cli("events")
             .await
             .contains("etcd has compacted changes")
     );
@@ -309,21 +315,21 @@ async fn interruptions_leave_no_silent_gap() {
         |it: &BackupList| it.backups.get(count).is_some_and(|it| it.content.is_some());
     it.wait_for("a backup with the role", is_taken).await;
     assert!(
-        it.type_in("events")
+        it.run_cli("events")
             .await
             .contains("users or roles have changed")
     );
 
     let (last, _) = it.put_and_time("key", "before the compaction").await;
     it.put("key", "after it").await;
-    it.type_in("defragment --free-space").await;
-    it.type_in("plan watch maintenance").await;
-    assert_eq!(it.stored(last + 1).await.len(), ranges.len());
+    it.run_cli("defragment --free-space").await;
+    it.run_cli("plan watch maintenance").await;
+    assert_eq!(it.wait_until_stored(last + 1).await.len(), ranges.len());
 }
 
 #[tokio::test]
 async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
-    let mut it = Recorded::start().await;
+    let mut it = ContinuousBackupSite::start().await;
     let status = it.service.status().await.unwrap();
     // Write for 19.5 s, so that the hosts are lost just before the second segment is due for
     // upload.
@@ -346,15 +352,15 @@ async fn at_most_15_s_are_lost_with_all_hosts_and_the_scheduler() {
         it.service.cluster.add_agent().unwrap();
     }
     it.service.start_scheduler(None).unwrap();
-    let advised = |status: &ServiceStatus| {
+    let advised_command = |status: &ServiceStatus| {
         let (_, command) = status.waiting.as_ref()?.text.split_once("`restore ")?;
         Some(format!("restore {} --yes", command.split_once('`')?.0))
     };
     let advice = it
         .service
-        .wait_for("a restore is advised", |it| advised(it).is_some());
-    let command = advised(&advice.await.unwrap()).unwrap();
-    it.type_in(&command).await;
+        .wait_for("a restore is advised", |it| advised_command(it).is_some());
+    let command = advised_command(&advice.await.unwrap()).unwrap();
+    it.run_cli(&command).await;
     let is_new = |now: &ServiceStatus| {
         is_healthy(now) && now.cluster.cluster_id != status.cluster.cluster_id
     };

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::shell::Shell;
 
 /// The exit code of `timeout` when it had to end a command that was still running.
-const STILL_WAITING: i32 = 124;
+const TIMEOUT_EXIT_CODE: i32 = 124;
 
 struct Pipeline {
     shell: Shell,
@@ -58,7 +58,7 @@ impl Pipeline {
     fn apply_without_success(&self, options: &Value, error: &str) {
         self.set_options(options);
         let output = self.shell.output(&format!("timeout 40 {}", self.apply));
-        assert_eq!(output.status.code(), Some(STILL_WAITING), "{output:?}");
+        assert_eq!(output.status.code(), Some(TIMEOUT_EXIT_CODE), "{output:?}");
         let plan = self.shell.wait_for(
             r#"curl -s -w %{http_code} -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/plans/deploy"#,
             |response| response.ends_with("417"),

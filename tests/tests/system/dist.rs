@@ -18,7 +18,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A script that runs an arm64 binary in a user namespace in which QEMU is registered with
 /// `binfmt_misc` (needs Linux 6.7). Calling QEMU directly is not enough, because the executor
 /// executes its own binary again.
-const EMULATE: &str = r#"#!/bin/sh
+const EMULATION_WRAPPER: &str = r#"#!/bin/sh
 exec unshare --user --map-root-user --mount sh -euc '
     mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
     printf %s ":arm64:M:18:\xb7\x00::/usr/bin/qemu-aarch64:P" >/proc/sys/fs/binfmt_misc/register
@@ -122,7 +122,7 @@ async fn arm64_deploys_backs_up_and_restores_under_qemu() {
     for name in ["etcd-scheduler", "etcd-executor", "dcos-etcd"] {
         etcd_local::write_program(
             &emulated.join(name),
-            EMULATE.replace("BINARY", arm64.join(name).to_str().unwrap()),
+            EMULATION_WRAPPER.replace("BINARY", arm64.join(name).to_str().unwrap()),
         )
         .unwrap();
     }
@@ -168,9 +168,9 @@ async fn the_windows_cli_of_the_repository_operates_a_cluster_under_wine() {
         &service,
         r#"export WINEDEBUG=-all WINEDLLOVERRIDES=bcryptprimitives=b,n; windows() { wine dcos-etcd.exe "$@"; }"#,
     );
-    let slot = ".packages[0].resource.cli.binaries.windows[].contentHash[0].value";
+    let hash_path = ".packages[0].resource.cli.binaries.windows[].contentHash[0].value";
     shell.run(&format!(
-        "cd {}; python3 -m zipfile -e $(jq -r '{slot}' repo-v5.json)/dcos-etcd.zip ~; mv ~/bin/dcos-etcd.exe ~",
+        "cd {}; python3 -m zipfile -e $(jq -r '{hash_path}' repo-v5.json)/dcos-etcd.zip ~; mv ~/bin/dcos-etcd.exe ~",
         repository.display()
     ));
     shell.run(BUILD_STAND_IN_DLL);

@@ -84,7 +84,7 @@ async fn through_proxy(service: &Service, fault: Fault, line: &str) -> Output {
     output.unwrap()
 }
 
-async fn with_data() -> Service {
+async fn service_with_data() -> Service {
     let mut service = Service::on_agents(1).await.unwrap();
     service.set_option("node", "count", json!(1));
     service.set_option("etcd", "quota", json!(128));
@@ -103,7 +103,7 @@ async fn with_data() -> Service {
 
 #[tokio::test]
 async fn curl_fails_if_the_member_dies_during_a_snapshot() {
-    let service = with_data().await;
+    let service = service_with_data().await;
     let curl = format!(
         "curl --fail -H 'Authorization: Bearer {TOKEN}' -o etcd.db $api/v1/snapshot"
     );
@@ -118,7 +118,7 @@ async fn curl_fails_if_the_member_dies_during_a_snapshot() {
 
 #[tokio::test]
 async fn the_manuals_cron_job_keeps_only_a_complete_snapshot() {
-    let service = with_data().await;
+    let service = service_with_data().await;
     let mut blocks = MANUAL.split("```sh\n");
     let block = blocks.find(|block| block.starts_with("#!/bin/sh")).unwrap();
     let (script, _) = block.split_once("```").unwrap();

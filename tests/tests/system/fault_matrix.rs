@@ -39,7 +39,7 @@ const ADVISED_WITHIN: Duration = Duration::from_secs(45);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moment {
+enum InjectionTime {
     AtRest,
     AfterRollingRestart,
     DuringReplacement,
@@ -105,7 +105,7 @@ async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
         Err(_) => site.service.status().await.unwrap(),
     };
     let (after, ()) = tokio::join!(
-        site.agents_that_write(),
+        site.agents_accepting_writes(),
         tokio::time::sleep(SAMPLE_INTERVAL)
     );
     Sample {
@@ -118,16 +118,18 @@ async fn sample(site: &Site, previous: Option<Sample>) -> Sample {
 async fn run(fault: Fault) {
     let seed: usize =
         std::env::var("ETCD_MATRIX_SEED").map_or(1, |seed| seed.parse().unwrap());
-    let moments = fault.moments();
+    let injection_times = fault.injection_times();
     let variant = seed + fault as usize;
-    let moment = moments[variant % moments.len()];
-    let has_policy =
-        fault.always_has_policy() || (variant / moments.len()).is_multiple_of(2);
-    println!("{fault:?}, {moment:?}, replace_after: {has_policy}, seed {seed}");
-    let mut site = Site::deploy_with_policy(fault, has_policy).await;
-    reach(&mut site, moment).await;
+    let injection_time = injection_times[variant % injection_times.len()];
+    let has_replace_after = fault.always_has_replace_after()
+        || (variant / injection_times.len()).is_multiple_of(2);
+    println!(
+        "{fault:?}, {injection_time:?}, replace_after: {has_replace_after}, seed {seed}"
+    );
+    let mut site = Site::deploy_with_replace_after(fault, has_replace_after).await;
+    advance_to(&mut site, injection_time).await;
 
-    let mut watch = MemberWatch::start(&site, fault, moment).await;
+    let mut watch = MemberWatch::start(&site, fault, injection_time).await;
     let victims = fault.inject(&mut site).await;
     let injected = Instant::now();
     let mut last = sample(&site, None).await;
@@ -145,13 +147,14 @@ async fn run(fault: Fault) {
     }
     assert_advised(&site, fault, &last);
 
-    if has_policy {
+    if has_replace_after {
         while !watch.has_seen_replacement() && injected.elapsed() < DECIDED_WITHIN {
             fault.sustain(&mut site);
             last = sample(&site, Some(last)).await;
             watch.observe(&site, &last);
             assert!(
-                !fault.only_cuts_off() || last.status.verdict > Verdict::Changing,
+                !fault.only_breaks_connections()
+                    || last.status.verdict > Verdict::Changing,
                 "the fault is no longer reported: {}",
                 last.describe()
             );
@@ -165,19 +168,19 @@ async fn run(fault: Fault) {
     } else {
         fault.repair(&mut site).await;
     }
-    wait_until_gone(&site, fault, last).await;
+    wait_until_fault_clears(&site, fault, last).await;
 }
 
-async fn reach(site: &mut Site, moment: Moment) {
-    match moment {
-        Moment::AtRest => {}
-        Moment::AfterRollingRestart => {
+async fn advance_to(site: &mut Site, injection_time: InjectionTime) {
+    match injection_time {
+        InjectionTime::AtRest => {}
+        InjectionTime::AfterRollingRestart => {
             site.shell.run("dcos-etcd plan start rolling-restart && dcos-etcd plan watch rolling-restart");
             // During the restart, the scheduler has closed the test's idle HTTP connection, so use
             // a call that retries.
             site.service.wait_until_healthy().await.unwrap();
         }
-        Moment::DuringReplacement => {
+        InjectionTime::DuringReplacement => {
             site.shell.run("dcos-etcd pod replace etcd-2 --elsewhere");
             let has_begun = |status: &ServiceStatus| status.pods.len() > 3;
             site.service
@@ -190,9 +193,9 @@ async fn reach(site: &mut Site, moment: Moment) {
 
 fn assert_advised(site: &Site, fault: Fault, last: &Sample) {
     println!("{}", site.shell.run("dcos-etcd status"));
-    if fault.is_repaired_unasked() {
+    if fault.is_repaired_automatically() {
         let events = site.shell.run("dcos-etcd events");
-        assert!(events.contains(fault.named_by()), "{events}");
+        assert!(events.contains(fault.expected_report()), "{events}");
     } else {
         assert!(
             last.status.next_step().is_some(),
@@ -200,7 +203,7 @@ fn assert_advised(site: &Site, fault: Fault, last: &Sample) {
             last.describe()
         );
         assert!(
-            last.describe().contains(fault.named_by()),
+            last.describe().contains(fault.expected_report()),
             "{}",
             last.describe()
         );
@@ -214,7 +217,7 @@ fn assert_advised(site: &Site, fault: Fault, last: &Sample) {
     }
 }
 
-async fn wait_until_gone(site: &Site, fault: Fault, mut last: Sample) {
+async fn wait_until_fault_clears(site: &Site, fault: Fault, mut last: Sample) {
     let (repaired, mut serving) = (Instant::now(), None);
     loop {
         last = sample(site, Some(last)).await;
@@ -227,7 +230,8 @@ async fn wait_until_gone(site: &Site, fault: Fault, mut last: Sample) {
             break;
         }
         serving = are_all_back.then(|| serving.unwrap_or_else(Instant::now));
-        let is_late = serving.is_some_and(|since| since.elapsed() > fault.gone_within());
+        let is_late =
+            serving.is_some_and(|since| since.elapsed() > fault.clears_within());
         assert!(
             !is_late && repaired.elapsed() < PATIENCE,
             "not gone: {}",

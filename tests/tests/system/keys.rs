@@ -83,7 +83,7 @@ fn named(keys: &Tally, why: KeyRemark) -> BTreeSet<String> {
 }
 
 /// Deploys three members, writes `KEYS` keys, and takes a backup of them.
-async fn backed_up() -> (Service, Client, CommandLine) {
+async fn service_with_backup() -> (Service, Client, CommandLine) {
     let mut service = Service::on_agents(3).await.unwrap();
     service.set_option("backup", "verify", json!(false));
     service.start_scheduler(None).unwrap();
@@ -102,9 +102,9 @@ async fn backed_up() -> (Service, Client, CommandLine) {
 
 #[tokio::test]
 async fn deleted_keys_come_back_beside_other_clients_and_through_crashes() {
-    let (mut service, client, operator) = backed_up().await;
+    let (mut service, client, operator) = service_with_backup().await;
     delete(&client, "/app/").await;
-    beside_a_writer(&client, &operator).await;
+    restore_while_client_writes(&client, &operator).await;
     the_scheduler_is_killed(&mut service, &client, &operator).await;
     members_are_killed(&mut service, &client, &operator).await;
 }
@@ -129,7 +129,7 @@ async fn write(client: Client, stops: &AtomicBool) -> BTreeSet<String> {
     written
 }
 
-async fn beside_a_writer(client: &Client, operator: &CommandLine) {
+async fn restore_while_client_writes(client: &Client, operator: &CommandLine) {
     let command = "restore latest --prefix /app/";
     let preview: PrefixPreview = json(operator, &format!("{command} --dry-run")).await;
     assert_eq!(
@@ -173,7 +173,7 @@ async fn beside_a_writer(client: &Client, operator: &CommandLine) {
 
 /// Deletes `/app/`, starts the restore of that prefix, and returns the running CLI process as soon
 /// as the first key is restored.
-async fn first_key_is_back(client: &Client, operator: &CommandLine) -> Child {
+async fn start_restore_until_first_key(client: &Client, operator: &CommandLine) -> Child {
     delete(client, "/app/").await;
     let revision = patiently(async || client.kv_client().get("x", None).await).await;
     let next = revision.header().unwrap().revision() + 1;
@@ -198,7 +198,11 @@ async fn first_key_is_back(client: &Client, operator: &CommandLine) -> Child {
 /// Waits for the restore command to succeed, and asserts that it has written each key exactly once,
 /// except for the keys in `theirs`, which another client has changed. Returns the keys that the
 /// restore has skipped as changed.
-async fn goes_on(command: Child, client: &Client, theirs: &[String]) -> BTreeSet<String> {
+async fn assert_restore_completes(
+    command: Child,
+    client: &Client,
+    theirs: &[String],
+) -> BTreeSet<String> {
     let ended = timeout(PATIENCE, command.wait_with_output()).await;
     let ended = ended.expect("the restore does not end").unwrap();
     assert!(ended.status.success(), "{ended:?}");
@@ -221,7 +225,7 @@ async fn the_scheduler_is_killed(
     operator: &CommandLine,
 ) {
     for _ in 0..TRIES {
-        let command = first_key_is_back(client, operator).await;
+        let command = start_restore_until_first_key(client, operator).await;
         service.kill_scheduler().unwrap();
         let was_in_time = all(client, "/app/").await.len() < KEYS / 2;
         // Change two keys that the restore has already written, and one that it has not reached
@@ -237,7 +241,7 @@ async fn the_scheduler_is_killed(
             continue;
         }
         assert_eq!(
-            goes_on(command, client, &theirs).await,
+            assert_restore_completes(command, client, &theirs).await,
             theirs.clone().into()
         );
         let now = all(client, "/app/").await;
@@ -267,11 +271,14 @@ async fn members_are_killed(
             log.matches("the partial restore is tried again").count()
         };
         let before = tries(service);
-        let command = first_key_is_back(client, operator).await;
+        let command = start_restore_until_first_key(client, operator).await;
         for pid in followers {
             service.signal(pid, Signal::KILL).unwrap();
         }
-        assert_eq!(goes_on(command, client, &[]).await, [].into());
+        assert_eq!(
+            assert_restore_completes(command, client, &[]).await,
+            [].into()
+        );
         if tries(service) > before {
             return;
         }
@@ -320,17 +327,17 @@ async fn an_operator_looks_into_backups_and_finds_who_fills_the_database() {
     for key in ["/app/added", "/app/changed", "/other"] {
         put(&client, key, "new").await;
     }
-    looks(&service, &operator).await;
-    there_and_back(&client, &operator, leases[1]).await;
-    fills(&mut service, &client, &operator).await;
-    a_failure_is_told(&mut service, &operator, &backup).await;
+    inspect_backups(&service, &operator).await;
+    restore_prefix_and_undo(&client, &operator, leases[1]).await;
+    fill_database_and_check_usage(&mut service, &client, &operator).await;
+    check_failed_restore_is_reported(&mut service, &operator, &backup).await;
 }
 
 /// Checks that `backup keys`, `get` and `diff` give the same results for a backup in the store, for
 /// a downloaded file, and for a file without access to any cluster.
-async fn looks(service: &Service, operator: &CommandLine) {
-    let said = async |words: &str| operator.succeed(words).await.unwrap();
-    let keys = said("backup keys latest /app/").await;
+async fn inspect_backups(service: &Service, operator: &CommandLine) {
+    let run_cli = async |words: &str| operator.succeed(words).await.unwrap();
+    let keys = run_cli("backup keys latest /app/").await;
     assert!(
         keys.starts_with("Keys: 5. Revision: 7. Leases: 2."),
         "{keys}"
@@ -340,56 +347,59 @@ async fn looks(service: &Service, operator: &CommandLine) {
         "{keys}"
     );
     assert_eq!(
-        said("backup keys latest --limit 0").await.lines().count(),
+        run_cli("backup keys latest --limit 0")
+            .await
+            .lines()
+            .count(),
         1
     );
-    assert_eq!(said("backup get latest /app/deleted").await, "secret");
+    assert_eq!(run_cli("backup get latest /app/deleted").await, "secret");
     refused(operator, "backup get latest /app/", "has no key /app/").await;
-    let diff = said("backup diff latest /app/ --values").await;
+    let diff = run_cli("backup diff latest /app/ --values").await;
     let counts = "1 added, 1 changed, 3 deleted, 1 the same.\nadded    /app/added";
     assert!(
         diff.contains(counts) && diff.contains("\n    secret\n    new\n"),
         "{diff}"
     );
     assert!(
-        said("backup diff latest latest")
+        run_cli("backup diff latest latest")
             .await
             .ends_with("0 deleted, 6 the same.\n")
     );
 
     let [old, new] = ["old.tar.gz", "new.db"].map(|it| service.root().join(it));
     let [old, new] = [&old, &new].map(|it| it.to_str().unwrap());
-    said(&format!("backup download latest {old}")).await;
-    said(&format!("snapshot save {new}")).await;
+    run_cli(&format!("backup download latest {old}")).await;
+    run_cli(&format!("snapshot save {new}")).await;
     assert_eq!(
-        said(&format!("backup diff {old} now /app/ --values")).await,
+        run_cli(&format!("backup diff {old} now /app/ --values")).await,
         diff
     );
     assert_eq!(
-        said(&format!("backup diff latest {new} /app/ --values")).await,
+        run_cli(&format!("backup diff latest {new} /app/ --values")).await,
         diff
     );
-    let alone = |words: &[&str]| {
+    let run_offline = |words: &[&str]| {
         let mut command =
             std::process::Command::new(programs::own_program("dcos-etcd").unwrap());
         let ended = command.env_clear().args(words).output().unwrap();
         String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap()
     };
-    assert_eq!(alone(&["backup", "keys", old, "/app/"]), keys);
-    assert_eq!(alone(&["backup", "get", new, "/other"]), "new");
+    assert_eq!(run_offline(&["backup", "keys", old, "/app/"]), keys);
+    assert_eq!(run_offline(&["backup", "get", new, "/other"]), "new");
     assert_eq!(
-        alone(&["backup", "diff", old, new, "/app/", "--values"]),
+        run_offline(&["backup", "diff", old, new, "/app/", "--values"]),
         diff
     );
     let whole = std::fs::read(new).unwrap();
     std::fs::write(new, &whole[..2 * 4096]).unwrap();
-    let damaged = alone(&["backup", "keys", new]);
+    let damaged = run_offline(&["backup", "keys", new]);
     assert!(damaged.contains("of its database, at byte"), "{damaged}");
 }
 
 /// Restores a prefix, and then undoes that by restoring the backup which the first restore took
 /// beforehand.
-async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
+async fn restore_prefix_and_undo(client: &Client, operator: &CommandLine, lease: i64) {
     let values = async || {
         let all = all(client, "/").await.into_iter();
         all.map(|(key, (value, _))| format!("{key}={value} "))
@@ -450,7 +460,11 @@ async fn there_and_back(client: &Client, operator: &CommandLine, lease: i64) {
     );
 }
 
-async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
+async fn fill_database_and_check_usage(
+    service: &mut Service,
+    client: &Client,
+    operator: &CommandLine,
+) {
     let value = "secret".repeat(5_000);
     // The values alone are 81 % of the quota.
     for number in 0..456 {
@@ -526,7 +540,11 @@ async fn fills(service: &mut Service, client: &Client, operator: &CommandLine) {
 
 /// Checks that `status` reports a failed partial restore, whose archive is damaged between the
 /// preview and the start.
-async fn a_failure_is_told(service: &mut Service, operator: &CommandLine, old: &Backup) {
+async fn check_failed_restore_is_reported(
+    service: &mut Service,
+    operator: &CommandLine,
+    old: &Backup,
+) {
     let location = &old.content.as_ref().unwrap().location;
     let mut archive = std::fs::read(location).unwrap();
     // Damage the archive so that only the checksum at its end reveals it.

@@ -14,7 +14,11 @@ use serde_json::json;
 
 /// Kills the scheduler, tears down the framework with all its members, marks `hosts` as gone with
 /// their volumes, and deletes the state store.
-async fn lose(service: &mut Service, status: &ServiceStatus, hosts: &[&str]) {
+async fn lose_framework_and_store(
+    service: &mut Service,
+    status: &ServiceStatus,
+    hosts: &[&str],
+) {
     service.kill_scheduler().unwrap();
     let master = service.cluster.master_address().to_string();
     let mesos = OperatorClient::new(master.parse().unwrap(), &Access::default()).unwrap();
@@ -60,7 +64,7 @@ async fn one_host_is_lost_with_it() {
     let mut service = Service::deployed().await.unwrap();
     let before = service.status().await.unwrap();
     etcd::put(&before, "before", "the loss").await.unwrap();
-    lose(&mut service, &before, &hosts(&before)[1..2]).await;
+    lose_framework_and_store(&mut service, &before, &hosts(&before)[1..2]).await;
     service.cluster.add_agent().unwrap();
     service.start_scheduler(None).unwrap();
     let three = |status: &ServiceStatus| is_healthy(status) && status.pods.len() == 3;
@@ -88,19 +92,19 @@ async fn most_hosts_are_lost_with_it() {
     etcd::put(&before, "before", "the loss").await.unwrap();
     let operator = service.command_line().unwrap();
     operator.succeed("backup create").await.unwrap();
-    lose(&mut service, &before, &hosts(&before)[1..]).await;
+    lose_framework_and_store(&mut service, &before, &hosts(&before)[1..]).await;
     for _ in 0..2 {
         service.cluster.add_agent().unwrap();
     }
 
     service.start_scheduler(None).unwrap();
-    let is_told = |status: &ServiceStatus| {
+    let is_reported = |status: &ServiceStatus| {
         let text = reason(status);
         text.contains("no agent shows the volume of etcd-1, etcd-2")
             && text.contains("run `debug reservations --release`")
     };
     let what = "the status names the command";
-    service.wait_for(what, is_told).await.unwrap();
+    service.wait_for(what, is_reported).await.unwrap();
     let freed = operator.run("debug reservations --release --yes").await;
     let freed = freed.unwrap();
     assert!(freed.out.contains(hosts(&before)[0]), "{freed:?}");
@@ -122,7 +126,7 @@ async fn most_hosts_are_lost_and_the_last_volume_is_used() {
     let mut service = Service::deployed().await.unwrap();
     let before = service.status().await.unwrap();
     etcd::put(&before, "before", "the loss").await.unwrap();
-    lose(&mut service, &before, &hosts(&before)[1..]).await;
+    lose_framework_and_store(&mut service, &before, &hosts(&before)[1..]).await;
     for _ in 0..2 {
         service.cluster.add_agent().unwrap();
     }
@@ -148,16 +152,16 @@ async fn most_hosts_are_lost_and_the_last_volume_is_used() {
 async fn a_new_cluster_takes_the_place_of_what_was_shown() {
     let mut service = Service::deployed().await.unwrap();
     let before = service.status().await.unwrap();
-    lose(&mut service, &before, &hosts(&before)[1..]).await;
+    lose_framework_and_store(&mut service, &before, &hosts(&before)[1..]).await;
     for _ in 0..2 {
         service.cluster.add_agent().unwrap();
     }
     service.start_scheduler(None).unwrap();
     // Wait for this message first, because until it appears the master may still be waiting for its
     // agents.
-    let is_told =
+    let is_reported =
         |status: &ServiceStatus| reason(status).contains("no agent shows the volume");
-    service.wait_for("it is shown", is_told).await.unwrap();
+    service.wait_for("it is shown", is_reported).await.unwrap();
     service.kill_scheduler().unwrap();
     service.set_option("service", "new_cluster", json!(true));
     service.start_scheduler(None).unwrap();
@@ -178,9 +182,9 @@ async fn the_last_member_is_stopped_as_the_status_says() {
         service.cluster.add_agent().unwrap();
     }
     service.start_scheduler(None).unwrap();
-    let is_told = |status: &ServiceStatus| reason(status).contains("`curl ");
+    let is_reported = |status: &ServiceStatus| reason(status).contains("`curl ");
     let what = "the status names the command";
-    let status = service.wait_for(what, is_told).await.unwrap();
+    let status = service.wait_for(what, is_reported).await.unwrap();
     let command = reason(&status)
         .split('`')
         .find(|it| it.starts_with("curl "));
@@ -275,7 +279,7 @@ async fn the_volumes_of_a_scale_in_do_not_count_as_members() {
 
 /// Stops all members, and starts the scheduler with an empty state store.
 async fn lose_quorum_and_store(service: &mut Service, status: &ServiceStatus) {
-    lose(service, status, &[]).await;
+    lose_framework_and_store(service, status, &[]).await;
     let deadline = Instant::now() + Duration::from_secs(60);
     while !service.processes("etcd").unwrap().is_empty() {
         assert!(Instant::now() < deadline, "etcd still runs");

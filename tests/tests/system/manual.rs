@@ -207,10 +207,10 @@ fn freeze_member(machine: &Machine, pod: &str) -> (Pid, PathBuf) {
     (pid, volume)
 }
 
-fn pages(path: &Path) -> Vec<PathBuf> {
+fn markdown_files(path: &Path) -> Vec<PathBuf> {
     match fs::read_dir(path) {
         Ok(entries) => entries
-            .flat_map(|entry| pages(&entry.unwrap().path()))
+            .flat_map(|entry| markdown_files(&entry.unwrap().path()))
             .collect(),
         Err(_) if path.extension().is_some_and(|extension| extension == "md") => {
             vec![path.to_owned()]
@@ -270,7 +270,7 @@ fn runbooks_work_and_fit_a_terminal() {
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut unused: BTreeSet<_> = recording.outputs.keys().copied().collect();
-    for path in pages(&root.join("docs"))
+    for path in markdown_files(&root.join("docs"))
         .into_iter()
         .chain([root.join("README.md")])
     {

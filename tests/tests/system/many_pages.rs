@@ -10,32 +10,32 @@ use futures_util::future::join_all;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, header};
 
-const PAGES: usize = 200;
-const MAY_COST_KB: u64 = 10_000;
+const BROWSERS: usize = 200;
+const MAX_MEMORY_GROWTH_KB: u64 = 10_000;
 const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 /// The text that a paused pod shows until it is resumed.
 const PAUSED: &str = "has paused the pod";
 
 /// A simulated browser with its own session, in which the web UI is open.
-struct Page {
+struct BrowserSession {
     client: Client,
     url: String,
     cookie: String,
     /// The open event stream on which the web UI is notified of changes, or `None` if the scheduler
     /// did not grant this browser a stream.
-    _news: Option<Response>,
+    _event_stream: Option<Response>,
 }
 
-impl Page {
+impl BrowserSession {
     async fn open(address: &str) -> Self {
         let client = Client::builder().redirect(Policy::none()).build().unwrap();
-        let mut page = Page {
+        let mut page = BrowserSession {
             client,
             url: format!("http://{address}/page/"),
             cookie: String::new(),
-            _news: None,
+            _event_stream: None,
         };
-        let signed_in = page.until_answered(async || {
+        let signed_in = page.retry_until_answered(async || {
             let request = page.client.post(format!("{}sign-in", page.url));
             let request = request
                 .header(header::ORIGIN, format!("http://{address}"))
@@ -45,8 +45,10 @@ impl Page {
         let signed_in = signed_in.await;
         let cookie = signed_in.headers()[header::SET_COOKIE].to_str().unwrap();
         page.cookie = cookie.split(';').next().unwrap().to_owned();
-        let news = page.ask("news").await;
-        page._news = news.ok().filter(|answer| answer.status().is_success());
+        let event_stream = page.ask("news").await;
+        page._event_stream = event_stream
+            .ok()
+            .filter(|answer| answer.status().is_success());
         page
     }
 
@@ -57,7 +59,7 @@ impl Page {
 
     /// Repeats a request until it gets a response, as browsers do. All simulated browsers share one
     /// IP address, and the scheduler closes their idle connections to make space for new ones.
-    async fn until_answered(
+    async fn retry_until_answered(
         &self,
         ask: impl AsyncFn() -> reqwest::Result<Response>,
     ) -> Response {
@@ -74,7 +76,7 @@ impl Page {
     /// Returns the part of the overview's HTML that shows the current state, without the history
     /// and events below it.
     async fn text(&self) -> String {
-        let answer = self.until_answered(async || self.ask("").await).await;
+        let answer = self.retry_until_answered(async || self.ask("").await).await;
         let text = answer.text().await.unwrap();
         let (now, _past) = text.split_once("aria-labelledby=\"history\"").unwrap();
         now.to_owned()
@@ -95,11 +97,11 @@ impl Page {
 async fn open_pages_show_what_is_so_and_cost_little() {
     let mut service = Service::deployed().await.unwrap();
     let address = service.address().to_owned();
-    let first = Page::open(&address).await;
+    let first = BrowserSession::open(&address).await;
     first.wait_for(HEALTHY).await;
     let scheduler = service.scheduler_pid().unwrap();
     let before = memory_kb(scheduler, "VmRSS:").unwrap();
-    let pages = join_all((0..PAGES).map(|_| Page::open(&address))).await;
+    let pages = join_all((0..BROWSERS).map(|_| BrowserSession::open(&address))).await;
     for (command, sentence) in [
         (
             "pause",
@@ -107,11 +109,11 @@ async fn open_pages_show_what_is_so_and_cost_little() {
         ),
         ("resume", HEALTHY),
     ] {
-        let (code, said) = service
+        let (code, body) = service
             .post(&format!("/v1/pod/etcd-1/{command}"))
             .await
             .unwrap();
-        assert!(code.is_success(), "{said}");
+        assert!(code.is_success(), "{body}");
         first.wait_for(sentence).await;
         // Compare the pause text and not the health summary, because a member on a busy machine can
         // answer a health check late.
@@ -124,18 +126,21 @@ async fn open_pages_show_what_is_so_and_cost_little() {
         };
         service.wait_for(command, is_done).await.unwrap();
         for _ in 0..3 {
-            for text in join_all(pages.iter().map(Page::text)).await {
+            for text in join_all(pages.iter().map(BrowserSession::text)).await {
                 assert_eq!(text.contains(PAUSED), is_paused, "{command}: {text}");
             }
         }
         if is_paused {
             // A second operator, unaware of the first pause, tries to pause another pod and is
             // refused.
-            let (code, said) = service.post("/v1/pod/etcd-0/pause").await.unwrap();
-            assert_eq!(code.as_u16(), 409, "{said}");
+            let (code, body) = service.post("/v1/pod/etcd-0/pause").await.unwrap();
+            assert_eq!(code.as_u16(), 409, "{body}");
         }
     }
     let after = memory_kb(scheduler, "VmRSS:").unwrap();
-    println!("{before} kB before, {after} kB with {PAGES} pages");
-    assert!(after < before + MAY_COST_KB, "{before} kB, then {after} kB");
+    println!("{before} kB before, {after} kB with {BROWSERS} pages");
+    assert!(
+        after < before + MAX_MEMORY_GROWTH_KB,
+        "{before} kB, then {after} kB"
+    );
 }

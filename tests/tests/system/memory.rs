@@ -21,7 +21,7 @@ struct Load {
 }
 
 /// How long a failed write is retried, because a member may be starting.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
+const WRITE_RETRY_LIMIT: Duration = Duration::from_secs(60);
 
 async fn write(status: &ServiceStatus, load: &Load) {
     let value = "x".repeat(load.value);
@@ -32,7 +32,10 @@ async fn write(status: &ServiceStatus, load: &Load) {
         let key = format!("filling/{number}");
         while let Err(error) = client.put(key.as_str(), value.as_str(), None).await {
             let waited = begun.elapsed();
-            assert!(waited < WRITTEN_WITHIN, "{key} after {waited:?}: {error}");
+            assert!(
+                waited < WRITE_RETRY_LIMIT,
+                "{key} after {waited:?}: {error}"
+            );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -63,7 +66,7 @@ async fn slowest_write(status: &ServiceStatus, each: u32) -> Duration {
 
 /// Returns a service, not started yet, whose members have `megabytes` of memory on agents that
 /// enforce limits.
-async fn service_with(megabytes: u32) -> Service {
+async fn service_with_memory(megabytes: u32) -> Service {
     Isolation::Linux.check().unwrap();
     let options = ClusterOptions::with_agents(3).isolation(Isolation::Linux);
     let mut service = Service::on(options).await.unwrap();
@@ -94,7 +97,7 @@ async fn fill(
             Ok(_) => written = Instant::now(),
             Err(error) if error.to_string().contains("space exceeded") => break,
             Err(error) => {
-                assert!(written.elapsed() < WRITTEN_WITHIN, "{}: {error}", key(0));
+                assert!(written.elapsed() < WRITE_RETRY_LIMIT, "{}: {error}", key(0));
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 // Reconnect to the healthy members only, because a starting etcd accepts
                 // connections but does not answer them.
@@ -119,7 +122,7 @@ async fn fill(
 /// of it with values of 1,000 bytes.
 #[tokio::test]
 async fn a_full_database_kills_no_member() {
-    let mut service = service_with(1_024).await;
+    let mut service = service_with_memory(1_024).await;
     service.start_scheduler(None).unwrap();
     let command_line = service.command_line().unwrap();
     let chosen = std::env::var("ETCD_VALUE").map(|it| it.parse().unwrap());
@@ -162,7 +165,7 @@ async fn a_full_database_kills_no_member() {
 /// `node.mem` is lowered, the member needs extra memory once to replay that WAL.
 #[tokio::test]
 async fn a_start_gets_the_memory_that_its_log_needs() {
-    let mut service = service_with(2_048).await;
+    let mut service = service_with_memory(2_048).await;
     service.set_option("node", "count", json!(1));
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
@@ -176,8 +179,11 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
         .succeed("update start --set node.mem=256 --wait")
         .await
         .unwrap();
-    let said = command_line.succeed("status").await.unwrap();
-    assert!(said.contains("etcd-0 got 512 MB more memory"), "{said}");
+    let printed = command_line.succeed("status").await.unwrap();
+    assert!(
+        printed.contains("etcd-0 got 512 MB more memory"),
+        "{printed}"
+    );
     let events = command_line.succeed("events --json").await.unwrap();
     assert!(!events.contains("memory limit"), "{events}");
 
@@ -185,8 +191,8 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
         .succeed("pod restart etcd-0 --wait")
         .await
         .unwrap();
-    let said = command_line.succeed("status").await.unwrap();
-    assert!(!said.contains("more memory"), "{said}");
+    let printed = command_line.succeed("status").await.unwrap();
+    assert!(!printed.contains("more memory"), "{printed}");
     let last = etcd::get(&before, "filling/219").await.unwrap();
     assert_eq!(last.map(|value| value.len()), Some(load.value));
 }
@@ -195,7 +201,7 @@ async fn a_start_gets_the_memory_that_its_log_needs() {
 /// they must recover without an operator.
 #[tokio::test]
 async fn small_members_outlive_large_values() {
-    let mut service = service_with(256).await;
+    let mut service = service_with_memory(256).await;
     service.start_scheduler(None).unwrap();
     let before = service.wait_until_healthy().await.unwrap();
     let load = Load {
@@ -212,7 +218,7 @@ async fn small_members_outlive_large_values() {
 /// retained history into memory.
 #[tokio::test]
 async fn more_kept_history_than_memory_kills_no_member() {
-    let mut service = service_with(256).await;
+    let mut service = service_with_memory(256).await;
     service.start_scheduler(None).unwrap();
     let status = service.wait_until_healthy().await.unwrap();
     // Write about 3,500 revisions of 100 kB each.
@@ -253,7 +259,7 @@ async fn more_kept_history_than_memory_kills_no_member() {
 #[tokio::test]
 async fn half_a_processor_keeps_its_leader() {
     let cpus = std::env::var("ETCD_CPUS").unwrap_or("0.5".to_owned());
-    let mut service = service_with(512).await;
+    let mut service = service_with_memory(512).await;
     service.set_option("node", "cpus", json!(cpus.parse::<f64>().unwrap()));
     service.start_scheduler(None).unwrap();
     let led = |status: &ServiceStatus| is_healthy(status) && status.leader.is_some();
@@ -268,7 +274,7 @@ async fn half_a_processor_keeps_its_leader() {
 /// container that exceeds one. Backups and replacements must not trigger that.
 #[tokio::test]
 async fn copies_beside_the_database_stay_within_the_disk() {
-    let mut service = service_with(1_024).await;
+    let mut service = service_with_memory(1_024).await;
     service.set_option("node", "disk", json!(1_200));
     service.set_option("etcd", "quota", json!(512));
     service.start_scheduler(None).unwrap();

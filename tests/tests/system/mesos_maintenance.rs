@@ -9,7 +9,7 @@ use etcd_tests::service::{is_healthy, member_ids, pod};
 use etcd_tests::under_clients::has_another_member;
 use serde_json::{Value, json};
 
-async fn ask_master(service: &UnderClients, call: &Value) {
+async fn call_master(service: &UnderClients, call: &Value) {
     let url = format!("http://{}/api/v1", service.cluster.master_address());
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let request = client.post(url).header("Content-Type", "application/json");
@@ -39,7 +39,7 @@ async fn the_leader_stops_for_a_window() {
     let start = u64::try_from(now.as_nanos()).unwrap() + 5_000_000_000;
     let window = json!({"machine_ids": [{"hostname": host, "ip": host}],
         "unavailability": {"start": {"nanoseconds": start}}});
-    ask_master(&service, &schedule(&json!([window]))).await;
+    call_master(&service, &schedule(&json!([window]))).await;
     let is_stopped = |status: &ServiceStatus| {
         let waiting = pod(status, &leader).unwrap().waiting.as_ref();
         let others = status.pods.iter().filter(|pod| pod.healthy).count();
@@ -52,7 +52,7 @@ async fn the_leader_stops_for_a_window() {
     assert!(agents.contains("from 20"), "{agents}");
     // Cancel the maintenance, so that the member returns. The test schedules no second window,
     // because a second stopped member would lose the quorum.
-    ask_master(&service, &schedule(&json!([]))).await;
+    call_master(&service, &schedule(&json!([]))).await;
     let (after, longest_gap) = service.wait_until_well().await.unwrap();
     println!("longest gap {} ms", longest_gap.as_millis());
     assert_eq!(member_ids(&after), member_ids(&before));
@@ -68,7 +68,7 @@ async fn the_member_of_a_drained_agent_moves() {
     let agent_id = service.agent_id(&host).await.unwrap().value;
     let drain = json!({"type": "DRAIN_AGENT", "drain_agent": {
         "agent_id": {"value": agent_id}, "max_grace_period": {"seconds": 10}}});
-    ask_master(&service, &drain).await;
+    call_master(&service, &drain).await;
     let has_moved =
         |status: &ServiceStatus| has_another_member(status, "etcd-1", &before);
     let moved = service

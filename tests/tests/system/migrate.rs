@@ -9,7 +9,7 @@ use crate::stores::Server;
 
 /// A script that fills the source cluster. The shell functions `old` and `new` run `etcdctl`
 /// against the source and the destination.
-const FILL: &str = "
+const FILL_SOURCE: &str = "
     old put /app/a 1; old put /app/a 2; old put /gone x; old del /gone
     old put /lock held --lease $(old lease grant 3600 | cut -d ' ' -f 2)
     old role add reader; old role grant-permission reader read /app/ --prefix
@@ -52,7 +52,7 @@ async fn start(mut service: Service) -> (Service, String) {
 }
 
 /// Starts a standalone etcd as the source of a migration, and returns it with its client URL.
-async fn source(
+async fn start_source_etcd(
     service: &Service,
     etcd: &std::path::Path,
     scheme: &str,
@@ -90,14 +90,14 @@ async fn from_etcd_3_3_with_v2_keys() {
         &|step| eprintln!("{step}"),
     )
     .unwrap();
-    let (_source, old) = source(&service, &original, "http", "").await;
+    let (_source, old) = start_source_etcd(&service, &original, "http", "").await;
     let shell = Shell::for_service(
         &service,
         &format!(
             r#"old() {{ etcdctl --endpoints {old} "$@"; }}; new() {{ etcdctl --endpoints {new} "$@"; }}"#
         ),
     );
-    shell.run(FILL);
+    shell.run(FILL_SOURCE);
     let put_v2 = |key: &str, form: &str| {
         format!("curl -fsS -X PUT {old}/v2/keys/{key} -d '{form}'")
     };
@@ -299,7 +299,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
     let flags = format!(
         "--client-cert-auth --trusted-ca-file={ca} --cert-file={pem} --key-file={pem}"
     );
-    let (_source, old) = source(
+    let (_source, old) = start_source_etcd(
         &service,
         &programs::etcd_directory().unwrap(),
         "https",
@@ -316,7 +316,7 @@ async fn from_the_current_etcd_with_mtls_and_users() {
             r#"old() {{ {etcdctl} {old} "$@"; }}; new() {{ {etcdctl} {new} "$@"; }}"#
         ),
     );
-    shell.run(FILL);
+    shell.run(FILL_SOURCE);
     shell.run("old user add root:secret; old auth enable");
 
     // This client certificate names no etcd user, so the command needs `--user` too.

@@ -20,13 +20,13 @@ const ALERTS: &str = include_str!("../../../docs/monitoring/alerts.yml");
 
 /// Metrics that third-party alerts and dashboards use, in addition to those that the shipped ones
 /// use.
-const OF_OTHERS: &str = "etcd_server_leader_changes_seen_total etcd_server_slow_apply_total \
+const THIRD_PARTY_METRICS: &str = "etcd_server_leader_changes_seen_total etcd_server_slow_apply_total \
     etcd_server_heartbeat_send_failures_total etcd_server_health_failures \
     etcd_debugging_store_expires_total etcd_network_client_grpc_received_bytes_total \
     grpc_server_handled_total";
 
 /// A metric that exists only while the scheduler is waiting for something.
-const WAITING: &str = "etcd_scheduler_waiting";
+const WAITING_METRIC: &str = "etcd_scheduler_waiting";
 
 fn names(text: &str) -> BTreeSet<String> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
@@ -36,7 +36,7 @@ fn names(text: &str) -> BTreeSet<String> {
 }
 
 /// Returns the names of the metrics that have a sample in a Prometheus text response.
-fn measured(page: &str) -> BTreeSet<String> {
+fn exported_metrics(page: &str) -> BTreeSet<String> {
     let first_words = page.lines().filter_map(|it| it.split(['{', ' ']).next());
     first_words.map(str::to_owned).collect()
 }
@@ -61,12 +61,12 @@ async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<Stri
     let mut seen = BTreeSet::new();
     loop {
         let (_, page) = service.get("/v1/metrics/prometheus").await.unwrap();
-        seen.extend(measured(&page));
+        seen.extend(exported_metrics(&page));
         let now = service.status().await.unwrap();
         let is_new = now.pods.len() == 3 && member_ids(&now) != member_ids(before);
         if is_new && is_healthy(&now) && page.contains("healthy_voters 3\n") {
             assert_eq!(targets(service).await, client_urls(&now));
-            assert!(seen.contains(WAITING), "{seen:?}");
+            assert!(seen.contains(WAITING_METRIC), "{seen:?}");
             return seen;
         }
         assert!(started.elapsed() < PATIENCE, "not replaced: {now:?}");
@@ -76,11 +76,11 @@ async fn replace(service: &mut Service, before: &ServiceStatus) -> BTreeSet<Stri
 
 /// Waits until the response from `page` has all metrics in `names`. Some appear late, because
 /// members measure their round-trip times only periodically.
-async fn has_all(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
+async fn wait_for_metrics(names: &BTreeSet<String>, page: impl AsyncFn() -> String) {
     let started = Instant::now();
     loop {
-        let measured = measured(&page().await);
-        let missing: Vec<_> = names.difference(&measured).collect();
+        let exported_metrics = exported_metrics(&page().await);
+        let missing: Vec<_> = names.difference(&exported_metrics).collect();
         if missing.is_empty() {
             return;
         }
@@ -105,7 +105,10 @@ fn alerts_dashboard_and_configuration_pass_promtool() {
 #[tokio::test]
 async fn dashboard_and_alerts_have_their_metrics() {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
-    let wanted = names(&format!("{} {ALERTS} {OF_OTHERS}", dashboard["panels"]));
+    let wanted = names(&format!(
+        "{} {ALERTS} {THIRD_PARTY_METRICS}",
+        dashboard["panels"]
+    ));
     let is_ours = |name: &String| name.starts_with("etcd_scheduler_");
     let (of_scheduler, of_members): (BTreeSet<_>, _) =
         wanted.into_iter().partition(is_ours);
@@ -131,7 +134,7 @@ async fn dashboard_and_alerts_have_their_metrics() {
     let backup = operator.run("backup create").await.unwrap();
     assert_ne!(backup.code, 0, "{backup:?}");
     let scheduler_page = async || service.get("/v1/metrics/prometheus").await.unwrap().1;
-    has_all(&(&of_scheduler - &seen), scheduler_page).await;
+    wait_for_metrics(&(&of_scheduler - &seen), scheduler_page).await;
     let urls = targets(&service).await;
     assert_ne!(urls, client_urls(&before));
 
@@ -142,7 +145,7 @@ async fn dashboard_and_alerts_have_their_metrics() {
     for target in listed {
         let path = format!("/v1/pod/{}/metrics", target.labels["pod"]);
         let page = async || service.get(&path).await.unwrap().1;
-        has_all(&of_members, &page).await;
+        wait_for_metrics(&of_members, &page).await;
         // The quota metric must be the configured 64 MB, because alerts divide by it.
         let quota = "\netcd_server_quota_backend_bytes 6.7108864e+07\n";
         assert!(page().await.contains(quota), "{path}");

@@ -38,9 +38,9 @@ async fn one_host_then_all() {
     for (number, to) in [110, 111, 112].into_iter().enumerate() {
         move_host(&mut service, number, to).await;
     }
-    let said = service.wait_until_said("status", "`reseed etcd-").await;
-    let said = said.unwrap();
-    let (_, command) = said.split_once('`').unwrap();
+    let printed = service.wait_until_said("status", "`reseed etcd-").await;
+    let printed = printed.unwrap();
+    let (_, command) = printed.split_once('`').unwrap();
     let (command, _) = command.split_once('`').unwrap();
     let command = format!("{command} --yes");
     service.dcos_etcd(&command).await.unwrap();

@@ -49,9 +49,9 @@ async fn each_host_is_empty_when_it_is_deleted() {
         assert!(refused.contains("has its member there"), "{refused}");
         let started = Instant::now();
         let drain = format!("agent drain {host} --wait --timeout 300");
-        let said = service.dcos_etcd(&drain).await.unwrap();
+        let printed = service.dcos_etcd(&drain).await.unwrap();
         println!("{host} is empty after {:?}", started.elapsed());
-        assert!(said.contains("may be deleted"), "{said}");
+        assert!(printed.contains("may be deleted"), "{printed}");
         service.dcos_etcd(&ask).await.unwrap();
         assert!(service.process_on("etcd", *agent).is_err());
         assert!(service.volume_on(*agent).is_err());

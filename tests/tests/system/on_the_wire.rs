@@ -44,12 +44,12 @@ const PACKET_BYTES: usize = 1 << 17;
 
 /// Captures all packets of this machine, and pipes them to a `grep` that searches for the two
 /// markers.
-struct Listener {
+struct PacketCapture {
     found: Lines<BufReader<ChildStdout>>,
     _grep: Child,
 }
 
-impl Listener {
+impl PacketCapture {
     /// Starts the capture, which needs root.
     fn start() -> Self {
         let protocol = NonZeroU32::new(ALL_PROTOCOLS.to_be().into());
@@ -72,23 +72,23 @@ impl Listener {
             .unwrap();
         let words = grep.stdin.take().unwrap().into_owned_fd().unwrap();
         let found = BufReader::new(grep.stdout.take().unwrap()).lines();
-        std::thread::spawn(move || pass_on(&socket, words.into()));
-        Listener { found, _grep: grep }
+        std::thread::spawn(move || copy_packets(&socket, words.into()));
+        PacketCapture { found, _grep: grep }
     }
 
     /// Sends `CONTROL` until the capture sees it, and returns all matches of `VALUE` that were
     /// captured before it.
-    async fn hear(mut self) -> Vec<String> {
+    async fn captured_values(mut self) -> Vec<String> {
         let speaker = UdpSocket::bind("127.0.0.1:0").unwrap();
         let to = speaker.local_addr().unwrap();
-        let (started, mut heard) = (Instant::now(), Vec::new());
+        let (started, mut leaks) = (Instant::now(), Vec::new());
         loop {
             assert!(started.elapsed() < PATIENCE, "nobody listens");
             speaker.send_to(CONTROL.as_bytes(), to).unwrap();
             let line = tokio::time::timeout(LOOK_AGAIN, self.found.next_line()).await;
             match line.map(|line| line.unwrap().expect("grep has ended")) {
-                Ok(line) if line == CONTROL => return heard,
-                Ok(line) => heard.push(line),
+                Ok(line) if line == CONTROL => return leaks,
+                Ok(line) => leaks.push(line),
                 Err(_) => {}
             }
         }
@@ -96,7 +96,7 @@ impl Listener {
 }
 
 /// Copies packets from `socket` to grep's stdin until grep exits.
-fn pass_on(socket: &OwnedFd, mut grep: File) {
+fn copy_packets(socket: &OwnedFd, mut grep: File) {
     let mut packet = vec![0; PACKET_BYTES];
     while let Ok((length, _)) = recv(socket, &mut packet[..], RecvFlags::empty()) {
         let written = grep.write_all(&packet[..length]);
@@ -111,14 +111,14 @@ fn pass_on(socket: &OwnedFd, mut grep: File) {
 #[tokio::test]
 async fn nobody_hears_what_clients_write() {
     let mut service = Service::on_agents(4).await.unwrap();
-    let listener = Listener::start();
+    let capture = PacketCapture::start();
     service.set_option("etcd", "tls_enabled", json!(true));
     service.start_scheduler(None).unwrap();
     let deployed = service.wait_until_healthy().await.unwrap();
     let operator = service.command_line().unwrap();
-    let authority = service.root().join("authority.crt");
-    fs::write(&authority, operator.succeed("tls authority").await.unwrap()).unwrap();
-    let trusted = [format!("--cacert={}", authority.display())];
+    let ca_file = service.root().join("authority.crt");
+    fs::write(&ca_file, operator.succeed("tls authority").await.unwrap()).unwrap();
+    let trusted = [format!("--cacert={}", ca_file.display())];
     let value = VALUE.repeat(COPIES);
     for number in 0..KEYS {
         let words = ["put", &format!("key-{number}"), &value];
@@ -150,6 +150,6 @@ async fn nobody_hears_what_clients_write() {
     let read = etcdctl(&urls, &trusted, &["get", "key-7", "--print-value-only"]).await;
     assert_eq!(String::from_utf8(read.stdout).unwrap().trim(), value);
 
-    let heard = listener.hear().await;
-    assert!(heard.is_empty(), "heard {} times: {VALUE}", heard.len());
+    let leaks = capture.captured_values().await;
+    assert!(leaks.is_empty(), "heard {} times: {VALUE}", leaks.len());
 }

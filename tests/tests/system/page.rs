@@ -22,7 +22,7 @@ use etcd_tests::service::{is_healthy, pod};
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-const AT_REST: &str = "Nothing is in progress, and nothing waits.";
+const IDLE_TEXT: &str = "Nothing is in progress, and nothing waits.";
 const HEALTHY: &str = "3 of 3 voters healthy; tolerates 1 failure";
 
 /// Starts a proxy that forwards requests to the scheduler as DC/OS' Admin Router does: without the
@@ -61,12 +61,12 @@ async fn sign_in(browser: &Browser, url: &str) {
     browser.fill("token", TOKEN).await.unwrap();
     browser.click("Sign in").await.unwrap();
     browser.wait_for(HEALTHY).await.unwrap();
-    is_told_of_news(browser).await;
+    assert_event_stream_opens(browser).await;
 }
 
 /// Asserts that the browser can open the event stream that notifies the web UI of changes, also
 /// through a proxy.
-async fn is_told_of_news(browser: &Browser) {
+async fn assert_event_stream_opens(browser: &Browser) {
     let script = "const news = new EventSource('news');
         return new Promise((done) => { news.onopen = done; news.onerror = done; })
             .then((heard) => { news.close(); return heard.type; })";
@@ -93,7 +93,7 @@ async fn read_why_a_pod_waits(browser: &Browser) {
     browser.click("Resume").await.unwrap();
     browser.click("Resume etcd-1").await.unwrap();
     browser.wait_for(HEALTHY).await.unwrap();
-    browser.wait_for(AT_REST).await.unwrap();
+    browser.wait_for(IDLE_TEXT).await.unwrap();
 }
 
 async fn replace_a_member(browser: &Browser, service: &mut Service) {
@@ -105,12 +105,12 @@ async fn replace_a_member(browser: &Browser, service: &mut Service) {
     let id = |status: &ServiceStatus| pod(status, "etcd-2").unwrap().member_id.clone();
     let is_new = |status: &ServiceStatus| is_healthy(status) && id(status) != id(&before);
     browser.wait_for("is being replaced (step").await.unwrap();
-    picture(browser, "page-replace", "light", 1180, 900).await;
+    save_screenshot(browser, "page-replace", "light", 1180, 900).await;
     service
         .wait_for("etcd-2 is replaced", is_new)
         .await
         .unwrap();
-    browser.wait_for(AT_REST).await.unwrap();
+    browser.wait_for(IDLE_TEXT).await.unwrap();
     // The event list collapses the whole replacement into one entry. Once expanded, the entry stays
     // open when newer events arrive.
     let (asked, last) = ("request accepted: replace etcd-2", "left the cluster");
@@ -136,26 +136,26 @@ async fn change_an_option(browser: &Browser, service: &mut Service, value: &str)
         .await
         .unwrap();
     browser.click("Show what would change").await.unwrap();
-    carry_out_the_change(browser).await;
+    apply_previewed_change(browser).await;
     assert_eq!(heartbeat(service).await, value);
 }
 
 /// Rolls back to the previous options in the web UI: one click previews the change, and the next
 /// applies it.
-async fn go_back_to_the_previous_options(browser: &Browser, service: &mut Service) {
+async fn roll_back_options(browser: &Browser, service: &mut Service) {
     let before = heartbeat(service).await;
     browser.click("Options").await.unwrap();
     browser.click("Back to the previous options").await.unwrap();
-    carry_out_the_change(browser).await;
+    apply_previewed_change(browser).await;
     assert_ne!(heartbeat(service).await, before);
 }
 
-async fn carry_out_the_change(browser: &Browser) {
+async fn apply_previewed_change(browser: &Browser) {
     let meaning = "members are restarted in place, one at a time";
     browser.wait_for(meaning).await.unwrap();
     browser.click("Change these options").await.unwrap();
     browser.wait_for("Plan update").await.unwrap();
-    browser.wait_for(AT_REST).await.unwrap();
+    browser.wait_for(IDLE_TEXT).await.unwrap();
 }
 
 async fn heartbeat(service: &Service) -> String {
@@ -168,9 +168,9 @@ async fn heartbeat(service: &Service) -> String {
 }
 
 /// Asserts that axe-core finds no serious or critical accessibility violation.
-async fn is_for_everyone(browser: &Browser, rules: &Path) {
-    let rules = std::fs::read_to_string(rules).unwrap();
-    browser.run(&rules).await.unwrap();
+async fn assert_accessible(browser: &Browser, axe_script: &Path) {
+    let axe_script = std::fs::read_to_string(axe_script).unwrap();
+    browser.run(&axe_script).await.unwrap();
     let script =
         "return axe.run({resultTypes: ['violations']}).then((found) => found.violations
         .filter((it) => ['serious', 'critical'].includes(it.impact))
@@ -180,7 +180,13 @@ async fn is_for_everyone(browser: &Browser, rules: &Path) {
 }
 
 /// Saves a screenshot for the documentation, if `ETCD_PICTURES` names a directory.
-async fn picture(browser: &Browser, name: &str, scheme: &str, width: u32, height: u32) {
+async fn save_screenshot(
+    browser: &Browser,
+    name: &str,
+    scheme: &str,
+    width: u32,
+    height: u32,
+) {
     let Some(directory) = std::env::var_os("ETCD_PICTURES") else {
         return;
     };
@@ -194,7 +200,7 @@ async fn picture(browser: &Browser, name: &str, scheme: &str, width: u32, height
 async fn a_lost_scheduler_is_noticed(
     browser: &Browser,
     service: &mut Service,
-    rules: &Path,
+    axe_script: &Path,
 ) {
     service.kill_scheduler().unwrap();
     let killed = Instant::now();
@@ -203,7 +209,7 @@ async fn a_lost_scheduler_is_noticed(
         .await
         .unwrap();
     assert!(killed.elapsed() < PATIENCE / 4, "{:?}", killed.elapsed());
-    is_for_everyone(browser, rules).await;
+    assert_accessible(browser, axe_script).await;
     service.start_scheduler(None).unwrap();
     browser.wait_for(HEALTHY).await.unwrap();
     let script = "return document.getElementById('lost').hidden";
@@ -295,20 +301,21 @@ async fn read_and_click(browser: &Browser, service: &mut Service) {
 
 #[tokio::test]
 async fn at_the_address_of_the_scheduler() {
-    let rules = browser::ensure(&cache_directory().unwrap(), &|step| println!("{step}"));
-    let rules = rules.unwrap();
+    let axe_script =
+        browser::ensure(&cache_directory().unwrap(), &|step| println!("{step}"));
+    let axe_script = axe_script.unwrap();
     let (mut service, browser) = service_and_browser().await;
     sign_in(&browser, &format!("http://{}", service.address())).await;
-    is_for_everyone(&browser, &rules).await;
+    assert_accessible(&browser, &axe_script).await;
     read_and_click(&browser, &mut service).await;
-    go_back_to_the_previous_options(&browser, &mut service).await;
+    roll_back_options(&browser, &mut service).await;
     back_up(&browser).await;
     fail_a_restore(&browser, &service).await;
     paste_a_link_with_a_token(&browser).await;
-    a_lost_scheduler_is_noticed(&browser, &mut service, &rules).await;
+    a_lost_scheduler_is_noticed(&browser, &mut service, &axe_script).await;
     browser.click("Options").await.unwrap();
     browser.wait_for("Show what would change").await.unwrap();
-    is_for_everyone(&browser, &rules).await;
+    assert_accessible(&browser, &axe_script).await;
     browser.close().await.unwrap();
 }
 

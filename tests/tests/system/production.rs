@@ -13,13 +13,13 @@ use etcd_tests::witness::{PREFIX, Witness, client_urls};
 use crate::keys::patiently;
 use site::{Site, active_of, connect};
 
-struct Operated {
+struct SiteWithClients {
     site: Site,
     witness: Witness,
     tls: TlsOptions,
 }
 
-impl Operated {
+impl SiteWithClients {
     async fn run(&mut self, command: &str) -> ServiceStatus {
         self.site.shell.run(command);
         let status = self.site.settled().await;
@@ -137,7 +137,7 @@ async fn the_example_loses_no_write_in_any_routine_operation() {
     let witness = Witness::start_at(client_urls(&deployed), Some(tls.clone()))
         .await
         .unwrap();
-    let mut service = Operated { site, witness, tls };
+    let mut service = SiteWithClients { site, witness, tls };
 
     let replaced = service.run("dcos-etcd pod replace etcd-2 --wait").await;
     assert_ne!(member_ids(&replaced)[2], member_ids(&deployed)[2]);
@@ -167,7 +167,7 @@ async fn the_example_loses_no_write_in_any_routine_operation() {
     );
     service.take_over().await;
 
-    let Operated {
+    let SiteWithClients {
         mut site,
         witness,
         tls,

@@ -36,12 +36,12 @@ async fn safety_backups(service: &Service) -> Vec<Backup> {
 
 /// Counts the backup downloads by agents in the scheduler's log. Downloads for a verification count
 /// too.
-fn downloads(service: &Service) -> usize {
+fn download_count(service: &Service) -> usize {
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     log.matches("sending a backup to an agent").count()
 }
 
-fn keeps_data(status: &ServiceStatus) -> bool {
+fn keeps_old_data(status: &ServiceStatus) -> bool {
     status
         .warnings
         .iter()
@@ -50,7 +50,7 @@ fn keeps_data(status: &ServiceStatus) -> bool {
 
 /// Counts the files and directories at the top of the three volumes whose names start with
 /// `prefix`.
-fn on_volumes(service: &Service, prefix: &str) -> usize {
+fn count_on_volumes(service: &Service, prefix: &str) -> usize {
     let entries =
         (0..3).flat_map(|agent| fs::read_dir(service.volume_on(agent).unwrap()).unwrap());
     entries
@@ -66,10 +66,10 @@ fn on_volumes(service: &Service, prefix: &str) -> usize {
 
 /// Waits for the safety backup of a restore, restores it, and asserts that it has all
 /// `acknowledged` writes.
-async fn check_saved(service: &mut Service, acknowledged: u64) {
+async fn assert_safety_backup_has_writes(service: &mut Service, acknowledged: u64) {
     let is_saved = |status: &ServiceStatus| {
         let has_work = status.plans.iter().any(|it| it.has_work());
-        is_healthy(status) && !has_work && !keeps_data(status)
+        is_healthy(status) && !has_work && !keeps_old_data(status)
     };
     service
         .wait_for("the safety backup", is_saved)
@@ -84,7 +84,7 @@ async fn check_saved(service: &mut Service, acknowledged: u64) {
         "{} of {acknowledged}",
         pairs.len()
     );
-    let is_tidy = |_: &str| on_volumes(service, "aside-") == 0;
+    let is_tidy = |_: &str| count_on_volumes(service, "aside-") == 0;
     Shell::for_service(service, "").wait_for("true", is_tidy);
 }
 
@@ -178,7 +178,8 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
         preview.contains("clients wait for one restart"),
         "{preview}"
     );
-    let (in_the_way, earlier) = (block_store(&service, &before), downloads(&service));
+    let (in_the_way, earlier) =
+        (block_store(&service, &before), download_count(&service));
     let restored = operator
         .run(&format!("restore {id} --yes --wait"))
         .await
@@ -188,17 +189,24 @@ async fn a_bad_database_stops_nothing_and_a_bad_store_loses_nothing() {
         "{restored:?}"
     );
     let acknowledged = writer.cut_off().await;
-    assert_eq!(downloads(&service) - earlier, 3, "only staging downloads");
+    assert_eq!(
+        download_count(&service) - earlier,
+        3,
+        "only staging downloads"
+    );
     // The old data must also survive a restart of the pod with a new executor.
     run(&service, "pod restart etcd-0 --wait").await;
-    assert!(keeps_data(&service.status().await.unwrap()));
+    assert!(keeps_old_data(&service.status().await.unwrap()));
     assert_eq!(
-        (on_volumes(&service, "aside-"), on_volumes(&service, "stag")),
+        (
+            count_on_volumes(&service, "aside-"),
+            count_on_volumes(&service, "stag")
+        ),
         (3, 0)
     );
 
     fs::remove_file(in_the_way).unwrap();
-    check_saved(&mut service, acknowledged).await;
+    assert_safety_backup_has_writes(&mut service, acknowledged).await;
 }
 
 #[tokio::test]
@@ -231,7 +239,7 @@ async fn the_scheduler_is_killed_at_each_step() {
             is_healthy(it) && it.cluster.cluster_id != before.cluster.cluster_id
         };
         service.wait_for(failpoint, is_new).await.unwrap();
-        check_saved(&mut service, acknowledged).await;
+        assert_safety_backup_has_writes(&mut service, acknowledged).await;
         let mut client = etcd::client(&service.status().await.unwrap())
             .await
             .unwrap();
@@ -273,7 +281,7 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
     shell.wait_for("dcos-etcd plan status restore || true", |it| {
         it.contains("etcd-2 ended during staging")
     });
-    shell.wait_for("true", |_| on_volumes(&service, "stag") == 0);
+    shell.wait_for("true", |_| count_on_volumes(&service, "stag") == 0);
     service.wait_until_healthy().await.unwrap();
     writer.wait_for_more(50).await;
 
@@ -289,7 +297,7 @@ async fn an_executor_is_killed_while_it_stages_and_while_it_keeps_data() {
             .unwrap();
     }
     fs::remove_file(in_the_way).unwrap();
-    check_saved(&mut service, acknowledged).await;
+    assert_safety_backup_has_writes(&mut service, acknowledged).await;
 }
 
 /// Writes `megabytes` MB in values of 100 KB.
@@ -328,7 +336,7 @@ async fn data_in_the_way_is_deleted_only_after_it_is_saved() {
     )
     .await;
     assert_eq!(keys.trim(), acknowledged.to_string());
-    assert!(is_healthy(&formed) && !keeps_data(&formed));
+    assert!(is_healthy(&formed) && !keeps_old_data(&formed));
     let log = fs::read_to_string(service.scheduler_log()).unwrap();
     let (stored, sent) = (
         log.rfind("the backup is complete"),
@@ -355,15 +363,20 @@ async fn staging_and_saving_stay_within_the_limits_of_a_member() {
     run(&service, "backup create").await;
     let writer = Writer::start(&service.wait_until_healthy().await.unwrap()).await;
     writer.wait_for_more(50).await;
-    let earlier = downloads(&service);
+    let earlier = download_count(&service);
     run(&service, "restore latest --yes --wait").await;
     let acknowledged = writer.cut_off().await;
     let status = service.wait_until_healthy().await.unwrap();
     assert!(
-        status.pods.iter().all(|it| it.failures.in_a_row == 0) && !keeps_data(&status),
+        status.pods.iter().all(|it| it.failures.in_a_row == 0)
+            && !keeps_old_data(&status),
         "{status:?}"
     );
-    assert_eq!(downloads(&service) - earlier, 3, "only staging downloads");
+    assert_eq!(
+        download_count(&service) - earlier,
+        3,
+        "only staging downloads"
+    );
     let saved = safety_backups(&service).await.pop().unwrap();
     let value = run(
         &service,
@@ -407,7 +420,7 @@ async fn a_large_database_is_staged_on_the_default_volume() {
     let progress = Shell::for_service(&service, "")
         .run("dcos-etcd restore latest --yes --wait 2>&1");
     assert!(!progress.contains("not staged"), "{progress}");
-    assert_eq!(downloads(&service), 3, "only staging downloads");
+    assert_eq!(download_count(&service), 3, "only staging downloads");
     for agent in 0..3 {
         let etcd = service.process_on("etcd", agent).unwrap().as_raw_nonzero();
         let log = fs::read_to_string(format!("/proc/{etcd}/cwd/stderr")).unwrap();
@@ -424,11 +437,13 @@ async fn kept_data_is_discarded_only_with_consent() {
     run(&service, &format!("restore {id} --yes --wait")).await;
     let shell = Shell::for_service(&service, "");
     shell.run("! dcos-etcd backup discard-kept-data");
-    assert!(keeps_data(&service.status().await.unwrap()));
-    assert_eq!(on_volumes(&service, "aside-"), 3);
+    assert!(keeps_old_data(&service.status().await.unwrap()));
+    assert_eq!(count_on_volumes(&service, "aside-"), 3);
     shell.run("dcos-etcd backup discard-kept-data --yes");
-    shell.wait_for("true", |_| on_volumes(&service, "aside-") == 0);
-    assert!(!keeps_data(&service.wait_until_healthy().await.unwrap()));
+    shell.wait_for("true", |_| count_on_volumes(&service, "aside-") == 0);
+    assert!(!keeps_old_data(
+        &service.wait_until_healthy().await.unwrap()
+    ));
 }
 
 #[tokio::test]

@@ -34,13 +34,17 @@ async fn a_slow_etcdutl_is_named() {
     let shell = Shell::for_service(&service, "");
     shell.run("dcos-etcd backup create");
 
-    let said = shell.run("dcos-etcd restore latest --yes --wait 2>&1");
-    assert_eq!(said.matches("etcd-0: running etcdutl").count(), 1, "{said}");
-    assert!(!said.contains("restoring the data"), "{said}");
+    let printed = shell.run("dcos-etcd restore latest --yes --wait 2>&1");
+    assert_eq!(
+        printed.matches("etcd-0: running etcdutl").count(),
+        1,
+        "{printed}"
+    );
+    assert!(!printed.contains("restoring the data"), "{printed}");
 
     shell.run("dcos-etcd backup create");
     empty(&service, 0);
     wait_for_advice(&mut service, "Restore the newest backup").await;
-    let said = shell.run("dcos-etcd restore latest --yes --wait 2>&1");
-    assert!(said.contains("etcd-0: restoring the data"), "{said}");
+    let printed = shell.run("dcos-etcd restore latest --yes --wait 2>&1");
+    assert!(printed.contains("etcd-0: restoring the data"), "{printed}");
 }

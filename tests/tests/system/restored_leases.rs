@@ -40,8 +40,8 @@ fn back_up(shell: &Shell) -> String {
 
 /// Runs a `restore` that must fail, and returns its output as a single line.
 fn refusal(shell: &Shell, arguments: &str) -> String {
-    let said = shell.run(&format!("! dcos-etcd restore {arguments} 2>&1"));
-    said.split_whitespace().collect::<Vec<_>>().join(" ")
+    let printed = shell.run(&format!("! dcos-etcd restore {arguments} 2>&1"));
+    printed.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Restores a backup, and returns the keys below `/app/`, separated by spaces.
@@ -67,7 +67,7 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     let id = back_up(&shell);
     shell.run(&format!("dcos-etcd backup download {id} saved.db"));
     let revision = shell.run("etcdctl put /later '' -w json | jq .header.revision");
-    let moment = format!("--at-revision {}", revision.trim());
+    let recovery_point = format!("--at-revision {}", revision.trim());
 
     shell.run(&format!(
         "etcdctl lease revoke {ended}; etcdctl del /app/plain"
@@ -78,15 +78,18 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
         "etcdctl del /app/lock; etcdctl put /app/leader '' --lease {successor}"
     ));
     shell.wait_for(
-        &format!("dcos-etcd backup keys {}", moment.replace("at-", "")),
+        &format!(
+            "dcos-etcd backup keys {}",
+            recovery_point.replace("at-", "")
+        ),
         |keys| keys.contains("/later"),
     );
     let cluster_id = shell.status().cluster.cluster_id;
-    for source in [id.as_str(), "./saved.db", moment.as_str()] {
+    for source in [id.as_str(), "./saved.db", recovery_point.as_str()] {
         for how in ["--dry-run", "--yes --wait"] {
-            let said = refusal(&shell, &format!("{source} {how}"));
+            let printed = refusal(&shell, &format!("{source} {how}"));
             let named = "expire: /app/leader, /app/lock. Restore with --drop-leased-keys";
-            assert!(said.contains(named), "{source} {how}: {said}");
+            assert!(printed.contains(named), "{source} {how}: {printed}");
         }
     }
     // The web UI sends the same command as this one.
@@ -113,10 +116,10 @@ async fn a_restore_that_would_revive_a_released_lock_needs_a_choice() {
     assert_eq!(restore(&shell, "./saved.db --with-leased"), all);
 
     shell.run("etcdctl del --prefix /a/");
-    let said = refusal(&shell, &format!("{id} --dry-run"));
+    let printed = refusal(&shell, &format!("{id} --dry-run"));
     assert!(
-        said.contains("/a/1, /a/10, ") && said.contains(", and more. "),
-        "{said}"
+        printed.contains("/a/1, /a/10, ") && printed.contains(", and more. "),
+        "{printed}"
     );
     assert_eq!(
         restore(&shell, &format!("{id} --drop-leased-keys")),

@@ -41,9 +41,9 @@ fn users(shell: &Shell) -> String {
 }
 
 fn restore(shell: &Shell, arguments: &str) -> String {
-    let said = shell.run(&format!("dcos-etcd restore {arguments} --yes --wait 2>&1"));
+    let printed = shell.run(&format!("dcos-etcd restore {arguments} --yes --wait 2>&1"));
     shell.healthy(1);
-    said
+    printed
 }
 
 #[tokio::test]
@@ -76,12 +76,12 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
         format!("! dcos-etcd restore {id} --yes --wait"),
         "! dcos-etcd restore ./saved.db --yes --wait".to_owned(),
     ] {
-        let said = shell.run(&format!("{command} 2>&1"));
-        let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let printed = shell.run(&format!("{command} 2>&1"));
+        let printed = printed.split_whitespace().collect::<Vec<_>>().join(" ");
         let named = "now: another password of user app, user leaver. Restore with --users=current";
         assert!(
-            said.contains(named) && !said.contains("$2a$"),
-            "{command}: {said}"
+            printed.contains(named) && !printed.contains("$2a$"),
+            "{command}: {printed}"
         );
     }
     shell.run(&format!("dcos-etcd plan start restore -p BACKUP={id}"));
@@ -104,25 +104,25 @@ async fn a_restore_that_would_let_somebody_in_needs_a_choice() {
     let safety = shell.run(
         r#"dcos-etcd backup list --json | jq -r '.backups[] | select(.by | startswith("the restore of")) | .id'"#,
     );
-    let said = restore(&shell, safety.trim());
-    assert!(said.contains("roles: app, root"), "{said}");
+    let printed = restore(&shell, safety.trim());
+    assert!(printed.contains("roles: app, root"), "{printed}");
     assert_eq!(users(&shell), "app root");
 
-    let said = restore(&shell, &format!("{id} --users=backup"));
-    assert!(said.contains("roles: app, leaver, root"), "{said}");
+    let printed = restore(&shell, &format!("{id} --users=backup"));
+    assert!(printed.contains("roles: app, leaver, root"), "{printed}");
     assert_eq!(users(&shell), "app leaver root");
 
     // The restore is also refused after the last user other than root has been deleted, if the
     // backup is the cluster's own or a client role remains.
     shell.run("etcdctl user delete app; etcdctl user delete leaver");
-    let said = shell.run(&format!("! dcos-etcd restore {id} --dry-run 2>&1"));
-    assert!(said.contains("user leaver"), "{said}");
+    let printed = shell.run(&format!("! dcos-etcd restore {id} --dry-run 2>&1"));
+    assert!(printed.contains("user leaver"), "{printed}");
     shell.run("etcdctl role add app; ! dcos-etcd restore ./saved.db --dry-run; etcdctl role delete app");
 
     // Otherwise, a cluster whose only user is root counts as being rebuilt, and the restore needs
     // no `--users` flag.
-    let said = restore(&shell, "./saved.db");
-    assert!(said.contains("roles: app, leaver, root"), "{said}");
+    let printed = restore(&shell, "./saved.db");
+    assert!(printed.contains("roles: app, leaver, root"), "{printed}");
 
     // An imported backup needs no `--users` flag while `migrate` is running, which the scheduler
     // knows from its heartbeats.
@@ -159,8 +159,8 @@ async fn the_next_scheduler_builds_the_same_snapshot_with_the_kept_users() {
     ));
     service.wait_until_crash("after-kill").await.unwrap();
     service.start_scheduler(None).unwrap();
-    shell.wait_for("dcos-etcd plan watch restore && echo complete", |said| {
-        said.ends_with("complete\n")
+    shell.wait_for("dcos-etcd plan watch restore && echo complete", |printed| {
+        printed.ends_with("complete\n")
     });
     assert_ne!(shell.healthy(1).cluster.cluster_id, cluster_id);
     assert_eq!(users(&shell), "app root");

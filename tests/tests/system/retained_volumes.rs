@@ -54,8 +54,8 @@ impl Site {
         }
     }
 
-    async fn set_offers(&self, are_made: bool) {
-        let call = if are_made {
+    async fn set_agent_active(&self, is_active: bool) {
+        let call = if is_active {
             "reactivate_agent"
         } else {
             "deactivate_agent"
@@ -117,9 +117,9 @@ fn find(directory: &Path, name: &str) -> Option<PathBuf> {
 async fn a_save_fails_with_its_cause_or_has_the_keys() {
     let mut site = Site::after_shrink().await;
 
-    site.set_offers(false).await;
+    site.set_agent_active(false).await;
     site.assert_failed(&site.shell.output(SAVE), "does not offer the volume");
-    site.set_offers(true).await;
+    site.set_agent_active(true).await;
 
     site.assert_fails_with_damaged("guard.json", "guard.json");
     site.assert_fails_with_damaged("db", "database");
@@ -134,7 +134,7 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
     );
 
     // A save that is in progress continues after a scheduler restart.
-    site.set_offers(false).await;
+    site.set_agent_active(false).await;
     let (shell, service) = (&site.shell, &mut site.service);
     let resumed = std::thread::scope(|scope| {
         let command = scope.spawn(|| shell.output(&format!("{SAVE} --timeout 5")));
@@ -145,7 +145,7 @@ async fn a_save_fails_with_its_cause_or_has_the_keys() {
         command.join().unwrap()
     });
     assert_eq!(resumed.status.code(), Some(75), "{resumed:?}");
-    site.set_offers(true).await;
+    site.set_agent_active(true).await;
     site.shell
         .wait_for("dcos-etcd volume list", |list| list.contains("saved as"));
 

@@ -154,7 +154,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn follow(&self, page: &str, words: &str) -> String {
+    fn run_manual_block(&self, page: &str, words: &str) -> String {
         self.hosts[0].run(&self.block(page, words))
     }
 
@@ -198,8 +198,8 @@ impl Site {
         );
         second.run(&self.block(INSTALLATION, "scp"));
         first.wait_for(IS_SETTLED);
-        self.follow(INSTALLATION, "--cn root");
-        self.follow(INSTALLATION, "put /app/hello");
+        self.run_manual_block(INSTALLATION, "--cn root");
+        self.run_manual_block(INSTALLATION, "put /app/hello");
         assert_eq!(
             first.run("etcdctl get /app/hello --print-value-only"),
             "world\n"
@@ -220,8 +220,8 @@ impl Site {
 
     fn rotate_api_secrets(&self) {
         let [first, second] = &self.hosts;
-        self.follow(ROTATION, "add tokens");
-        self.follow(ROTATION, "sed -i 1d tokens");
+        self.run_manual_block(ROTATION, "add tokens");
+        self.run_manual_block(ROTATION, "sed -i 1d tokens");
         let serial = |host: &Host| {
             first.run(&format!(
                 "openssl s_client -connect {}:8080 2>&1 | openssl x509 -noout -serial",
@@ -229,7 +229,7 @@ impl Site {
             ))
         };
         let old_serial = serial(first);
-        self.follow(ROTATION, "--renew-api-certificate");
+        self.run_manual_block(ROTATION, "--renew-api-certificate");
         for host in [first, second] {
             assert_ne!(serial(host), old_serial);
             let url = format!("https://{}:8080", host.address);
@@ -253,7 +253,7 @@ impl Site {
         first.run(&export("~/old/ca.key"));
         first.run("push zookeeper-credentials ca.key");
         first.wait_for(IS_SETTLED);
-        self.follow(ROTATION, "keep_last zookeeper-credentials");
+        self.run_manual_block(ROTATION, "keep_last zookeeper-credentials");
         first.wait_for(&format!(
             "{} && ! {}",
             export("ca.key"),
@@ -272,9 +272,9 @@ impl Site {
         let old_backup = self.hosts[0].run("dcos-etcd backup list --json");
         let old_backup: etcd_api::backups::BackupList =
             serde_json::from_str(&old_backup).unwrap();
-        self.follow(ROTATION, "NEW_ID");
+        self.run_manual_block(ROTATION, "NEW_ID");
         self.serve_s3("--auth-key=NEW_ID,NEW_SECRET").await;
-        self.follow(ROTATION, "--backup-key");
+        self.run_manual_block(ROTATION, "--backup-key");
         let first = &self.hosts[0];
         first.run(&format!(
             "dcos-etcd backup verify {}",
@@ -297,7 +297,7 @@ impl Site {
     }
 
     async fn rotate_mesos_credential(&mut self) {
-        self.follow(ROTATION, "add mesos-credential");
+        self.run_manual_block(ROTATION, "add mesos-credential");
         self.service
             .cluster
             .security()
@@ -306,7 +306,7 @@ impl Site {
             .unwrap();
         self.service.cluster.master().restart().await.unwrap();
         self.hosts[0].wait_for("[ $(journalctl -u etcd-mesos | grep -c 'subscribed to Mesos') -ge 2 ] && dcos-etcd health");
-        self.follow(ROTATION, "keep_last mesos-credential");
+        self.run_manual_block(ROTATION, "keep_last mesos-credential");
     }
 
     fn rotate_users(&self) {
@@ -314,7 +314,7 @@ impl Site {
         let log_in =
             |password: &str| format!("etcdctl --user root:{password} get /app/hello");
         first.wait_for(&log_in("first-password"));
-        self.follow(ROTATION, "> root-password");
+        self.run_manual_block(ROTATION, "> root-password");
         first.wait_for(&log_in("$(cat root-password)"));
         first.run(&format!("! {}", log_in("first-password")));
 
@@ -323,7 +323,7 @@ impl Site {
             "{as_app} watch --rev 1 /app/hello >/tmp/watch 2>&1 &"
         ));
         first.wait_for("grep world /tmp/watch");
-        self.follow(ROTATION, "user delete app");
+        self.run_manual_block(ROTATION, "user delete app");
         first.wait_for("grep 'permission denied' /tmp/watch");
         first.run(&format!("! {as_app} get /app/hello"));
     }
@@ -337,7 +337,7 @@ async fn it_is_installed_in_eight_commands_and_every_secret_is_rotated_under_a_w
     site.install();
 
     let [first, second] = &site.hosts;
-    site.follow(ROTATION, "push()");
+    site.run_manual_block(ROTATION, "push()");
     first.run(&format!(
         "echo read:{READ_TOKEN} >>tokens && push tokens && cp -a . ~/old"
     ));

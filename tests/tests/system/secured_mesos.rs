@@ -40,7 +40,7 @@ async fn secured(options: ClusterOptions, tls: MesosTls) -> (Service, Shell) {
     (service, shell)
 }
 
-async fn ask_master(service: &mut Service, call: Value) -> Value {
+async fn call_master(service: &mut Service, call: Value) -> Value {
     service.cluster.master().call(&call).await.unwrap()
 }
 
@@ -55,12 +55,12 @@ async fn schedule_maintenance(service: &mut Service) -> Option<String> {
         "unavailability": {"start": {"nanoseconds": start}},
     });
     let schedule = json!({"schedule": {"windows": [window]}});
-    ask_master(service, json!({"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": schedule})).await;
+    call_master(service, json!({"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": schedule})).await;
     pod.address
 }
 
 async fn maintenance_status(service: &mut Service) -> String {
-    ask_master(service, json!({"type": "GET_MAINTENANCE_STATUS"}))
+    call_master(service, json!({"type": "GET_MAINTENANCE_STATUS"}))
         .await
         .to_string()
 }
@@ -90,7 +90,7 @@ async fn wait_until_uninstalled(service: &mut Service) {
         })
         .await
         .unwrap();
-    let agents = ask_master(service, json!({"type": "GET_AGENTS"}))
+    let agents = call_master(service, json!({"type": "GET_AGENTS"}))
         .await
         .to_string();
     assert!(!agents.contains("etcd-role"), "{agents}");
@@ -116,7 +116,7 @@ async fn run_all_operations(service: &mut Service, shell: &Shell) {
     let updated = shell.healthy(3);
     assert_eq!(member_ids(&updated), member_ids(&replaced));
     assert_ne!(task_ids(&updated), task_ids(&replaced));
-    let agents = ask_master(service, json!({"type": "GET_AGENTS"}))
+    let agents = call_master(service, json!({"type": "GET_AGENTS"}))
         .await
         .to_string();
     assert!(agents.contains(r#""value":777"#), "{agents}");

@@ -74,16 +74,17 @@ async fn by_users_that_somebody_has_switched_on() {
     let url = pod(&before, &name).unwrap().client_url.clone().unwrap();
     let mut client = Client::connect([url], Some(options)).await.unwrap();
     write(&mut client, "after").await;
-    let told = waits_for("users_are_on");
+    let is_reported = waits_for("users_are_on");
     service
-        .wait_for("the status names etcd's users", &told)
+        .wait_for("the status names etcd's users", &is_reported)
         .await
         .unwrap();
-    let said = operator.run("health").await.unwrap();
+    let printed = operator.run("health").await.unwrap();
     assert!(
-        said.out
+        printed
+            .out
             .contains("clients are served, but etcd authentication is enabled"),
-        "{said:?}"
+        "{printed:?}"
     );
     for command in [
         "restore latest --yes",
@@ -101,7 +102,7 @@ async fn by_users_that_somebody_has_switched_on() {
     service.kill_scheduler().unwrap();
     service.start_scheduler(None).unwrap();
     service
-        .wait_for("the status names them again", &told)
+        .wait_for("the status names them again", &is_reported)
         .await
         .unwrap();
     write(&mut client, "later").await;
@@ -182,14 +183,14 @@ async fn by_too_many_clients() {
     let address = url.split_once("://").unwrap().1.to_owned();
     let connect = |_| TcpStream::connect(&address).unwrap();
     let held: Vec<TcpStream> = (0..LIMIT).map(connect).collect();
-    let told = |status: &ServiceStatus| {
+    let is_reported = |status: &ServiceStatus| {
         let waiting = pod(status, &name).unwrap().waiting.as_ref();
         let says = |it: &String| it.contains("and may have 120");
         waiting.is_some_and(|it| it.text.contains("accepts no more clients"))
             && status.warnings.iter().any(says)
     };
     service
-        .wait_for("the status names the limit", told)
+        .wait_for("the status names the limit", is_reported)
         .await
         .unwrap();
     drop(held);

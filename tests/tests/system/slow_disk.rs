@@ -26,7 +26,7 @@ async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
     fs::write(&delay, HANGS_FOR.as_millis().to_string()).unwrap();
     let (asked, ()) = tokio::join!(
         service.post("/v1/pod/etcd-1/restart"),
-        watch_the_delay(&service, &before, || fs::remove_file(&delay).unwrap()),
+        poll_during_hang(&service, &before, || fs::remove_file(&delay).unwrap()),
     );
     let is_confirmed = asked.is_ok_and(|(status, _)| status.is_success());
     assert!(!is_confirmed, "a command is confirmed before it is stored");
@@ -42,14 +42,14 @@ async fn the_api_answers_and_nothing_is_begun_before_it_is_stored() {
 }
 
 /// Polls the status until the delayed commit is nearly over, and asserts that the API answers and
-/// no member restarts. Calls `has_begun` once the status reports the slow store, so that only one
-/// commit is delayed.
-async fn watch_the_delay(
+/// no member restarts. Calls `on_hang_reported` once the status reports the slow store, so that
+/// only one commit is delayed.
+async fn poll_during_hang(
     service: &Service,
     before: &ServiceStatus,
-    has_begun: impl FnOnce(),
+    on_hang_reported: impl FnOnce(),
 ) {
-    let mut has_begun = Some(has_begun);
+    let mut on_hang_reported = Some(on_hang_reported);
     // No commit was delayed before this point, so the hang lasts for at least `HANGS_FOR` from
     // here.
     let begun = Instant::now();
@@ -61,11 +61,14 @@ async fn watch_the_delay(
         assert_eq!(task_ids(&status), task_ids(before));
         let why = format!("{:?}", status.waiting);
         let says_why = why.contains("the state store has been writing for");
-        match has_begun.take_if(|_| says_why) {
-            Some(has_begun) => has_begun(),
-            None => assert!(says_why || has_begun.is_some(), "{status:?}"),
+        match on_hang_reported.take_if(|_| says_why) {
+            Some(on_hang_reported) => on_hang_reported(),
+            None => assert!(says_why || on_hang_reported.is_some(), "{status:?}"),
         }
         tokio::time::sleep(LOOK_AGAIN).await;
     }
-    assert!(has_begun.is_none(), "the state store is not called slow");
+    assert!(
+        on_hang_reported.is_none(),
+        "the state store is not called slow"
+    );
 }

@@ -21,9 +21,9 @@ fn is_stopped(status: &ServiceStatus) -> bool {
 }
 
 async fn stop(service: &UnderClients) -> String {
-    let said = service.dcos_etcd("stop --yes --wait").await.unwrap();
+    let printed = service.dcos_etcd("stop --yes --wait").await.unwrap();
     assert_eq!(service.processes("etcd").unwrap(), []);
-    said
+    printed
 }
 
 /// Waits until the cluster is healthy, and asserts that it has its original cluster ID and members,
@@ -194,13 +194,13 @@ async fn everything_reboots_meanwhile_and_no_policy_acts() {
     assert!(is_stopped(&status));
     assert_eq!(service.processes("etcd").unwrap(), []);
 
-    let said = service.dcos_etcd("start").await.unwrap();
+    let printed = service.dcos_etcd("start").await.unwrap();
     let late_host = service.cluster.agents()[late]
         .config()
         .address
         .ip()
         .to_string();
-    assert!(said.contains(&late_host), "{said}");
+    assert!(printed.contains(&late_host), "{printed}");
     service
         .wait_for("a majority serves", |status| status.leader.is_some())
         .await
@@ -255,10 +255,10 @@ async fn members_whose_certificates_have_expired_get_the_new_ones() {
     service.remove_option("etcd", "tls_ca_key");
     service.start_scheduler(None).unwrap();
     let mut service = UnderClients::of(service).await.unwrap();
-    let said = stop(&service).await;
+    let printed = stop(&service).await;
     assert!(
-        said.contains("pre-issued certificates expires at"),
-        "{said}"
+        printed.contains("pre-issued certificates expires at"),
+        "{printed}"
     );
     service
         .wait_for("the certificate has expired", |_| {
@@ -301,8 +301,8 @@ async fn the_scheduler_renews_the_certificates_that_it_issues() {
         )
     };
     let old = serials(&service).await;
-    let said = stop(&service).await;
-    assert!(said.contains("The CA expires at"), "{said}");
+    let printed = stop(&service).await;
+    assert!(printed.contains("The CA expires at"), "{printed}");
     service.dcos_etcd("start --wait").await.unwrap();
     let events = service.dcos_etcd("events").await.unwrap();
     assert!(

@@ -116,7 +116,7 @@ const COUNTERS: [(&str, &str); 5] = [
 
 /// Each row has a task, a command that gives it work, and a command that succeeds once the work is
 /// done. The rows run in this order.
-const WORK: [(&str, &str, &str); 20] = [
+const WORK_CHECKS: [(&str, &str, &str); 20] = [
     (
         "fault-events",
         "",
@@ -222,7 +222,7 @@ const WORK: [(&str, &str, &str); 20] = [
 
 /// Tasks that are not in the tables above, because checking their work needs more than a shell
 /// command, or a second scheduler. The task that logs in to DC/OS has a unit test instead.
-const CHECKED_APART: [&str; 10] = [
+const CHECKED_SEPARATELY: [&str; 10] = [
     "backup-fetch",
     "backup-state",
     "master-discovery",
@@ -282,8 +282,8 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
     let checked = COUNTERS
         .iter()
         .map(|row| row.0)
-        .chain(WORK.iter().map(|row| row.0))
-        .chain(CHECKED_APART);
+        .chain(WORK_CHECKS.iter().map(|row| row.0))
+        .chain(CHECKED_SEPARATELY);
     assert_eq!(
         all,
         checked.map(str::to_owned).collect(),
@@ -307,7 +307,7 @@ async fn each_other_task_is_restarted_and_does_its_work_again() {
             count.trim().parse().is_ok_and(|count: u64| count > before)
         });
     }
-    for (task, give_work, is_done) in WORK {
+    for (task, give_work, is_done) in WORK_CHECKS {
         println!("{task}");
         shell.run(give_work);
         shell.wait_for(&format!("{is_done} && echo done"), |output| {
@@ -387,7 +387,7 @@ fn configure(scheduler: &mut Scheduler, shell: &Shell, zookeeper: &ZooKeeper) {
     }
 }
 
-/// Defines the shell variables that `COUNTERS` and `WORK` use, and records what the tasks have
+/// Defines the shell variables that `COUNTERS` and `WORK_CHECKS` use, and records what the tasks have
 /// written so far, for later comparison.
 fn prepare_shell(shell: &Shell, service: &Service) {
     let status = shell.healthy(3);

@@ -26,7 +26,7 @@ fn valid_input(path: &str, service: &str, revision: i64) -> (String, &'static st
 
 /// Returns a dump of all scheduler state that a request could change, with the checksums of the
 /// files in the backup store.
-fn stored(shell: &Shell) -> String {
+fn stored_state(shell: &Shell) -> String {
     shell.run(
         r#"dcos-etcd config list --json; dcos-etcd config target_id --json; dcos-etcd describe --all --json
         for plan in $(dcos-etcd plan list --json | jq -r '.[]'); do dcos-etcd plan status $plan --json; done
@@ -63,7 +63,7 @@ async fn no_operation_changes_anything_for_a_dry_run_or_an_unknown_parameter() {
     let keys = || {
         shell.run("etcdctl get --prefix '' -w json | jq -c '[.header.revision, .kvs]'")
     };
-    let (keys_before, stored_before) = (keys(), stored(&shell));
+    let (keys_before, stored_before) = (keys(), stored_state(&shell));
     let revision = serde_json::from_str::<Value>(&keys_before).unwrap()[0]
         .as_i64()
         .unwrap();
@@ -105,7 +105,7 @@ async fn no_operation_changes_anything_for_a_dry_run_or_an_unknown_parameter() {
 
     // The scheduler persists a command before it responds, so any plan that a request had started
     // would be visible by now.
-    assert_eq!(stored(&shell), stored_before);
+    assert_eq!(stored_state(&shell), stored_before);
     assert_eq!(keys(), keys_before);
     assert_eq!(task_ids(&shell.status()), task_ids(&before));
 }

@@ -6,7 +6,7 @@ use super::*;
 const OTHER_KEY: &str =
     "AGE-SECRET-KEY-1JGDHT7UJTS2FCH5FZUDPS43G4PNN8TMDFX9SK6Z42R2CNVQK8ZRS28NPC0";
 
-impl Recorded {
+impl ContinuousBackupSite {
     /// Deletes the Mesos cluster, all volumes and the scheduler's state. Returns a service on a new
     /// Mesos cluster that has only the old backup store.
     async fn lose_all_but_the_store(mut self) -> Service {
@@ -22,10 +22,10 @@ impl Recorded {
 
     /// Loses everything but the backup store, reinstalls the service, and runs the commands of the
     /// manual's section "Rebuild from a backup".
-    async fn rebuild(self) -> Recorded {
+    async fn rebuild(self) -> ContinuousBackupSite {
         let mut service = self.lose_all_but_the_store().await;
         service.set_option("backup", "restore_from", json!("latest"));
-        let new = Recorded::on(service, 1).await;
+        let new = ContinuousBackupSite::on(service, 1).await;
         let manual = include_str!("../../../../docs/recovery/scheduler-loss.md");
         let (_, section) = manual.split_once("## Rebuild from a backup").unwrap();
         for command in section
@@ -33,7 +33,7 @@ impl Recorded {
             .filter_map(|line| line.trim().strip_prefix("dcos-etcd "))
         {
             let asks = command.contains("--release");
-            new.type_in(&format!("{command}{}", if asks { " --yes" } else { "" }))
+            new.run_cli(&format!("{command}{}", if asks { " --yes" } else { "" }))
                 .await;
         }
         new
@@ -41,13 +41,13 @@ impl Recorded {
 
     /// Loses everything but the backup store and installs an empty cluster. Once the empty cluster
     /// has been backed up too, restores `latest`.
-    async fn reinstall_and_restore(self) -> Recorded {
-        let new = Recorded::on(self.lose_all_but_the_store().await, 1).await;
+    async fn reinstall_and_restore(self) -> ContinuousBackupSite {
+        let new = ContinuousBackupSite::on(self.lose_all_but_the_store().await, 1).await;
         new.wait_for("a backup of the empty cluster", |list| {
             list.backups.iter().any(|backup| backup.doubt.is_some())
         })
         .await;
-        new.type_in("restore latest --wait --yes").await;
+        new.run_cli("restore latest --wait --yes").await;
         new
     }
 
@@ -58,7 +58,7 @@ impl Recorded {
     }
 
     /// Returns the command in the status warnings that starts with `words`.
-    async fn advised(&self, words: &str) -> String {
+    async fn advised_command(&self, words: &str) -> String {
         let warnings = self.service.status().await.unwrap().warnings.join(" ");
         warnings
             .split('`')
@@ -70,7 +70,7 @@ impl Recorded {
 
 #[tokio::test]
 async fn at_most_15_s_are_lost_if_only_the_store_survives() {
-    let lost = Recorded::with_members(1).await;
+    let lost = ContinuousBackupSite::with_members(1).await;
     let started = Instant::now();
     let mut last_ms = 0;
     while last_ms < 19_500 {
@@ -96,17 +96,17 @@ async fn a_store_of_the_previous_release_opens_whole() {
     let mut service = Service::on_agents(1).await.unwrap();
     let [previous, _] = crate::previous_release::programs();
     service.use_programs_in(&previous);
-    let mut old = Recorded::on(service, 1).await;
+    let mut old = ContinuousBackupSite::on(service, 1).await;
     old.operator = old.operator.of_release(&previous);
     let (_, noon) = old.put_and_time("key", "noon").await;
-    old.type_in("backup create").await;
+    old.run_cli("backup create").await;
     let (last, _) = old.put_and_time("key", "evening").await;
     let before = old.wait_for("a list", |_| true).await;
 
     let mut new = Box::pin(old.reinstall_and_restore()).await;
     assert_eq!(new.get("key").await.unwrap(), "evening");
     assert_eq!(
-        new.type_in(&format!("backup get key --at {noon}")).await,
+        new.run_cli(&format!("backup get key --at {noon}")).await,
         "noon"
     );
     let after = new.wait_for("a list", |_| true).await;
@@ -124,11 +124,13 @@ async fn a_store_of_the_previous_release_opens_whole() {
 
 #[tokio::test]
 async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
-    let mut site = Recorded::with_members(1).await;
+    let mut site = ContinuousBackupSite::with_members(1).await;
     let (first, _) = site.put_and_time("/a", "old key").await;
     let credentials = site.service.root().join("key");
     fs::write(&credentials, format!("AGE_SECRET_KEY={OTHER_KEY}")).unwrap();
-    let ranges = site.stored(site.put("/a", "new key").await).await;
+    let ranges = site
+        .wait_until_stored(site.put("/a", "new key").await)
+        .await;
     assert!(
         ranges.iter().all(|range| range.first_revision >= first),
         "{ranges:?}"
@@ -140,7 +142,7 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
     )
     .unwrap();
     assert_eq!(
-        site.type_in(&format!("backup get /a --revision {first}"))
+        site.run_cli(&format!("backup get /a --revision {first}"))
             .await,
         "old key"
     );
@@ -148,13 +150,14 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
     let last = site.put("/b", "in no full backup").await;
     let all = etcd_client::DeleteOptions::new().with_prefix();
     site.client.delete("/", Some(all)).await.unwrap();
-    site.type_in("backup create").await;
-    let restore = site.advised("restore ").await;
-    site.type_in(&site.advised("backup accept").await).await;
-    assert!(!site.type_in("status").await.contains("may lack data"));
+    site.run_cli("backup create").await;
+    let restore = site.advised_command("restore ").await;
+    site.run_cli(&site.advised_command("backup accept").await)
+        .await;
+    assert!(!site.run_cli("status").await.contains("may lack data"));
     let (base, revision) = restore.split_once("_r").unwrap();
     assert_eq!(revision, format!("{last} --all-keys --only-missing"));
-    site.type_in(&format!(
+    site.run_cli(&format!(
         "{base} --at-revision {last} --all-keys --only-missing --yes"
     ))
     .await;
@@ -163,9 +166,9 @@ async fn keys_are_rotated_and_a_mass_deletion_is_undone() {
     let file = site.service.root().join("a.db");
     let dry_run = format!("restore {} --dry-run", file.display());
     refused(&site.operator, &dry_run, "cannot read").await;
-    site.type_in(&format!("snapshot save {}", file.display()))
+    site.run_cli(&format!("snapshot save {}", file.display()))
         .await;
-    assert!(site.type_in(&dry_run).await.contains("has 2 keys"));
+    assert!(site.run_cli(&dry_run).await.contains("has 2 keys"));
     let import: Backup =
         json(&site.operator, &format!("backup import {}", file.display())).await;
     assert!(import.content.unwrap().revision > last);

@@ -9,12 +9,12 @@ use etcd_keys::changes::Batch;
 use etcd_keys::{Database, Scratch, Wanted};
 use futures_util::{StreamExt, stream};
 
-use super::{KEY, Recorded};
+use super::{ContinuousBackupSite, KEY};
 use crate::keys::{patiently, refused};
 
 const DAY_SECONDS: i64 = 86_400;
 
-impl Recorded {
+impl ContinuousBackupSite {
     /// Writes `count` keys, each with a lease of its own, and returns the revision of a final
     /// write.
     async fn put_leased(&self, count: usize) -> i64 {
@@ -39,7 +39,7 @@ impl Recorded {
     async fn ttls_at(&self, revision: i64) -> Vec<i64> {
         let directory = self.service.root().to_owned();
         let file = directory.join(format!("{revision}.db"));
-        self.type_in(&format!(
+        self.run_cli(&format!(
             "backup download {} --revision {revision}",
             file.display()
         ))
@@ -93,18 +93,18 @@ impl Recorded {
 #[tokio::test]
 async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
     const LEASES: usize = 6_000;
-    let mut recorded = Recorded::with_members(1).await;
+    let mut recorded = ContinuousBackupSite::with_members(1).await;
     recorded.service.kill_scheduler().unwrap();
     let last = recorded.put_leased(LEASES).await;
     recorded.restart_scheduler().await;
-    recorded.stored(last).await;
+    recorded.wait_until_stored(last).await;
     assert!(recorded.ttls_at(last).await == [DAY_SECONDS; LEASES]);
 
     recorded.service.kill_scheduler().unwrap();
     recorded.drop_recorded_ttls().await;
     recorded.restart_scheduler().await;
     let preview = recorded
-        .type_in(&format!("restore --revision {last} --dry-run"))
+        .run_cli(&format!("restore --revision {last} --dry-run"))
         .await;
     assert!(preview.contains("no recorded TTL (6000)"), "{preview}");
     refused(
@@ -117,7 +117,7 @@ async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
     recorded.restart_scheduler().await;
     assert!(
         recorded
-            .type_in("status")
+            .run_cli("status")
             .await
             .contains("TTLs of 6000 leases")
     );
@@ -125,7 +125,7 @@ async fn leases_keep_their_ttls_and_a_missing_one_is_reported() {
 
 #[tokio::test]
 async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once() {
-    let mut recorded = Recorded::with_members(1).await;
+    let mut recorded = ContinuousBackupSite::with_members(1).await;
     recorded.service.kill_scheduler().unwrap();
     let leased = recorded.put_leased(3).await;
     // Build a backlog of 20 MB. That exceeds the catch-up budget, which is 16 MB for a member with
@@ -147,19 +147,21 @@ async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once(
     recorded.service.kill_scheduler().unwrap();
     let missed = recorded.put("key", "missed").await;
     recorded.restart_scheduler().await;
-    recorded.stored(missed).await;
+    recorded.wait_until_stored(missed).await;
     assert_eq!(recorded.count_in_log("has a gap"), 1);
 
     let all = || Some(DeleteOptions::new().with_prefix());
     patiently(async || recorded.client.kv_client().delete("long/", all()).await).await;
-    recorded.stored(missed + 1).await;
+    recorded.wait_until_stored(missed + 1).await;
     recorded.service.kill_scheduler().unwrap();
     recorded.restart_scheduler().await;
-    recorded.stored(recorded.put("key", "later").await).await;
+    recorded
+        .wait_until_stored(recorded.put("key", "later").await)
+        .await;
     assert_eq!(recorded.count_in_log("too large for a watch"), 1);
     assert_eq!(
         recorded
-            .type_in(&format!("backup get key --revision {missed}"))
+            .run_cli(&format!("backup get key --revision {missed}"))
             .await,
         "missed"
     );

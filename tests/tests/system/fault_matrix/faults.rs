@@ -13,7 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::Moment;
+use super::InjectionTime;
 use super::hosts::{LoopDisk, Site};
 
 const ROOT_PASSWORD: &str = "only-for-this-test";
@@ -53,29 +53,29 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) fn moments(self) -> &'static [Moment] {
+    pub(super) fn injection_times(self) -> &'static [InjectionTime] {
         match self {
             // The CA's expiry time decides when this fault begins.
-            Fault::CaExpires => &[Moment::AtRest],
+            Fault::CaExpires => &[InjectionTime::AtRest],
             // A replacement member could not start with the broken certificate or key.
             Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
-                &[Moment::AtRest, Moment::AfterRollingRestart]
+                &[InjectionTime::AtRest, InjectionTime::AfterRollingRestart]
             }
             // These faults start a member replacement themselves.
             Fault::LearnerCrashes | Fault::SnapshotNeverArrives => {
-                &[Moment::AtRest, Moment::AfterRollingRestart]
+                &[InjectionTime::AtRest, InjectionTime::AfterRollingRestart]
             }
             _ => &[
-                Moment::AtRest,
-                Moment::AfterRollingRestart,
-                Moment::DuringReplacement,
+                InjectionTime::AtRest,
+                InjectionTime::AfterRollingRestart,
+                InjectionTime::DuringReplacement,
             ],
         }
     }
 
     /// Returns the text that the reported faults must contain 45 s after the injection. For a fault
     /// that the scheduler repairs by itself, the text is in the events.
-    pub(super) fn named_by(self) -> &'static str {
+    pub(super) fn expected_report(self) -> &'static str {
         match self {
             Fault::PeerTrafficStops | Fault::AllAreSuspended => "no_quorum",
             Fault::RackIsLost => "has no leader",
@@ -106,7 +106,7 @@ impl Fault {
 
     /// Whether the members keep working under this fault, and only the connections of the scheduler
     /// or of Mesos fail.
-    pub(super) fn only_cuts_off(self) -> bool {
+    pub(super) fn only_breaks_connections(self) -> bool {
         matches!(
             self,
             Fault::SchedulerIsCutOff
@@ -146,7 +146,7 @@ impl Fault {
     /// Whether this fault runs with `service.replace_after` for every seed. That applies to faults
     /// under which the sources of a member's health (the scheduler's probe, the executor, the peers
     /// and Mesos) disagree.
-    pub(super) fn always_has_policy(self) -> bool {
+    pub(super) fn always_has_replace_after(self) -> bool {
         matches!(
             self,
             Fault::HostIsFrozen | Fault::AgentPortIsClosed | Fault::ConnectionIsMisled
@@ -155,7 +155,7 @@ impl Fault {
 
     /// How long the status may still report the fault after its repair. The time counts from when
     /// the members accept writes again, because TCP and the executor back off until then.
-    pub(super) fn gone_within(self) -> Duration {
+    pub(super) fn clears_within(self) -> Duration {
         match self {
             // The agent waits up to 60 s before it registers again, and is reported as faulty for
             // another 45 s.
@@ -164,7 +164,7 @@ impl Fault {
         }
     }
 
-    pub(super) fn is_repaired_unasked(self) -> bool {
+    pub(super) fn is_repaired_automatically(self) -> bool {
         self == Fault::AuthIsDisabled
     }
 
@@ -198,11 +198,11 @@ impl Fault {
                 );
                 site.service
                     .set_option("etcd", "tls_ca_key", json!(root.join("ca.key")));
-                trust(site, &ca, []);
+                set_observer_tls(site, &ca, []);
             }
             Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
-                trust(site, &tls::authority().unwrap().0, []);
-                issue(site, &site.addresses);
+                set_observer_tls(site, &tls::authority().unwrap().0, []);
+                issue_server_certificate(site, &site.addresses);
                 site.service.set_option("etcd", "tls_enabled", json!(true));
                 for (option, file) in [
                     ("tls_certificate", "server.crt"),
@@ -224,7 +224,7 @@ impl Fault {
                 site.service.set_option("etcd", "auth_enabled", json!(true));
                 site.service
                     .set_option("etcd", "root_password", json!(password));
-                trust(site, &tls::authority().unwrap().0, tls::flags());
+                set_observer_tls(site, &tls::authority().unwrap().0, tls::flags());
             }
             _ => {}
         }
@@ -237,7 +237,7 @@ impl Fault {
         let member_id = |name| pod(&status, name).unwrap().member_id.clone().unwrap();
         match self {
             Fault::PeerTrafficStops => {
-                everyone.for_each(|agent| site.filter(agent, DROP_PEER_TRAFFIC))
+                everyone.for_each(|agent| site.add_input_rule(agent, DROP_PEER_TRAFFIC))
             }
             Fault::RackIsLost => {
                 site.service.cluster.master().kill(Signal::STOP).unwrap();
@@ -245,13 +245,13 @@ impl Fault {
                     site.service.cluster.agents()[agent].host_reboot().unwrap();
                 }
             }
-            Fault::PeerPortIsClosed => site.filter(victim, DROP_PEER_TRAFFIC),
+            Fault::PeerPortIsClosed => site.add_input_rule(victim, DROP_PEER_TRAFFIC),
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(true)),
             Fault::CrashLoop => site.signal("etcd", victim, Signal::KILL),
             Fault::LearnerCrashes => {
                 // With this rule, the learner cannot fetch the member list, and exits.
-                site.filter(victim, "tcp sport 2380 reject with tcp reset");
-                site.by_hand(&["member", "remove", &member_id("etcd-1")])
+                site.add_input_rule(victim, "tcp sport 2380 reject with tcp reset");
+                site.run_etcdctl(&["member", "remove", &member_id("etcd-1")])
                     .await;
                 let is_launched = |now: &ServiceStatus| {
                     pod(now, "etcd-1").is_ok_and(|pod| {
@@ -262,7 +262,7 @@ impl Fault {
                     .wait_for("the learner is launched", is_launched)
                     .await
                     .unwrap();
-                site.by_hand(&["member", "remove", &member_id("etcd-2")])
+                site.run_etcdctl(&["member", "remove", &member_id("etcd-2")])
                     .await;
             }
             Fault::CaExpires => {
@@ -279,9 +279,9 @@ impl Fault {
                 wait_for_authentication(site);
                 // Disable authentication twice. The scheduler sets root's password after it first
                 // reads the password file, which may undo the first attempt without a report.
-                site.by_hand(&["auth", "disable"]).await;
+                site.run_etcdctl(&["auth", "disable"]).await;
                 wait_for_authentication(site);
-                site.by_hand(&["auth", "disable"]).await;
+                site.run_etcdctl(&["auth", "disable"]).await;
             }
             Fault::DatabaseBelongsToRoot => {
                 let database = site
@@ -300,7 +300,7 @@ impl Fault {
                     .into_iter()
                     .find(|agent| !site.agents.contains(agent))
                     .unwrap();
-                site.filter(spare, DROP_LARGE_PEER_PACKETS);
+                site.add_input_rule(spare, DROP_LARGE_PEER_PACKETS);
                 site.shell.run("dcos-etcd pod replace etcd-1 --elsewhere");
                 let has_started = |now: &ServiceStatus| {
                     pod(now, "etcd-1").is_ok_and(|pod| {
@@ -322,17 +322,17 @@ impl Fault {
             Fault::SchedulerIsCutOff => {
                 let scheduler = site.service.cluster.scheduler_address(0);
                 let rule = format!("ip saddr {} tcp dport 2379 drop", scheduler.ip());
-                everyone.for_each(|agent| site.filter(agent, &rule));
+                everyone.for_each(|agent| site.add_input_rule(agent, &rule));
             }
             Fault::ClientPortRejects => {
-                site.filter(
+                site.add_input_rule(
                     victim,
                     "iif != lo tcp dport 2379 tcp flags == syn reject with tcp reset",
                 );
             }
             Fault::PeerUrlIsChanged => {
                 let url = format!("--peer-urls=http://{}:2381", site.addresses[victim]);
-                site.by_hand(&["member", "update", &member_id("etcd-1"), &url])
+                site.run_etcdctl(&["member", "update", &member_id("etcd-1"), &url])
                     .await;
             }
             Fault::RootPasswordIsChanged => {
@@ -344,7 +344,7 @@ impl Fault {
                 fs::write(site.service.root().join("server.key"), key).unwrap();
             }
             Fault::CertificateOfAnotherHost => {
-                issue(site, &[site.addresses[site.agents[0]]])
+                issue_server_certificate(site, &[site.addresses[site.agents[0]]])
             }
             Fault::DatabaseIsFull => write(&status, 90, 1 << 20).await,
             Fault::AgentIsSuspended => {
@@ -359,12 +359,12 @@ impl Fault {
                     .config()
                     .address
                     .port();
-                site.filter(
+                site.add_input_rule(
                     victim,
                     &format!("ip saddr {master} tcp dport {port} reject with tcp reset"),
                 );
             }
-            Fault::ConnectionIsMisled => site.mislead_scheduler(victim, site.agents[0]),
+            Fault::ConnectionIsMisled => site.redirect_scheduler(victim, site.agents[0]),
         }
         vec![victim]
     }
@@ -409,7 +409,7 @@ impl Fault {
             }
             Fault::DiskHangs => assert!(site.disks[victim].set_frozen(false)),
             Fault::KeyDoesNotMatch | Fault::CertificateOfAnotherHost => {
-                issue(site, &site.addresses)
+                issue_server_certificate(site, &site.addresses)
             }
             Fault::LearnerCrashes => {}
             Fault::CaExpires => {
@@ -420,7 +420,7 @@ impl Fault {
                     "connect again only after",
                 )
                 .await;
-                trust(site, &ca, []);
+                set_observer_tls(site, &ca, []);
                 site.shell.run("dcos-etcd plan resume rotate-ca");
             }
             Fault::AuthIsDisabled => wait_for_authentication(site),
@@ -446,7 +446,7 @@ impl Fault {
                 let status = site.service.status().await.unwrap();
                 let id = pod(&status, "etcd-1").unwrap().member_id.clone().unwrap();
                 let url = format!("--peer-urls=http://{}:2380", site.addresses[victim]);
-                site.by_hand(&["member", "update", &id, &url]).await;
+                site.run_etcdctl(&["member", "update", &id, &url]).await;
             }
             Fault::RootPasswordIsChanged => set_root_password(site, ROOT_PASSWORD),
             Fault::DatabaseIsFull => {
@@ -491,7 +491,7 @@ fn write_ca(site: &Site, valid_for: Duration) -> String {
 
 /// Writes `server.crt` and `server.key`, the pre-issued certificate that all members share. It is
 /// valid for `hosts`.
-fn issue(site: &Site, hosts: &[std::net::Ipv4Addr]) {
+fn issue_server_certificate(site: &Site, hosts: &[std::net::Ipv4Addr]) {
     let key = KeyPair::generate().unwrap();
     let params =
         CertificateParams::new(Vec::from_iter(hosts.iter().map(ToString::to_string)))
@@ -505,7 +505,11 @@ fn issue(site: &Site, hosts: &[std::net::Ipv4Addr]) {
 
 /// Makes the test's etcdctl use TLS, trust `ca`, and present the client certificate that the flags
 /// in `identity` name.
-fn trust(site: &mut Site, ca: &str, identity: impl IntoIterator<Item = String>) {
+fn set_observer_tls(
+    site: &mut Site,
+    ca: &str,
+    identity: impl IntoIterator<Item = String>,
+) {
     let file = site.service.root().join("observer-ca.crt");
     fs::write(&file, ca).unwrap();
     let flags = [format!("--cacert={}", file.display())];

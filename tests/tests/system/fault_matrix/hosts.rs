@@ -34,15 +34,18 @@ pub(super) struct Site {
     /// The agents of `etcd-0`, `etcd-1` and `etcd-2` after the deployment.
     pub(super) agents: Vec<usize>,
     /// Whether `service.replace_after` is on.
-    pub(super) has_policy: bool,
+    pub(super) has_replace_after: bool,
 }
 
 impl Site {
     pub(super) async fn deploy(fault: Fault) -> Self {
-        Site::deploy_with_policy(fault, false).await
+        Site::deploy_with_replace_after(fault, false).await
     }
 
-    pub(super) async fn deploy_with_policy(fault: Fault, has_policy: bool) -> Self {
+    pub(super) async fn deploy_with_replace_after(
+        fault: Fault,
+        has_replace_after: bool,
+    ) -> Self {
         let cache = etcd_local::cache_directory().unwrap();
         etcd_local::setup::machine::ensure_firewall(&cache, &|step| eprintln!("{step}"))
             .unwrap();
@@ -56,9 +59,9 @@ impl Site {
             service,
             tls_flags: None,
             agents: Vec::new(),
-            has_policy,
+            has_replace_after,
         };
-        if has_policy {
+        if has_replace_after {
             site.service.set_option(
                 "service",
                 "replace_after",
@@ -101,7 +104,7 @@ impl Site {
 
     /// Tries a write on the etcd of each agent, and returns the agents on which it succeeded. This
     /// is the observer that the scheduler's verdict is compared with.
-    pub(super) async fn agents_that_write(&self) -> BTreeSet<usize> {
+    pub(super) async fn agents_accepting_writes(&self) -> BTreeSet<usize> {
         let write = async |agent| {
             let output = self
                 .etcdctl(agent)
@@ -120,7 +123,7 @@ impl Site {
 
     /// Runs etcdctl against `etcd-0` as an operator would. Retries until it succeeds, because etcd
     /// refuses some changes for a few seconds.
-    pub(super) async fn by_hand(&self, arguments: &[&str]) {
+    pub(super) async fn run_etcdctl(&self, arguments: &[&str]) {
         for _ in 0..60 {
             let output = self
                 .etcdctl(self.agents[0])
@@ -148,7 +151,7 @@ impl Site {
     }
 
     /// Adds an nftables rule for the incoming packets of an agent's host.
-    pub(super) fn filter(&self, agent: usize, rule: &str) {
+    pub(super) fn add_input_rule(&self, agent: usize, rule: &str) {
         self.nft(self.addresses[agent], &format!("table ip faults {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"));
     }
 
@@ -158,7 +161,7 @@ impl Site {
 
     /// Redirects the scheduler's connections to the etcd client port of agent `from`, so that they
     /// reach agent `to`.
-    pub(super) fn mislead_scheduler(&self, from: usize, to: usize) {
+    pub(super) fn redirect_scheduler(&self, from: usize, to: usize) {
         let (from, to) = (self.addresses[from], self.addresses[to]);
         let rule = format!("ip daddr {from} tcp dport 2379 dnat to {to}");
         self.nft(self.scheduler_host(), &format!("table ip faults {{ chain output {{ type nat hook output priority -100; {rule}; }}; }}"));

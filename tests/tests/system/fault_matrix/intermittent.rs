@@ -46,7 +46,7 @@ async fn peer_traffic_stops_half_of_the_time() {
         0 => site
             .agents
             .iter()
-            .for_each(|agent| site.filter(*agent, DROP_PEER_TRAFFIC)),
+            .for_each(|agent| site.add_input_rule(*agent, DROP_PEER_TRAFFIC)),
         5 => site.remove_filters(),
         _ => {}
     }))
@@ -60,7 +60,7 @@ async fn half_of_a_members_peer_packets_are_lost() {
     Box::pin(run(REPORTED_WITHIN + ADVISED_AFTER, |site, second| {
         if second == 0 {
             let rule = DROP_PEER_TRAFFIC.replace("drop", "numgen random mod 2 == 0 drop");
-            site.filter(site.agents[1], &rule);
+            site.add_input_rule(site.agents[1], &rule);
         }
     }))
     .await;

@@ -121,7 +121,7 @@ async fn a_scheduler_that_is_cut_off_restarts_members_with_force() {
     for pod in ["etcd-0", "etcd-1"] {
         site.shell
             .run(&format!("dcos-etcd pod restart {pod} --force --wait"));
-        assert_eq!(site.agents_that_write().await.len(), 3);
+        assert_eq!(site.agents_accepting_writes().await.len(), 3);
     }
     let after = task_ids(&site.shell.status());
     assert!(before[0] != after[0] && before[1] != after[1] && before[2] == after[2]);

@@ -10,7 +10,7 @@ use etcd_tests::service::pod;
 
 use super::faults::Fault;
 use super::hosts::Site;
-use super::{Moment, Sample};
+use super::{InjectionTime, Sample};
 
 /// The smallest value that `service.replace_after` allows.
 pub(super) const REPLACE_AFTER: Duration = Duration::from_secs(60);
@@ -37,18 +37,22 @@ struct Member {
 /// does to them.
 pub(super) struct MemberWatch {
     fault: Fault,
-    moment: Moment,
+    injection_time: InjectionTime,
     members: Vec<Member>,
 }
 
 impl MemberWatch {
     /// Records the current members. Must be called before the fault is injected.
-    pub(super) async fn start(site: &Site, fault: Fault, moment: Moment) -> Self {
+    pub(super) async fn start(
+        site: &Site,
+        fault: Fault,
+        injection_time: InjectionTime,
+    ) -> Self {
         let status = site.service.status().await.unwrap();
-        let untouched: &[usize] = match (fault, moment) {
+        let untouched: &[usize] = match (fault, injection_time) {
             (Fault::LearnerCrashes, _) => &[0],
             (Fault::SnapshotNeverArrives, _) => &[0, 2],
-            (_, Moment::DuringReplacement) => &[0, 1],
+            (_, InjectionTime::DuringReplacement) => &[0, 1],
             _ => &[0, 1, 2],
         };
         let member = |index: &usize| {
@@ -63,7 +67,7 @@ impl MemberWatch {
         };
         MemberWatch {
             fault,
-            moment,
+            injection_time,
             members: untouched.iter().map(member).collect(),
         }
     }
@@ -82,7 +86,7 @@ impl MemberWatch {
             if member.is_replaced {
                 let silent_for = member.last_write.elapsed();
                 assert!(
-                    site.has_policy
+                    site.has_replace_after
                         && !self.fault.refuses_observer()
                         && silent_for + OBSERVER_LAG >= REPLACE_AFTER,
                     "{} is replaced {silent_for:?} after a write: {}",
@@ -92,7 +96,7 @@ impl MemberWatch {
             } else if sample.after.contains(&member.agent) {
                 member.last_write = Instant::now();
                 assert!(
-                    !(self.fault.only_cuts_off()
+                    !(self.fault.only_breaks_connections()
                         && advises_stop(&sample.status, &member.name)),
                     "the next step stops {}, which takes writes: {}",
                     member.name,
@@ -106,7 +110,7 @@ impl MemberWatch {
     /// `status` explains why not.
     pub(super) fn assert_decided(&self, site: &Site, sample: &Sample) {
         // A replacement that was already in progress has taken the only spare agent.
-        let may_lack_agent = self.moment == Moment::DuringReplacement;
+        let may_lack_agent = self.injection_time == InjectionTime::DuringReplacement;
         for member in self.members.iter().filter(|member| !member.is_replaced) {
             let is_down = member.last_write.elapsed() + OBSERVER_LAG >= DECIDED_WITHIN;
             let now = pod(&sample.status, &member.name).unwrap();

@@ -32,7 +32,7 @@ async fn start(members: u8) -> (Service, ServiceStatus, Client) {
 
 /// Counts two kinds of events: the compactions that the scheduler ran before a NOSPACE alarm, and
 /// the `defragment --free-space` rounds that it started after one.
-async fn acts(service: &Service) -> (usize, usize) {
+async fn count_interventions(service: &Service) -> (usize, usize) {
     let (_, body) = service.get("/v1/events").await.unwrap();
     let list: EventList = serde_json::from_str(&body).unwrap();
     let count = |is_it: fn(&What) -> bool| {
@@ -122,7 +122,7 @@ async fn write_ten_quotas(members: u8, keys: u32, value_bytes: u32) {
         }
     }
     end_watch(&mut client, watch).await;
-    let (compactions, rounds) = acts(&service).await;
+    let (compactions, rounds) = count_interventions(&service).await;
     println!("{compactions} compactions");
     assert!(compactions >= 10 && rounds == 0, "{compactions}, {rounds}");
     let after = service.wait_until_healthy().await.unwrap();
@@ -158,7 +158,7 @@ async fn a_faster_writer_gets_its_writes_back() {
         wait_until_writable(&mut service, &mut client).await;
     }
     end_watch(&mut client, watch).await;
-    assert_eq!(acts(&service).await, (0, 2));
+    assert_eq!(count_interventions(&service).await, (0, 2));
     let after = service.wait_until_healthy().await.unwrap();
     assert_eq!(task_ids(&after), task_ids(&before));
 }
@@ -181,13 +181,16 @@ async fn live_keys_get_one_round_and_another_after_deletions() {
         }
         sleep(Duration::from_secs(1)).await;
     }
-    let (compactions, rounds) = acts(&service).await;
+    let (compactions, rounds) = count_interventions(&service).await;
     // Wait longer than the backoff after the first round, to show that no further round starts.
     sleep(Duration::from_secs(150)).await;
-    assert_eq!(acts(&service).await, (compactions, rounds));
+    assert_eq!(count_interventions(&service).await, (compactions, rounds));
 
     let all = DeleteOptions::new().with_prefix();
     client.delete("live/", Some(all)).await.unwrap();
     wait_until_writable(&mut service, &mut client).await;
-    assert_eq!(acts(&service).await, (compactions, rounds + 1));
+    assert_eq!(
+        count_interventions(&service).await,
+        (compactions, rounds + 1)
+    );
 }

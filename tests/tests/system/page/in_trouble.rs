@@ -10,9 +10,9 @@ use etcd_tests::{Service, etcd};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{is_for_everyone, picture, sign_in};
+use super::{assert_accessible, save_screenshot, sign_in};
 
-const LOOKS: [(&str, u32, u32); 4] = [
+const VIEWPORTS: [(&str, u32, u32); 4] = [
     ("dark", 390, 844),
     ("light", 390, 844),
     ("dark", 1280, 900),
@@ -40,8 +40,8 @@ const BELOW_THE_HEADLINE: &str = "
         buttons: [...banner.querySelectorAll('.next button:not(.copy button)')].map((it) => it.innerText),
     };";
 
-async fn nothing_sticks_out(browser: &Browser) {
-    for (scheme, width, height) in LOOKS {
+async fn assert_no_overflow(browser: &Browser) {
+    for (scheme, width, height) in VIEWPORTS {
         browser.show_as(scheme, width, height).await.unwrap();
         let found = browser.sticking_out().await.unwrap();
         assert_eq!(found, [""; 0], "{scheme}, {width} pixels");
@@ -50,7 +50,7 @@ async fn nothing_sticks_out(browser: &Browser) {
 
 /// Waits until `status` gives `advice` as its next step, and the web UI shows the same line below
 /// its headline, with the expected colour and buttons.
-async fn shows(
+async fn wait_for_next_step(
     browser: &Browser,
     service: &Service,
     advice: &str,
@@ -59,11 +59,11 @@ async fn shows(
 ) {
     let operator = service.command_line().unwrap();
     let started = Instant::now();
-    for (scheme, width, height) in LOOKS {
+    for (scheme, width, height) in VIEWPORTS {
         browser.show_as(scheme, width, height).await.unwrap();
         loop {
-            let said = operator.run("status").await.unwrap().out.replace('`', "");
-            let line = said.lines().nth(1).unwrap_or_default();
+            let printed = operator.run("status").await.unwrap().out.replace('`', "");
+            let line = printed.lines().nth(1).unwrap_or_default();
             let expected = json!({"text": line, "is_red": is_red, "buttons": buttons});
             // The script fails while the browser is between two documents, and the loop then tries
             // again.
@@ -75,7 +75,7 @@ async fn shows(
                 break;
             }
             let is_in_time = started.elapsed() < PATIENCE;
-            assert!(is_in_time, "{advice}, {scheme}, {width}: {seen}\n{said}");
+            assert!(is_in_time, "{advice}, {scheme}, {width}: {seen}\n{printed}");
             tokio::time::sleep(2 * LOOK_AGAIN).await;
         }
         let found = browser.sticking_out().await.unwrap();
@@ -90,19 +90,19 @@ async fn members_are_down(browser: &Browser, service: &mut Service) {
     let operator = service.command_line().unwrap();
     operator.succeed("debug pod pause etcd-1").await.unwrap();
     let resume = ["Resume etcd-1"];
-    shows(browser, service, "When your work", false, &resume).await;
+    wait_for_next_step(browser, service, "When your work", false, &resume).await;
 
     let agent = service.agent_of(&before, "etcd-2").unwrap();
     service.cluster.agents()[agent].host_reboot().unwrap();
-    shows(browser, service, "Run debug pod resume", true, &resume).await;
-    picture(browser, "page-trouble", "light", 1180, 720).await;
+    wait_for_next_step(browser, service, "Run debug pod resume", true, &resume).await;
+    save_screenshot(browser, "page-trouble", "light", 1180, 720).await;
     browser.click("Resume etcd-1").await.unwrap();
     browser.wait_for("Start a paused pod's etcd").await.unwrap();
-    nothing_sticks_out(browser).await;
+    assert_no_overflow(browser).await;
     browser.click("Resume etcd-1").await.unwrap();
 
-    shows(browser, service, "pod replace etcd-2", false, &[]).await;
-    picture(browser, "page-dark", "dark", 390, 844).await;
+    wait_for_next_step(browser, service, "pod replace etcd-2", false, &[]).await;
+    save_screenshot(browser, "page-dark", "dark", 390, 844).await;
     service.cluster.agents()[agent].start_again().unwrap();
 }
 
@@ -116,7 +116,7 @@ async fn the_database_is_full(browser: &Browser, service: &mut Service) {
             other => assert!(started.elapsed() < PATIENCE, "not full: {other:?}"),
         }
     }
-    shows(browser, service, "--free-space", true, &["Free space"]).await;
+    wait_for_next_step(browser, service, "--free-space", true, &["Free space"]).await;
     browser.click("Free space").await.unwrap();
     browser.tick().await.unwrap();
     browser.click("Free space").await.unwrap();
@@ -142,19 +142,20 @@ async fn there_are_too_few_agents(browser: &Browser, service: &Service) {
             browser.wait_for("Correct this first").await.unwrap();
             let wrong = "return document.querySelectorAll('.option .mistake').length";
             assert_eq!(browser.run(wrong).await.unwrap(), 2);
-            nothing_sticks_out(browser).await;
+            assert_no_overflow(browser).await;
         }
     }
     browser.wait_for("pods cannot be placed").await.unwrap();
-    nothing_sticks_out(browser).await;
+    assert_no_overflow(browser).await;
     browser.click("Change these options").await.unwrap();
-    shows(browser, service, "debug offers", false, &[]).await;
+    wait_for_next_step(browser, service, "debug offers", false, &[]).await;
 }
 
 #[tokio::test]
 async fn the_next_step_is_first_and_nothing_sticks_out() {
     let cache = cache_directory().unwrap();
-    let rules = etcd_local::setup::browser::ensure(&cache, &|step| println!("{step}"));
+    let axe_script =
+        etcd_local::setup::browser::ensure(&cache, &|step| println!("{step}"));
     let mut service = Service::on_agents(3).await.unwrap();
     service.set_option("etcd", "quota", json!(16));
     service.set_option("etcd", "reclaim_history", json!(false));
@@ -166,7 +167,7 @@ async fn the_next_step_is_first_and_nothing_sticks_out() {
     {
         browser.click(link).await.unwrap();
         browser.wait_for(sentence).await.unwrap();
-        nothing_sticks_out(&browser).await;
+        assert_no_overflow(&browser).await;
         assert!(!browser.text().await.unwrap().contains("\"level\""));
     }
     browser.click("Overview").await.unwrap();
@@ -175,8 +176,8 @@ async fn the_next_step_is_first_and_nothing_sticks_out() {
     the_database_is_full(&browser, &mut service).await;
     there_are_too_few_agents(&browser, &service).await;
     service.cluster.master().kill(Signal::KILL).unwrap();
-    shows(&browser, &service, "Check the Mesos masters", false, &[]).await;
+    wait_for_next_step(&browser, &service, "Check the Mesos masters", false, &[]).await;
     browser.show_as("dark", 390, 844).await.unwrap();
-    is_for_everyone(&browser, &rules.unwrap()).await;
+    assert_accessible(&browser, &axe_script.unwrap()).await;
     browser.close().await.unwrap();
 }

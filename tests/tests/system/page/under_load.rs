@@ -8,7 +8,7 @@ use etcd_tests::browser::Browser;
 use etcd_tests::programs;
 use etcd_tests::scheduler::PATIENCE;
 
-use super::{AT_REST, HEALTHY, picture, sign_in};
+use super::{HEALTHY, IDLE_TEXT, save_screenshot, sign_in};
 use crate::production::site::{Site, active_of, connect};
 
 /// How long the clients write before the test reads the web UI. A rate needs two samples, which are
@@ -39,10 +39,10 @@ async fn the_charts_show_the_load_of_a_cluster_with_mtls() {
     tokio::time::sleep_until((started + load_duration()).into()).await;
     site.shell.run("dcos-etcd backup create");
     sign_in(&browser, &url).await;
-    for text in ["ago, verified", HEALTHY, AT_REST] {
+    for text in ["ago, verified", HEALTHY, IDLE_TEXT] {
         browser.wait_for(text).await.unwrap();
     }
-    picture(&browser, "page", "light", 1180, 1330).await;
+    save_screenshot(&browser, "page", "light", 1180, 1330).await;
     let text = browser.text().await.unwrap();
     writer.abort();
 

@@ -24,10 +24,10 @@ impl Site {
 
         // This option and the CAs exist only in ZooKeeper and not in the copied files, so the
         // recovery has to get them from the backup store.
-        self.follow(APPLICATIONS, "etcd.tls_extra_names");
+        self.run_manual_block(APPLICATIONS, "etcd.tls_extra_names");
         first.run(&format!("echo read:{READ_TOKEN} >>/etc/etcd-mesos/tokens"));
         first.wait_for("dcos-etcd doctor --json | grep kept_files_outdated");
-        self.follow(RECOVERY, "state kept");
+        self.run_manual_block(RECOVERY, "state kept");
         first.run("! dcos-etcd doctor --json | grep kept_files_outdated");
 
         client.run("cp etcd-mesos/api-ca.crt /etc/etcd-mesos/");

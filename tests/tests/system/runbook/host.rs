@@ -75,8 +75,8 @@ impl Host {
             "APT::Get::Assume-Yes true; APT::Install-Recommends false;",
         );
         // Provide the CA bundle of `ca-certificates`, which the Debian packages only recommend.
-        let authorities = "/etc/ssl/certs/ca-certificates.crt";
-        host.write(authorities, &fs::read_to_string(authorities).unwrap());
+        let ca_bundle = "/etc/ssl/certs/ca-certificates.crt";
+        host.write(ca_bundle, &fs::read_to_string(ca_bundle).unwrap());
         host.write(
             "/root/.ssh/config",
             "StrictHostKeyChecking no\nLogLevel error\n",

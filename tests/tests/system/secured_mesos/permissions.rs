@@ -131,7 +131,7 @@ impl Site {
             self.shell
                 .run(&format!("dcos-etcd {retry}; dcos-etcd plan watch deploy"));
         }
-        let agents = ask_master(&mut self.service, json!({"type": "GET_AGENTS"}))
+        let agents = call_master(&mut self.service, json!({"type": "GET_AGENTS"}))
             .await
             .to_string();
         assert!(agents.contains(r#""value":777"#), "{agents}");

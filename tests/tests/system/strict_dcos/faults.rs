@@ -31,7 +31,7 @@ pub(super) fn assert_contains(text: &str, parts: &[&str]) {
 
 /// Returns the first command between backticks in `text` that begins with `start`.
 #[track_caller]
-fn advised<'t>(text: &'t str, start: &str) -> &'t str {
+fn advised_command<'t>(text: &'t str, start: &str) -> &'t str {
     let command = text.split('`').find(|part| part.starts_with(start));
     command.unwrap_or_else(|| panic!("no `{start}` in: {text}"))
 }
@@ -73,7 +73,7 @@ impl Shell {
         app(&self.wait_for(line, |text| is_wanted(&app(text))))
     }
 
-    pub(super) fn wait_until_replaceable(&self) -> Value {
+    pub(super) fn wait_for_marathon_deployments(&self) -> Value {
         self.wait_for_app(|app| app["deployments"] == json!([]))
     }
 
@@ -85,7 +85,7 @@ impl Shell {
 
     /// Returns the value of an option in the scheduler's target configuration. `describe` would
     /// show the value that DC/OS has stored instead.
-    pub(super) fn option_in_force(&self, section: &str, key: &str) -> Value {
+    pub(super) fn target_option(&self, section: &str, key: &str) -> Value {
         let line = r#"curl -fsS -H "Authorization: token=$DCOS_ACS_TOKEN" $DCOS_URL/service/etcd/v1/configurations/target/options"#;
         serde_json::from_str::<Value>(&self.run(line)).unwrap()["options"][section][key]
             .take()
@@ -131,7 +131,7 @@ fn refused_options_can_be_uninstalled_or_repaired() {
 fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
     let (cluster, shell) = deployed("etcd-strict-identity", &json!({}));
     shell.run("etcdctl put key kept");
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.update_through_cosmos(&json!({"service": {"role": "*"}}));
     shell.wait_for_app(|app| app["lastTaskFailure"].is_object());
     shell.uninstall();
@@ -144,7 +144,7 @@ fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
     // Install the service again with its original role and uninstall that, as the log advises.
     shell.install(&one_member(&json!({})));
     shell.healthy(1);
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.uninstall();
     assert!(!cluster.has_state_of_any_service());
 
@@ -158,17 +158,17 @@ fn an_uninstall_that_cannot_identify_its_service_destroys_nothing() {
 #[test]
 fn a_second_update_is_applied_or_else_not_complete() {
     let (_cluster, shell) = deployed("etcd-strict-updates", &json!({}));
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     for count in [12, 13] {
         shell.run(&format!(
             "dcos-etcd update start --set backup.keep_last={count} --wait"
         ));
     }
-    assert_eq!(shell.option_in_force("backup", "keep_last"), 13);
+    assert_eq!(shell.target_option("backup", "keep_last"), 13);
 
     // Simulate another Cosmos client, which sends a second update without waiting for Marathon's
     // health check.
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.update_through_cosmos(&json!({"backup": {"keep_last": 14}}));
     shell.wait_for_app(|app| app["tasks"][0]["version"] == app["version"]);
     shell.update_through_cosmos(&json!({"backup": {"keep_last": 15}}));
@@ -177,12 +177,12 @@ fn a_second_update_is_applied_or_else_not_complete() {
         &shell.refused("dcos-etcd plan watch update --for 2"),
         &["has not received"],
     );
-    shell.run(advised(
+    shell.run(advised_command(
         &shell.run("dcos-etcd status"),
         "dcos marathon app restart",
     ));
     shell.run("dcos-etcd plan watch update");
-    assert_eq!(shell.option_in_force("backup", "keep_last"), 15);
+    assert_eq!(shell.target_option("backup", "keep_last"), 15);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_second_app_never_speaks_for_the_service() {
         status.contains("/etcd2") || status.contains("uninstalled")
     });
     assert!(!status.contains("uninstalled"), "{status}");
-    shell.run(advised(&status, "dcos marathon app remove"));
+    shell.run(advised_command(&status, "dcos marathon app remove"));
     assert_eq!(task_ids(&shell.healthy(1)), task_ids(&before));
 }
 
@@ -262,15 +262,15 @@ fn the_backup_store_is_only_removed_by_name() {
         ));
         assert_contains(&refusal, &["backup.store", "only switched off by name"]);
     }
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.send_to_cosmos(&one_member(&json!({})), true);
     shell.wait_for("dcos-etcd status || true", |status| {
         status.contains("backup.store") && status.contains("missing")
     });
-    assert_eq!(shell.option_in_force("backup", "store"), store);
+    assert_eq!(shell.target_option("backup", "store"), store);
 
     shell.run("dcos-etcd update start --set backup.store= --wait");
-    assert_eq!(shell.option_in_force("backup", "store"), Value::Null);
+    assert_eq!(shell.target_option("backup", "store"), Value::Null);
 }
 
 #[test]
@@ -309,6 +309,6 @@ fn zookeeper_credentials_from_a_url_close_the_state() {
 
     let removal = "dcos-etcd update start --set scheduler.zookeeper_credentials=";
     assert_contains(&shell.refused(removal), &["could not start"]);
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.uninstall();
 }

@@ -42,7 +42,7 @@ fn a_forced_update_of_the_app_leads_back_or_on() {
     shell.run("etcdctl put key value");
 
     for version in [earlier, ours] {
-        shell.wait_until_replaceable();
+        shell.wait_for_marathon_deployments();
         shell.run(&render(ours, "refused.json"));
         shell.run("dcos marathon app update /etcd <app.json");
         shell.wait_for_app(|app| {

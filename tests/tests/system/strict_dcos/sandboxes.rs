@@ -43,12 +43,12 @@ impl Shell {
     }
 
     fn restart_by_update(&self, option: &str) {
-        self.wait_until_replaceable();
+        self.wait_for_marathon_deployments();
         self.run(&format!("dcos-etcd update start --set {option} --wait"));
     }
 }
 
-fn has_arrived(overview: &BackupOverview, id: &str) -> bool {
+fn is_in_current_store(overview: &BackupOverview, id: &str) -> bool {
     let mut backups = overview.list.backups.iter();
     backups.any(|backup| backup.id == id && backup.earlier_store.is_none())
 }
@@ -78,12 +78,15 @@ fn backups_outlast_a_restore_updates_and_kills() {
         &["only in the scheduler's sandbox"],
     );
 
-    let before = shell.wait_until_replaceable();
+    let before = shell.wait_for_marathon_deployments();
     assert_contains(
         &shell.run("dcos-etcd update start --set etcd.heartbeat_interval=100"),
         &["Nothing changes"],
     );
-    assert_eq!(shell.wait_until_replaceable()["version"], before["version"]);
+    assert_eq!(
+        shell.wait_for_marathon_deployments()["version"],
+        before["version"]
+    );
     for option in [
         "service.log_level=debug",
         "backup.keep_last=4",
@@ -97,7 +100,7 @@ fn backups_outlast_a_restore_updates_and_kills() {
     let overview = shell.wait_for_backups(|overview| {
         [&first, &safety, &last]
             .iter()
-            .all(|id| has_arrived(overview, id))
+            .all(|id| is_in_current_store(overview, id))
     });
     assert_eq!(safety_pin(&overview).as_ref(), Some(&safety));
     assert_eq!(
@@ -136,16 +139,16 @@ fn an_upgrade_from_the_previous_release_keeps_its_backups() {
         dcos package install etcd --yes --app --options=options.json --package-version={earlier}"
     ));
     shell.healthy(1);
-    let its_cli = programs[0].join("dcos-etcd");
-    let its_cli = its_cli.display();
+    let previous_cli = programs[0].join("dcos-etcd");
+    let previous_cli = previous_cli.display();
     let ids = ["first", "second"].map(|value| {
         shell.run(&format!("etcdctl put key {value}"));
-        shell.run(&format!("{its_cli} backup create --json | jq -j .id"))
+        shell.run(&format!("{previous_cli} backup create --json | jq -j .id"))
     });
 
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     shell.run(&format!(
-        "{its_cli} describe >options.json
+        "{previous_cli} describe >options.json
         dcos package describe etcd --package-version={ours} --app --render --options=options.json >app.json
         dcos marathon app update /etcd <app.json"
     ));
@@ -155,7 +158,9 @@ fn an_upgrade_from_the_previous_release_keeps_its_backups() {
         })
     });
 
-    shell.wait_for_backups(|overview| ids.iter().all(|id| has_arrived(overview, id)));
+    shell.wait_for_backups(|overview| {
+        ids.iter().all(|id| is_in_current_store(overview, id))
+    });
     for (id, value) in ids.iter().zip(["first", "second"]) {
         shell.run(&format!("dcos-etcd restore {id} --yes --wait"));
         assert_eq!(
@@ -177,7 +182,9 @@ fn a_kill_during_the_fetch_loses_nothing() {
     shell.run(&format!(
         "{KILL_SCHEDULER}; {wait_for_copy}; {KILL_SCHEDULER}"
     ));
-    shell.wait_for_backups(|overview| ids.iter().all(|id| has_arrived(overview, id)));
+    shell.wait_for_backups(|overview| {
+        ids.iter().all(|id| is_in_current_store(overview, id))
+    });
     for id in ids {
         shell.run(&format!("dcos-etcd restore {id} --dry-run"));
     }

@@ -175,9 +175,9 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
     };
     let own_ca = |certificate: &str, key: &str| json!({"etcd": {"tls_enabled": true, "tls_ca_certificate": path(certificate), "tls_ca_key": path(key)}});
     let revert = || {
-        shell.wait_until_replaceable();
+        shell.wait_for_marathon_deployments();
         shell.send_to_cosmos(&good, true);
-        shell.wait_until_replaceable();
+        shell.wait_for_marathon_deployments();
     };
     let mut mistakes = common_mistakes(&shell, server);
     mistakes.extend([
@@ -218,7 +218,7 @@ fn they_restart_no_member_after_marathon_has_restarted_the_scheduler() {
         ("ca.crt", "missing"),
         ("ca.crt", "host.key"),
     ] {
-        shell.wait_until_replaceable();
+        shell.wait_for_marathon_deployments();
         shell.update_through_cosmos(&own_ca(certificate, key));
         shell.wait_for("dcos-etcd status --json", |status| {
             status.contains("options_refused")
@@ -244,13 +244,13 @@ fn client_certificates_need_a_protected_state_and_protected_backups() {
         "mkdir store
         {switch} --set scheduler.zookeeper_credentials=http://{server}/login --set backup.store=file://$PWD/store"
     ));
-    shell.wait_until_replaceable();
+    shell.wait_for_marathon_deployments();
     assert!(
         !shell
             .run("dcos-etcd status --json")
             .contains("options_refused")
     );
-    assert_eq!(shell.option_in_force("etcd", "client_cert_auth"), true);
+    assert_eq!(shell.target_option("etcd", "client_cert_auth"), true);
 
     // The restarted scheduler has another sandbox and port, but the history must still attribute
     // the update to its requester and not to DC/OS.

@@ -91,14 +91,14 @@ pub(crate) const MEMBERSHIP: &[Row] = &[
 
 /// The value and follow-up commands for enabling TLS. The first `--wait` exits when the TLS switch
 /// pauses, so the script resumes the plan and waits again.
-const AFTER_THE_PAUSE: &str = "true 2>paused && exit 1; grep -i error paused && exit 1; \
+const ENABLE_TLS_AND_RESUME: &str = "true 2>paused && exit 1; grep -i error paused && exit 1; \
     dcos-etcd tls issue --cn root --out .; dcos-etcd plan resume switch-tls; \
     dcos-etcd update start --wait --set etcd.tls_enabled=true";
 
 pub(crate) const SECURITY: &[Row] = &[
     (
         "etcd.tls_enabled",
-        AFTER_THE_PAUSE,
+        ENABLE_TLS_AND_RESUME,
         Argument("--initial-advertise-peer-urls=https:"),
     ),
     ("etcd.tls_extra_names", "etcd.example.com", Restarted),
