@@ -1,5 +1,7 @@
-//! etcd's log. `pipeline` bounds and redacts each line, and parses it once into an `Entry`, which `messages` classifies.
-//! The other modules consume entries.
+//! Processes etcd's log output.
+//!
+//! `pipeline` limits the length of each line, redacts it, and parses it once into an `Entry`, which
+//! `messages` classifies. The other modules consume these entries.
 
 pub(crate) mod data_signs;
 pub(crate) mod entry;

@@ -1,4 +1,5 @@
-//! Keeps one member running: checks before each start, restarts, certificates and reports.
+//! Keeps one etcd member running: checks its data before each start, restarts etcd, maintains its
+//! certificates, and reports to the scheduler.
 
 pub(crate) mod backoff;
 pub(crate) mod certificates;

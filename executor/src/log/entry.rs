@@ -1,4 +1,4 @@
-//! One line of etcd's log, parsed.
+//! Parses a line of etcd's log into an `Entry`.
 
 use etcd_launch::MemberId;
 
@@ -7,7 +7,8 @@ use super::messages::{self, Finding};
 
 const MAX_QUOTE_BYTES: usize = 200;
 
-/// How the Go runtime, Go's flag parser and `run_etcd` say why the process ends.
+/// The prefixes of plain-text lines that report a fatal error. They come from the Go runtime, from
+/// Go's flag parser, and from the executor's `run-etcd` subcommand.
 const FATAL_PREFIXES: [&str; 6] = [
     "panic: ",
     "fatal error: ",
@@ -17,7 +18,8 @@ const FATAL_PREFIXES: [&str; 6] = [
     "etcd-executor: ",
 ];
 
-/// etcd logs this only as a warning before it exits (`startEtcdOrProxyV2` in etcdmain).
+/// The message with which etcd rejects its flags. It is fatal, although etcd logs it only as a
+/// warning before it exits (`startEtcdOrProxyV2` in etcdmain).
 const INVALID_FLAGS: &str = "failed to verify flags";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,19 +51,20 @@ pub(crate) struct Entry {
     pub(crate) line: String,
     pub(crate) level: Option<Level>,
     pub(crate) is_fatal: bool,
-    /// The whole line, unless that is JSON.
+    /// The `msg` field of a JSON line, or the whole line if it has no such field.
     pub(crate) message: String,
     pub(crate) error: String,
     pub(crate) finding: Option<Finding>,
     pub(crate) peer: Option<MemberId>,
-    /// Whether it is about the Raft stream that this member dials.
+    /// Whether the line is about an outgoing Raft stream, which this member has opened to a peer.
     pub(crate) is_outgoing: bool,
     /// The source address of a connection, without its port.
     pub(crate) client: Option<String>,
 }
 
 impl Entry {
-    /// Fields are searched as text, since a truncated line is no valid JSON.
+    /// Parses a log line. Fields are found by text search instead of with a JSON parser, because a
+    /// truncated line is not valid JSON.
     pub(crate) fn parse(line: &str) -> Self {
         let field = |name| {
             let raw = &line[string_of(line.as_bytes(), name)?];
@@ -93,14 +96,16 @@ impl Entry {
         }
     }
 
-    /// Only the message and the error, since other fields can have the names of keys.
+    /// Returns the entry's message and error, shortened for use in a report. The other fields are
+    /// left out, because they can contain the names of keys.
     pub(crate) fn quote(&self) -> String {
         truncate(format!("{}: {}", self.message, self.error).trim_end_matches(": "))
     }
 }
 
-/// Go names a connection `SOURCE:PORT->TARGET:PORT`. The first port changes with each attempt, which would make
-/// one fault look like many.
+/// Removes the source port from a network error, in which Go prints a connection as
+/// `SOURCE:PORT->TARGET:PORT`. The source port changes with each attempt, which would make one
+/// fault look like many.
 fn without_source_port(error: &str) -> String {
     if let Some((source, target)) = error.split_once("->")
         && let Some((host, port)) = source.rsplit_once(':')
@@ -111,7 +116,8 @@ fn without_source_port(error: &str) -> String {
     error.to_owned()
 }
 
-/// Keeps the end too, since Go puts the cause of an error last.
+/// Shortens a text to about `MAX_QUOTE_BYTES` by cutting out its middle. The end is kept, because
+/// Go puts the cause of an error last.
 pub(super) fn truncate(text: &str) -> String {
     if text.len() <= MAX_QUOTE_BYTES {
         return text.to_owned();

@@ -1,5 +1,5 @@
-//! What etcd's log says about a failure: why the last process exited, which error repeats, and which peers
-//! fail their probes.
+//! Collects evidence of failures from etcd's log: why the last etcd process exited, which error
+//! keeps repeating, and which peers fail etcd's probes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,25 +11,29 @@ use super::entry::{Entry, Level, truncate};
 use super::messages::Finding;
 use super::snapshot_progress::SnapshotProgress;
 
-/// An error that was not logged for this long has ended.
+/// An error is forgotten when etcd has not logged it again for this long.
 const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
 
-/// An older error says nothing about a fault that has just begun.
+/// A repeating error is reported only if etcd has logged it within this time. An older error would
+/// not explain a fault that has just begun.
 const ERROR_IS_QUOTED_FOR: Duration = Duration::from_secs(10);
 
-/// Bounds the memory for errors whose text differs each time.
+/// The maximum number of distinct errors that are tracked. It bounds memory use when a message has
+/// a different text each time.
 const MAX_ERRORS: usize = 64;
 
-/// These only say that a client has given up or hung up.
+/// Errors that are ignored, because they only mean that a client has timed out or disconnected.
 const CLIENT_ERRORS: [&str; 3] = ["context deadline exceeded", "context canceled", "EOF"];
 
-/// etcd logs a failing peer every 5 s, and nothing when it recovers (`monitorProbingStatus` in rafthttp).
+/// How long after its last logged probe failure a peer counts as recovered. etcd logs a failing
+/// peer every 5 s, and logs nothing when the peer recovers (`monitorProbingStatus` in rafthttp).
 const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
 
-/// The prober can report a peer twice more after it has come back.
+/// How long a peer's probes must keep failing before the peer counts as unreachable. etcd's prober
+/// can log two more failures after the peer has recovered.
 const PROBES_FAIL_FOR: Duration = Duration::from_secs(9);
 
-/// The findings of all etcd processes of one task. Clones share them.
+/// The failures found in the logs of all etcd processes of one task. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
 
@@ -37,13 +41,13 @@ pub(crate) struct LogFindings(Arc<Mutex<Findings>>);
 struct Findings {
     exit_reason: Option<String>,
     lock_wait: Option<String>,
-    /// By `msg`.
+    /// The recent errors, keyed by the `msg` field of their log lines.
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
     snapshot: SnapshotProgress,
 }
 
-/// A line that was logged once or more often, without a long pause.
+/// A series of one or more occurrences of a log message, without a long gap between them.
 #[derive(Debug)]
 struct Streak {
     first: Instant,
@@ -78,7 +82,8 @@ impl LogFindings {
         findings
     }
 
-    ///  Returns whether a peer has now failed its probes for long enough to count as down.
+    /// Updates the findings with a log entry. Returns `true` if the entry shows for the first time
+    /// that a peer has failed its probes for long enough to count as unreachable.
     pub(crate) fn record(&self, entry: &Entry, now: Instant) -> bool {
         let (message, error) = (&entry.message, entry.error.as_str());
         let is = |finding| entry.finding == Some(finding);
@@ -110,7 +115,8 @@ impl LogFindings {
         is_down && !was_down
     }
 
-    /// The log of a process has ended.
+    /// Resets the findings when an etcd process has exited, and stores its `fatal` log entry as the
+    /// exit reason.
     pub(crate) fn process_exited(&self, fatal: Option<&Entry>) {
         *self.current(Instant::now()) = Findings {
             exit_reason: fatal.map(Entry::quote),
@@ -118,12 +124,13 @@ impl LogFindings {
         };
     }
 
-    /// The fatal message of the last process that has exited, if it logged one.
+    /// Returns the fatal message of the etcd process that exited last, or `None` if it logged none.
     pub(crate) fn exit_reason(&self, now: Instant) -> Option<String> {
         self.current(now).exit_reason.clone()
     }
 
-    /// Whether the last line of the running etcd says that it waits for the lock of its database.
+    /// Whether the running etcd is waiting for the file lock on its database, according to its
+    /// latest log line.
     pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
         self.current(now).lock_wait.is_some()
     }
@@ -132,7 +139,8 @@ impl LogFindings {
         self.current(Instant::now()).snapshot
     }
 
-    /// The error that has been repeating for the longest time.
+    /// Returns the error that etcd has been repeating for the longest time. While etcd waits for
+    /// the lock on its database, returns the message about that wait instead.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.current(now);
         let errors = findings.errors.values();
@@ -144,8 +152,9 @@ impl LogFindings {
         findings.lock_wait.as_ref().or(oldest).cloned()
     }
 
-    /// Peers that fail all probes, with the error. Their streams can stay open for minutes while packets are
-    /// dropped.
+    /// Returns the peers that keep failing etcd's probes, each with its latest error. The state of
+    /// the Raft streams would not reveal these peers, because a stream can stay open for minutes
+    /// while packets are dropped.
     pub(crate) fn unreachable_peers(&self, now: Instant) -> Vec<(MemberId, String)> {
         let findings = self.current(now);
         let failing = findings.failed_probes.iter();

@@ -1,4 +1,7 @@
-//! The executor needs etcd's `info` lines to follow its peer links. So it applies a higher `--log-level` itself.
+//! Decides whether etcd or the executor applies `--log-level`.
+//!
+//! The executor needs etcd's `info` lines to track the connections to peers. A level above `info`
+//! is therefore not passed to etcd, and the executor filters the log itself.
 
 use super::entry::Level;
 

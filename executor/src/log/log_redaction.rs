@@ -1,6 +1,6 @@
 //! Removes values, password hashes and tokens from etcd's log before it reaches the sandbox.
 //!
-//! The fields are those that the servers of etcd 3.5 to 3.7 fill with such content.
+//! The redacted fields are the ones in which the servers of etcd 3.5 to 3.7 log such secrets.
 
 use std::ops::Range;
 
@@ -8,7 +8,8 @@ use memchr::memmem::find;
 
 const MASK: &[u8] = b"[redacted]";
 
-/// `raftReq`, `raft-request` and `V2request` are whole requests.
+/// The fields that are redacted at every log level. `raftReq`, `raft-request` and `V2request`
+/// contain whole requests.
 const SECRET_FIELDS: [&str; 6] = [
     "token",
     "initial-cluster-token",
@@ -18,20 +19,23 @@ const SECRET_FIELDS: [&str; 6] = [
     "value",
 ];
 
-/// At the other levels, etcd leaves the values out of `request` itself, unless it is one of the v2 API.
+/// The fields that are redacted only in debug lines and in lines about v2 API requests. In all
+/// other lines, etcd itself leaves the values out of `request`.
 const SECRET_AT_DEBUG: [&str; 2] = ["request", "request-uri"];
 const V2_REQUEST: &[u8] = b"Method:";
 
-/// The WebSocket proxy logs each frame after one of these.
+/// The markers after which etcd's WebSocket proxy logs the content of a frame.
 const WEBSOCKET_FRAMES: [&[u8]; 2] = [b"[read] read payload:", b"[write] scanned"];
 
-/// A warning about a slow login has the session token after this.
+/// The marker that precedes the session token in etcd's warning about a slow login.
 const SESSION_TOKEN: &[u8] = b"simple_token:";
 
-/// `etcdutl snapshot status` quotes a record that it cannot decode after this, with its key and value.
+/// The marker after which `etcdutl snapshot status` prints the key and value of a record that it
+/// cannot decode.
 const UNDECODABLE_RECORD: &[u8] = b"cannot unmarshal value, ";
 
-/// Works for JSON lines, and for the console format, which ends with the same fields.
+/// Replaces the secrets in a log line with `[redacted]`. Handles both JSON lines and the console
+/// format, whose lines end with the same JSON fields.
 pub(crate) fn redact(line: &mut Vec<u8>) {
     let head = &line[..line.len().min(48)];
     let is_debug = find(head, b"debug").is_some();
@@ -65,7 +69,8 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
     }
 }
 
-/// Where the content of a field's string is. Within another string, its quotes would be escaped.
+/// Returns the byte range of the string value of a JSON field, without the quotes. The field's name
+/// cannot be matched by accident inside another string, because the quotes would be escaped there.
 pub(super) fn string_of(line: &[u8], field: &str) -> Option<Range<usize>> {
     let key = format!("\"{field}\":");
     let after_key = find(line, key.as_bytes())? + key.len();
@@ -100,7 +105,7 @@ mod tests {
             r#"Error: name: "key" err: cannot unmarshal value, <key: "\x00" value: "s" err: EOF>"#,
             "panic: no JSON",
         ] {
-            // The secret stands between the outermost angle brackets.
+            // In each test line, the outermost angle brackets mark the secret.
             let (input, expected) = match line
                 .split_once('<')
                 .and_then(|(before, rest)| Some((before, rest.rsplit_once('>')?)))

@@ -1,5 +1,5 @@
-//! Bounds the log in the sandbox. Mesos does not rotate it by default, and an agent that enforces disk
-//! limits kills a task whose sandbox is full.
+//! Rotates the `stderr` file in the sandbox. Mesos does not rotate it by default, and an agent that
+//! enforces disk limits kills a task whose sandbox is full.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,7 +10,8 @@ use std::time::Duration;
 const ROTATE_AT_BYTES: u64 = 10 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs on the thread that writes the log, so no line is lost between copying and truncating.
+/// Periodically rotates the sandbox's `stderr` file. This runs on the thread that writes the log,
+/// so no line is lost between copying and truncating the file.
 pub(crate) async fn run(sandbox: PathBuf) {
     let log = sandbox.join("stderr");
     let inode = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
@@ -23,7 +24,9 @@ pub(crate) async fn run(sandbox: PathBuf) {
     }
 }
 
-/// Moves the content to `stderr.1`, where `dcos-etcd logs` continues. Mesos opens the file with `O_APPEND`.
+/// Copies the log to `stderr.1` and truncates it, once it has reached `limit` bytes. `dcos-etcd
+/// logs` reads older lines from that copy. Truncating is safe, because Mesos opens the log with
+/// `O_APPEND`.
 fn rotate(path: &Path, limit: u64) -> io::Result<()> {
     let length = fs::metadata(path)?.len();
     if length < limit {
@@ -34,7 +37,7 @@ fn rotate(path: &Path, limit: u64) -> io::Result<()> {
     let older = File::create(path.with_extension("1"));
     let copied =
         older.and_then(|mut older| io::copy(&mut (&log).take(2 * limit), &mut older));
-    // Also if the disk has no space for the copy.
+    // Truncate the log even if the copy has failed, as it does on a full disk.
     log.set_len(0)?;
     copied.map(|_| tracing::info!("rotated the log; earlier lines are in stderr.1"))
 }

@@ -1,4 +1,5 @@
-//! What the messages of etcd and `etcdutl` mean. `samples/` has lines of each minor version.
+//! Classifies the log messages of etcd and `etcdutl`. `samples/` has real log lines from each minor
+//! version of etcd.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
@@ -10,16 +11,18 @@ pub(crate) enum Finding {
     PeerRemoved,
     PeerRejected,
     Rejected,
-    /// etcd logs this once, and nothing more until it has the lock.
+    /// etcd is waiting for the file lock on its database. It logs this once, and nothing more until
+    /// it has the lock.
     DatabaseLocked,
     HostError,
-    /// The leader knows of acknowledged entries that the WAL lacks.
+    /// The member's WAL lacks entries that, according to the leader, the member has acknowledged.
     Behind,
-    /// The data is of a member that has been removed from its cluster, and etcd does not run on it.
+    /// The data belongs to a member that was removed from its cluster, so etcd refuses to run with
+    /// it.
     MemberRemoved,
-    /// Another member has other data at the same revision.
+    /// The member's data differs from a peer's data at the same revision.
     Differs,
-    /// The content of the database is wrong, wherever it is read.
+    /// The content of the database file is corrupt, so reading it would fail on any host.
     WrongDatabase,
     Damaged,
 
@@ -27,11 +30,13 @@ pub(crate) enum Finding {
     SnapshotSaved,
     SnapshotApplying,
     SnapshotApplied,
-    /// The member has applied its own announcement, and opens its client port next.
+    /// The member has published its name and URLs through Raft, and is about to serve on its client
+    /// port.
     Ready,
 }
 
-/// The first row that matches counts, so an error of the host explains the message that wraps it.
+/// The phrases that identify each finding. The first matching row wins, so a message about damaged
+/// data that wraps an error such as "permission denied" is classified as a `HostError`.
 const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::Serving, &["serving client traffic"]),
     (Finding::StreamUp, &["established TCP streaming"]),
@@ -69,13 +74,14 @@ const HOST_ERRORS: &[&str] = &[
 ];
 
 const MEMBER_REMOVED: &[&str] = &[
-    // raft, when `--force-new-cluster` removes the other members and cannot add this one again.
+    // Logged by raft when `--force-new-cluster` removes the other members and cannot add the local
+    // member back.
     "removed all voters",
     "the member has been permanently removed from the cluster",
 ];
 
 const WRONG_DATABASE: &[&str] = &[
-    // bbolt, when it opens the file and when it walks its pages.
+    // Errors that bbolt reports when it opens the database file or walks its pages.
     "invalid database",
     "checksum error",
     "file size too small",
@@ -89,16 +95,16 @@ const WRONG_DATABASE: &[&str] = &[
     "detected duplicated free",
     "pgids not sorted",
     "freepages: failed to get all reachable pages",
-    // mvcc: the index names a revision that the database lacks.
+    // Logged by mvcc when its index refers to a revision that the database lacks.
     "range failed to find revision pair",
-    // mvcc: the record of a key cannot be decoded.
+    // Logged by mvcc when it cannot decode the record of a key.
     "failed to unmarshal mvccpb.KeyValue",
-    // `etcdutl snapshot status`, in the same case.
+    // Printed by `etcdutl snapshot status` when it cannot decode the record of a key.
     "cannot unmarshal value",
 ];
 
 const DAMAGED: &[&str] = &[
-    // wal: every error about the content of a file.
+    // All errors of etcd's `wal` package about the content of a WAL file.
     "wal: crc mismatch",
     "walpb: crc mismatch",
     "wal: file not found",
@@ -109,18 +115,18 @@ const DAMAGED: &[&str] = &[
     "[wal] max entry size limit exceeded",
     "failed to read WAL, cannot be repaired",
     "failed to repair WAL",
-    // raft, at the start: the log is shorter than its own state says, or than what the
-    // database has applied.
+    // Logged by raft at startup when the WAL ends before the index that its own state records, or
+    // before the index that the database has applied.
     " is out of range [",
     "unexpected committed entry index",
     "isn't equal to snapshot index",
     "is older than snapshot index",
-    // snap: the newest snapshot in the log has no file.
+    // Logged when the file of the newest snapshot that the WAL refers to is missing or corrupt.
     "failed to recover from snapshot",
     "failed to recover v3 backend from snapshot",
     "failed to find database snapshot file",
     "snap: crc mismatch",
-    // A truncated file or a bad disk under the database, which etcd maps.
+    // etcd memory-maps its database, so a truncated file or a bad disk causes a memory fault.
     "fatal error: fault",
     "failed to recover store from backend",
 ];
@@ -136,7 +142,8 @@ mod tests {
     use super::Finding::*;
     use crate::log::entry::Entry;
 
-    /// Each line of a sample is the expected finding, and what that version has logged, without its stack trace.
+    /// Each line of a sample file consists of the expected finding and a line that this etcd
+    /// version has really logged, without its stack trace.
     #[test]
     fn real_lines_of_each_minor_version() {
         let samples = [

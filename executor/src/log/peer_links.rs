@@ -1,17 +1,18 @@
-//! Follows etcd's links to its peers in its log.
+//! Tracks the state of etcd's connections to its peers, by reading etcd's log.
 //!
-//! The metric `etcd_network_active_peers` would not do: it mixes both directions, names no cause, and is
-//! not served by a member that was started without a quorum.
+//! The metric `etcd_network_active_peers` is no substitute: it mixes incoming and outgoing
+//! connections, gives no cause, and is not served by a member that was started without a quorum.
 
 use etcd_launch::health::{LinkState, PeerLinks};
 
 use super::entry::{Entry, truncate};
 use super::messages::Finding;
 
-/// Returns whether a link has gone up or down.
+/// Updates `links` with a log entry. Returns whether a link to a peer has gone up or down.
 pub(super) fn apply(links: &mut PeerLinks, entry: &Entry) -> bool {
     let error = truncate(&entry.error);
-    // A port scan or TCP health check closes without a handshake.
+    // Ignore `EOF`, which comes from a port scan or TCP health check that disconnects without a
+    // handshake.
     if entry.finding == Some(Finding::PeerRejected) && error != "EOF" {
         links.rejected = entry.client.as_ref().map(|from| format!("{from}: {error}"));
     }
@@ -23,7 +24,8 @@ pub(super) fn apply(links: &mut PeerLinks, entry: &Entry) -> bool {
         Finding::PeerRemoved => return links.outgoing.remove(&peer).is_some(),
         Finding::StreamUp if entry.is_outgoing => LinkState::Up,
         Finding::StreamLost if entry.is_outgoing => LinkState::Down(error),
-        // The prober lags some seconds behind the stream. It has no error until its first probe has ended.
+        // A failed probe does not override a stream that is up, because etcd's prober lags some
+        // seconds behind the stream. The error is empty until the first probe has finished.
         Finding::ProbeFailed if was_up != Some(true) && !error.is_empty() => {
             LinkState::Down(error)
         }

@@ -1,4 +1,5 @@
-//! The only reader of a process's log.
+//! Reads the log of a child process line by line, and redacts and parses each line. No other code
+//! reads the raw log.
 
 use std::io::{self, Write};
 use std::time::Instant;
@@ -13,7 +14,7 @@ use super::log_tail::LogTail;
 use super::refused_connections::RefusedConnections;
 use super::{log_redaction, peer_links};
 
-/// The rest of a longer line is dropped.
+/// A log line is truncated to this length.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 
 pub(crate) async fn next_entry(log: &mut (impl AsyncBufRead + Unpin)) -> Option<Entry> {
@@ -30,7 +31,11 @@ pub(crate) async fn next_entry(log: &mut (impl AsyncBufRead + Unpin)) -> Option<
     (!line.is_empty()).then(|| Entry::parse(String::from_utf8_lossy(&line).trim_end()))
 }
 
-/// Copies the log to standard error. It goes on if that fails, as on a full disk, since etcd would end without a reader.
+/// Copies etcd's log to stderr, and updates `links` and `findings` from it. Returns the last lines
+/// when the log ends.
+///
+/// Reading continues even if writing to stderr fails, as on a full disk, because etcd would exit if
+/// its log had no reader.
 pub(crate) async fn run(
     mut log: impl AsyncBufRead + Unpin,
     links: watch::Sender<PeerLinks>,

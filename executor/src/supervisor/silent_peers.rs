@@ -1,8 +1,9 @@
-//! Finds the followers that no longer answer this member's heartbeats.
+//! Detects followers that have stopped answering this member's heartbeats while it is the leader.
 //!
-//! The kernel of a frozen host keeps its Raft streams open, and etcd 3.5 neither times them out nor logs anything. But each
-//! follower answers the leader's heartbeats, and etcd counts the bytes that it receives from each peer
-//! (`streamReader.decodeLoop` in rafthttp).
+//! The kernel of a frozen host keeps the Raft streams open, and etcd 3.5 neither times them out nor
+//! logs anything. However, a live follower answers each heartbeat, and etcd's metrics count the
+//! bytes received from each peer (`streamReader.decodeLoop` in rafthttp). A counter that stops
+//! growing therefore reveals a silent follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,14 +13,17 @@ use etcd_admin::trust;
 use etcd_launch::MemberId;
 use tokio::time::sleep;
 
+/// How often etcd's metrics are read. This is at least one heartbeat interval, because
 /// `etcd.heartbeat_interval` is at most a fifth of the election timeout, which etcd limits to 50 s.
 const READ_EVERY: Duration = Duration::from_secs(10);
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
-/// A follower is silent after so many intervals in a row without a byte from it.
+/// A follower counts as silent when the leader has received nothing from it for this many poll
+/// intervals in a row.
 const SILENT_AFTER_INTERVALS: u32 = 2;
 
-/// Reads the metrics of the member at `client_url` for as long as it is polled, and publishes the result of each reading.
+/// Periodically reads the metrics of the member at `client_url`, and calls `publish` with the
+/// silent followers after each read. Runs until the future is dropped.
 pub(super) async fn follow(
     client_url: &str,
     tls: Option<&TlsFiles>,
@@ -34,7 +38,8 @@ pub(super) async fn follow(
     }
 }
 
-/// Each reading has a client of its own, so that renewed certificates are used.
+/// Fetches the member's `/metrics`, or returns `None` on any error. Each call builds a new HTTP
+/// client, so that renewed certificates are used.
 async fn read_metrics(client_url: &str, tls: Option<&TlsFiles>) -> Option<String> {
     let client = etcd_resolver::http_client().no_proxy().timeout(READ_WITHIN);
     let client = match tls {
@@ -47,7 +52,8 @@ async fn read_metrics(client_url: &str, tls: Option<&TlsFiles>) -> Option<String
     request.send().await.ok()?.text().await.ok()
 }
 
-/// The peers to which the leader has sent anything. Empty on other members, since followers exchange no messages.
+/// The peers to which this member has sent anything, if it is the leader. Empty on a follower,
+/// because followers exchange no messages with each other.
 #[derive(Default)]
 struct Followers(BTreeMap<MemberId, Follower>);
 
@@ -91,7 +97,8 @@ impl Followers {
     }
 }
 
-/// The samples of a counter whose only label is a member ID. `prefix` ends where that ID begins.
+/// Parses the values of a Prometheus counter whose only label is a member ID. `prefix` is the text
+/// of a metric line up to that ID.
 fn by_peer(page: &str, prefix: &str) -> BTreeMap<MemberId, u64> {
     let parse = |line: &str| {
         let (peer, value) = line.strip_prefix(prefix)?.split_once("\"} ")?;
@@ -104,7 +111,8 @@ fn by_peer(page: &str, prefix: &str) -> BTreeMap<MemberId, u64> {
 mod tests {
     use super::*;
 
-    /// The peer `c3` has never sent anything.
+    /// Returns the metrics of a member that has received the given numbers of bytes from the peers
+    /// `a1` and `b2`, and nothing from the peer `c3`.
     fn page(is_leader: u8, from_a1: &str, from_b2: &str) -> String {
         format!(
             "etcd_network_peer_received_bytes_total{{From=\"a1\"}} {from_a1}\n\

@@ -1,8 +1,10 @@
-//! What a status update tells service discovery and load balancers.
+//! Sets the task state and health in status updates, on which service discovery and load balancers
+//! rely.
 //!
-//! dcos-net and Mesos-DNS publish a name only for `TASK_RUNNING`, and etcd needs the names to reach a quorum.
-//! So a task runs as soon as etcd starts, and its readiness check says whether etcd has got further.
-//! A VIP takes every running task that is not marked unhealthy, so `healthy` is always set.
+//! dcos-net and Mesos-DNS publish a task's DNS name only in `TASK_RUNNING`, and etcd needs the
+//! names to reach a quorum. The task is therefore reported as running as soon as etcd starts, and
+//! its readiness check fails until etcd answers. A VIP routes to every running task that is not
+//! marked unhealthy, so `healthy` is always set.
 
 use std::time::{Duration, Instant};
 
@@ -11,21 +13,24 @@ use etcd_launch::Phase;
 use etcd_launch::status_labels::RESTART_REASON;
 use mesos_v1::v1;
 
-/// A single failed check can come from a leader election, which all members see at once.
+/// How many health checks in a row must fail before the task is marked unhealthy. A single failure
+/// can come from a leader election, which would make all members unhealthy at once.
 const UNHEALTHY_AFTER_FAILURES: u32 = 2;
 
-/// A longer time between two successful reads is a gap in service. It includes a suspension of the executor itself.
+/// The longest time between two successful health-check reads that still counts as continuous
+/// service. A longer interval is a gap in service, even if the cause is that the executor itself
+/// was suspended.
 const MAX_READ_INTERVAL: Duration =
     super::progress::LOOK_EVERY.saturating_add(Duration::from_secs(1));
 
 /// The health of a member's task. Its methods return the status update to send, if any.
 #[derive(Debug, Default)]
 pub(crate) struct TaskHealth {
-    /// The last update, while etcd answers.
+    /// The latest status update, or `None` if the member is not in the `Answering` phase.
     answering: Option<v1::TaskStatus>,
     failures: u32,
     drained_until: Option<Instant>,
-    /// The first and the last successful read since the last gap in service.
+    /// The times of the first and the latest successful read since the last gap in service.
     serving: Option<(Instant, Instant)>,
 }
 
@@ -47,7 +52,8 @@ impl TaskHealth {
             Phase::Refused(_) => v1::TaskState::TaskFailed,
         });
         status.healthy = Some(false);
-        // Unlike `data`, this is repeated in the master's answers to a reconciliation.
+        // While etcd is starting, report a failing readiness check. Unlike `data`, `check_status`
+        // is included in the master's answers to a reconciliation.
         status.check_status =
             (*phase == Phase::EtcdStarted).then(|| v1::CheckStatusInfo {
                 r#type: Some(v1::check_info::Type::Command.into()),
@@ -58,7 +64,8 @@ impl TaskHealth {
         status
     }
 
-    /// Takes the result of a linearizable read, which a learner refuses.
+    /// Records the result of a health check. `serves` is whether a linearizable read has succeeded,
+    /// which it never does on a learner. Returns a status update if the task's health has changed.
     pub(crate) fn checked(
         &mut self,
         serves: bool,
@@ -78,7 +85,7 @@ impl TaskHealth {
         }
     }
 
-    /// For how long the member has served without a gap. `None` if it is in one.
+    /// Returns how long the member has served without a gap, or `None` if it is not serving.
     pub(crate) fn serving_for(&self, now: Instant) -> Option<Duration> {
         let (first, last) = self.serving?;
         (now - last <= MAX_READ_INTERVAL).then(|| now - first)
@@ -94,7 +101,8 @@ impl TaskHealth {
     }
 
     pub(crate) fn restarts(&mut self, why: &str) -> Option<v1::TaskStatus> {
-        // The reason is sent even if the task is unhealthy already.
+        // Clear the health so that an update with the restart reason is sent even if the task is
+        // already unhealthy.
         self.answering.as_mut()?.healthy = None;
         let mut status = self.set(false)?;
         let label = v1::Label {

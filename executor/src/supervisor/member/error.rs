@@ -1,4 +1,4 @@
-//! Why a member cannot run.
+//! The errors that prevent a member from running, and how they are reported to the scheduler.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Starts etcd again if its newest entries would soon fill the memory of the container.
+//! Restarts etcd if the Raft entries that it keeps in memory would soon exhaust the container's
+//! memory.
 
 use std::time::Duration;
 
@@ -11,14 +12,17 @@ use crate::process::log_in_memory::{
 };
 use crate::supervisor::reporter::Reporter;
 
-/// Enough to hand over the leadership. Entries keep coming while etcd stops.
+/// The grace period for stopping etcd when an OOM kill is imminent. It is long enough to transfer
+/// the leadership, but no longer, because Raft entries keep arriving while etcd stops.
 const GRACE_WITHOUT_MEMORY: Duration = Duration::from_secs(1);
 
 impl<R: Reporter> Member<'_, R> {
-    /// Returns when etcd has to be started again to keep fewer entries, with the time that it has to stop.
+    /// Waits until etcd must be restarted to keep fewer Raft entries in memory. Returns the grace
+    /// period for stopping etcd.
     ///
-    /// The other members are in the same need, and one starts after the other. A member goes out of turn
-    /// only where the kernel would kill it next.
+    /// All members replicate the same entries, so they all need a restart at about the same time.
+    /// To keep the quorum, each member waits for its own time slot. A member restarts outside its
+    /// time slot only if the kernel is about to kill it for lack of memory.
     pub(super) async fn has_too_many_entries(
         &self,
         kept: KeptEntries,
@@ -55,7 +59,9 @@ impl<R: Reporter> Member<'_, R> {
         }
     }
 
-    /// Waits for the member's next turn, and tells whether all members serve then.
+    /// Waits for this member's next time slot for a restart, and drains the member from load
+    /// balancers. Returns whether all members served requests both before and after the wait, so
+    /// that this member may stop.
     async fn may_stop_in_its_turn(&self, client: &MemberClient) -> bool {
         let members = client.members().await.unwrap_or_default();
         let before = |it: &&Listed| it.id < self.spec.identity.member_id.0;

@@ -1,4 +1,4 @@
-//! What happens on the volume before each start of etcd.
+//! Checks and prepares the member's volume before each start of etcd.
 
 use std::io;
 use std::path::Path;
@@ -20,16 +20,18 @@ use crate::supervisor::{peer_comparison, volume_room};
 use crate::volume::data_gate::{self, Gate};
 use crate::volume::{self, kept_data, wal_reserve};
 
-/// The limit for checks of the data directory. Each former member's data is set aside
-/// once. If that is not enough, moving data does not help.
+/// How often the data directory is checked at most before one start. Each round can set aside the
+/// data of one former member. If the directory is still unusable after this many rounds, moving
+/// more data would not help.
 const GATE_ROUNDS: usize = 16;
 
-/// How often a member that waits for the space of kept data looks whether it is released.
+/// How often a restore that lacks disk space checks whether protected data of a replaced cluster
+/// has been released for deletion.
 const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
 
 impl<R: Reporter> Member<'_, R> {
-    /// What is known about the volume now. The launch spec only says what was known before
-    /// the launch, so it counts for the first start alone.
+    /// Returns what is currently known about the history of the volume. The launch spec only
+    /// describes the time before the launch, so its history is adjusted once etcd has been started.
     fn history(&self) -> DataHistory {
         let before = self.spec.history.clone();
         DataHistory {
@@ -39,11 +41,12 @@ impl<R: Reporter> Member<'_, R> {
         }
     }
 
-    /// Prepares the data directory for a start, or refuses it. Returns false if a stop
-    /// was requested first.
+    /// Prepares the data directory for a start of etcd, or returns an error if etcd must not start
+    /// with it. Returns `false` if a stop was requested in the meantime.
     pub(super) async fn pass_gate(&mut self) -> Result<bool, MemberError> {
         let history = self.history();
-        // The restore of a backup leaves the reserve to its rollback.
+        // Free the disk space that was reserved for etcd's next WAL file. During the restore of a
+        // backup the space stays reserved, because a rollback would need it.
         if self.spec.restore_from.is_none() {
             wal_reserve::release(self.data());
         }
@@ -79,7 +82,8 @@ impl<R: Reporter> Member<'_, R> {
                         && kept.is_none()
                         && !volume::is_marked_initialized(&aside)
                     {
-                        // It has had no leader and no client, and the rollback may need its space.
+                        // Delete the data of a failed restore. Its cluster never had a leader or a
+                        // client, and the rollback may need the space.
                         volume::delete_set_aside(&aside)?;
                     }
                 }
@@ -93,8 +97,9 @@ impl<R: Reporter> Member<'_, R> {
         )
     }
 
-    /// Where the volume can hold both, former data stays in place until the backup has passed its check. Returns false if
-    /// a stop was requested first.
+    /// Downloads, verifies and stages the backup to restore, if the volume can hold it beside the
+    /// former member's data. That data then stays in place until the backup is known to be good.
+    /// Returns `false` if a stop was requested in the meantime.
     async fn stage_backup(&self) -> Result<bool, MemberError> {
         if self.has_started || volume::staged(self.data(), &self.spec.identity).is_dir() {
             return Ok(true);
@@ -115,7 +120,8 @@ impl<R: Reporter> Member<'_, R> {
         Ok(true)
     }
 
-    /// Goes on with the member's own data.
+    /// Prepares a start of etcd with the member's existing data. Returns `false` if a stop was
+    /// requested in the meantime.
     async fn resume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         self.remove_leftovers();
         let Some(log) = self.unless_stopped(self.check_log()).await else {
@@ -123,14 +129,16 @@ impl<R: Reporter> Member<'_, R> {
         };
         let Some(reached) = log? else {
             tracing::warn!("etcd exited during its first start; bootstrapping it again");
-            // First: a guard that has seen a log takes an empty volume for a loss.
+            // Reset the guard file before deleting the data. After a crash in between, a guard file
+            // that still records a WAL would make the empty volume look like data loss.
             self.write_guard(false)?;
             volume::remove_member(self.data())?;
             return self.start_fresh(history).await;
         };
         self.reached = Some(reached);
         self.compares = false;
-        // With TLS, members that start together would each wait 14 s for the others' hashes.
+        // Members that start together skip etcd's initial corruption check. With TLS, each of them
+        // would wait 14 s for the hashes of the others.
         if !std::mem::take(&mut self.skips_comparison) {
             let is_possible = peer_comparison::is_possible(self.spec, self.data());
             let Some(is_possible) = self.unless_stopped(is_possible).await else {
@@ -143,7 +151,8 @@ impl<R: Reporter> Member<'_, R> {
         Ok(true)
     }
 
-    /// Begins without data, or with what is restored.
+    /// Prepares a start of etcd with an empty data directory, or with restored data. Returns
+    /// `false` if a stop was requested in the meantime.
     async fn start_fresh(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
         let is_restored =
             self.spec.restore_from.is_some() || self.spec.reseed_from.is_some();
@@ -170,17 +179,19 @@ impl<R: Reporter> Member<'_, R> {
             restored?;
             volume::put_in_place(self.data(), &self.data().join(volume::UNFINISHED))?;
         }
-        // All have the same data, and none answers before the others.
+        // Skip etcd's initial corruption check after a restore: all members have the same data, and
+        // none of them can answer before the others.
         self.compares &= !is_restored;
         self.is_new_learner = self.spec.start == ClusterStart::Existing && !is_restored;
         self.reporter.report(Phase::EtcdStarted);
-        // From now on, the loss of this volume must be noticed. So the agent has to store this
-        // report before etcd can confirm any write.
+        // Once etcd runs, an empty volume means data loss, which must be detected. So wait until
+        // the agent has stored the `EtcdStarted` report, before etcd can acknowledge any write.
         let settled = self.unless_stopped(self.reporter.settled());
         Ok(settled.await.is_some())
     }
 
-    /// Frees the temporary files of an attempt, and names a full disk as its cause.
+    /// Deletes the temporary files of a failed restore, and returns the error to report: `DiskFull`
+    /// if the disk has too little free space for a new WAL.
     fn fail_restore(&self, source: JobError) -> MemberError {
         self.remove_leftovers();
         match volume::free_space(self.data(), 0, 1) {
@@ -189,8 +200,9 @@ impl<R: Reporter> Member<'_, R> {
         }
     }
 
-    /// Deletes old data that is in the way, if that is allowed. Returns whether the space of kept data is
-    /// needed too.
+    /// Deletes set-aside data of former members if its space is needed and the launch spec allows
+    /// it. Returns `true` if the restore still lacks space while protected data (see `kept_data`)
+    /// is on the volume, so that the caller must wait for its release.
     fn make_room(&self, history: &DataHistory) -> io::Result<bool> {
         if !history.superseded_can_go {
             return Ok(false);
@@ -220,7 +232,8 @@ impl<R: Reporter> Member<'_, R> {
         Ok(is_kept && needed > 0 && is_short)
     }
 
-    /// Deletes what an earlier executor has staged. Later starts may run beside this executor's staging.
+    /// Deletes the restore data that an earlier executor has staged. Does nothing once etcd has
+    /// been started, because this executor may then be staging a restore itself.
     fn remove_leftovers(&self) {
         if !self.has_started
             && let Err(error) = volume::remove_staged(self.data())
@@ -229,12 +242,13 @@ impl<R: Reporter> Member<'_, R> {
         }
     }
 
-    /// Checks that the log on the volume has everything that the member had. Returns the
-    /// newest known position, or `None` if the log was never used.
+    /// Checks that the WAL on the volume has every entry that the member is known to have had.
+    /// Returns the newest known log position, or `None` if etcd exited during its first start,
+    /// before it stored anything in the WAL.
     async fn check_log(&self) -> Result<Option<LogPosition>, MemberError> {
         let data = self.data().to_owned();
-        // This reads some 64 MiB. It runs on another thread, so that a stop does not have
-        // to wait.
+        // Finding the end of the WAL reads about 64 MiB. It runs on another thread, so that a stop
+        // request is not delayed.
         let read = tokio::task::spawn_blocking(move || etcd_admin::log_end(&data));
         let end = read.await.map_err(io::Error::from)??;
         if let Some(damage) = &end.damage {
@@ -264,7 +278,9 @@ impl<R: Reporter> Member<'_, R> {
     }
 }
 
-/// What a volume without the member's data has instead, as after a rollback of the disk to before a restore.
+/// Returns a suffix for the "data missing" error that lists the set-aside data of former members on
+/// the volume, or an empty string if there is none. A volume can have only such data after its disk
+/// was rolled back to a time before a restore.
 fn describe_former_data(data: &Path) -> String {
     let directories = volume::directories_set_aside(data).unwrap_or_default();
     let names: Vec<_> = directories
