@@ -1,4 +1,5 @@
-//! What the continuous backup costs with 1 GB, and how fast a moment is built, beside a replay into etcd.
+//! Measures the overhead of the continuous backup with a 1 GB database, and how fast a recovery
+//! point is built, compared with replaying the changes into etcd.
 
 use std::fs;
 use std::process::Stdio;
@@ -19,9 +20,11 @@ use crate::data::Values;
 use crate::footprint::{resident, resident_at_most};
 use crate::measurement::{Measurement, Unit, milliseconds, seconds};
 
-/// The p99 of equal rounds varies by more than the goal allows, so many short ones alternate.
+/// The number of rounds with the continuous backup, and also without it. The p99 latency varies
+/// between identical rounds by more than the goal allows, so many short rounds alternate.
 const ROUNDS: usize = 11;
-/// At 1,000 a second, each round has a segment.
+/// At 1,000 writes per second a round lasts 11 s, long enough for the backup to store a segment
+/// during each round.
 const WRITES_PER_ROUND: usize = 11_000;
 const CHANGES: usize = 1_000_000;
 const REPLAYED: usize = 50_000;
@@ -136,14 +139,16 @@ async fn set(service: &Service, option: &str) -> Result<()> {
     service.command_line()?.succeed(&command).await.map(drop)
 }
 
-/// Waits until the current revision can be recovered, and returns it.
+/// Waits until the continuous backup can recover etcd's current revision, and returns that
+/// revision.
 async fn stored(service: &Service, client: &KvClient) -> Result<i64> {
     let answer = client.clone().get("none", None).await?;
     let (revision, started) = (
         answer.header().context("no header")?.revision(),
         Instant::now(),
     );
-    // This stores the segment early, or fails until there is a full backup.
+    // `backup show --revision` makes the scheduler store the open segment early. The command fails
+    // until a full backup exists, so its exit code is ignored.
     service
         .command_line()?
         .run(&format!("backup show --revision {revision}"))
@@ -201,7 +206,8 @@ async fn write_changes(client: &KvClient) -> Result<()> {
     writers.join_all().await.into_iter().collect()
 }
 
-/// Puts changes in their order into a single empty etcd.
+/// Writes `REPLAYED` changes one after another into a new single-member etcd, and returns how long
+/// that took.
 async fn replay(service: &Service) -> Result<Duration> {
     let lease = Lease::take()?;
     let [url, peer] =
@@ -233,7 +239,8 @@ async fn replay(service: &Service) -> Result<Duration> {
     Ok(started.elapsed())
 }
 
-/// The time from a scheduler's start to a healthy status, and of the first `backup list`.
+/// Restarts the scheduler. Returns the time from its start until the status is healthy, and the
+/// duration of the first `backup list`.
 async fn start_and_list(service: &mut Service) -> Result<[Duration; 2]> {
     service.kill_scheduler()?;
     let started = Instant::now();

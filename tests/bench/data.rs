@@ -1,4 +1,4 @@
-//! The contents of the databases.
+//! Fills etcd with test data for the benchmarks.
 
 use std::time::{Duration, Instant};
 
@@ -14,14 +14,14 @@ const RETRIES: u32 = 10;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Values {
     Json,
-    /// As if encrypted.
+    /// Random bytes, which are as incompressible as encrypted values.
     Random,
 }
 
 impl Values {
     pub(crate) const ALL: [Values; 2] = [Values::Json, Values::Random];
 
-    /// As the tables call them.
+    /// Returns the name of this kind of values in the benchmark tables.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Values::Json => "JSON",
@@ -38,8 +38,8 @@ impl Values {
     }
 }
 
-/// Values that can be compressed like what clients usually write. There are so many that a compression
-/// does not find the same one again.
+/// Returns JSON values that compress about as well as typical client data. There are enough
+/// distinct values that a compressor never finds the same one twice in its window.
 fn texts() -> Result<Vec<String>> {
     let bytes = usize::try_from(VALUE_BYTES)?;
     let mut state = 1_u64;
@@ -60,12 +60,14 @@ fn texts() -> Result<Vec<String>> {
     Ok((0..64).map(text).collect())
 }
 
-/// The size that replaces that of each large database, in a run that only tries the benchmark.
+/// Returns the size in MB from `ETCD_BENCH_MB`, which overrides the size of every large database
+/// for a quick test of the benchmark code.
 pub(crate) fn trial_megabytes() -> Option<u64> {
     std::env::var("ETCD_BENCH_MB").ok()?.parse().ok()
 }
 
-/// Writes so much that learners get the database as a whole, and not the log.
+/// Fills the database with `megabytes` of values, enough that a new learner receives a snapshot
+/// instead of the Raft log.
 pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Result<()> {
     let megabytes = trial_megabytes().unwrap_or(megabytes);
     let started = Instant::now();
@@ -79,7 +81,7 @@ pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Res
             let count = (megabytes << 20) / VALUE_BYTES / WRITERS;
             for (number, text) in (0..count).zip(texts.iter().cycle()) {
                 let key = format!("fill/{writer}/{number}");
-                // A disk that stalls makes etcd time out.
+                // Retry, because a stalling disk makes etcd's requests time out.
                 let mut retries = 0..RETRIES;
                 while let Err(error) = client.put(key.clone(), text.clone(), None).await {
                     retries.next().ok_or(error)?;
@@ -102,8 +104,9 @@ pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Res
     Ok(())
 }
 
-/// Writes 12,000 small keys. After more than 10,000 entries the leader takes a Raft snapshot and trims its log, as in
-/// every cluster in real use, so a learner needs the database as a whole.
+/// Writes 12,000 small keys. After more than 10,000 entries the leader takes a Raft snapshot and
+/// trims its log, as in every production cluster, so a new learner has to receive a snapshot of the
+/// database.
 pub(crate) async fn trim_log(url: &str) -> Result<()> {
     let client = Client::connect([url], None).await?;
     let write = async |writer| {
@@ -119,15 +122,17 @@ pub(crate) async fn trim_log(url: &str) -> Result<()> {
     Ok(())
 }
 
-/// Writes one key each second until the result is dropped. In a cluster that commits nothing, a learner that has missed
-/// its announcement would never serve.
+/// Writes one key per second until the returned `JoinSet` is dropped. In a cluster that commits
+/// nothing, a learner that has missed the Raft entry with its own name and URLs would never start
+/// to serve.
 pub(crate) async fn write_slowly(url: &str) -> Result<JoinSet<()>> {
     let mut client = Client::connect([url], None).await?;
     let mut writer = JoinSet::new();
     writer.spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            // Only the entry matters, and the next attempt follows a failed one.
+            // Errors are ignored: the write only has to create a Raft entry, and the next write
+            // follows in a second.
             let _ = client.put("slow", "1", None).await;
         }
     });

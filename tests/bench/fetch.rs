@@ -1,4 +1,5 @@
-//! A new scheduler fetches 1 GB of backups from an earlier sandbox on a real agent.
+//! Measures how a restarted scheduler fetches 1 GB of backups from its previous sandbox on a real
+//! agent.
 
 use std::time::{Duration, Instant};
 
@@ -67,7 +68,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         );
         slowest_check = slowest_check.max(asked.elapsed());
         checks += 1;
-        // The verdict needs a recent probe.
+        // A healthy status requires a recent probe of the members, so this detects a fetch that
+        // delays the probes.
         unhealthy += u32::from(!is_healthy(&service.status().await?));
         tokio::time::sleep(Duration::from_millis(50)).await;
     };

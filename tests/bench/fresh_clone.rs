@@ -1,7 +1,9 @@
-//! What the two commands of the README take in a fresh clone of the last commit, and of the previous release.
-//! Crates, Go's modules and Debian's packages stay as the machine has them; all else is fetched and built from scratch.
+//! Measures the README's two commands, `make up` and `make test`, in fresh clones of the last
+//! commit and of the previous release. Crates, Go modules and Debian packages are reused from the
+//! machine; everything else is fetched and built from scratch.
 //!
-//! The two releases build and test side by side, so that a change of the machine's speed affects both alike.
+//! The two clones build and test concurrently, so that a change in the machine's speed affects both
+//! alike.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -14,18 +16,20 @@ use tokio::process::Command;
 
 use crate::{Goal, Row, process_tree};
 
-/// It needs the ports of `make up`, so no other may run.
+/// Runs the benchmark. It uses the ports of `make up`, so no other `make up` cluster may be
+/// running.
 pub(crate) async fn rows() -> Result<Vec<Row>> {
     const UP_AND_DOWN: &str = "make up; status=$?; make down CLEAN=1 && exit $status";
     let previous = FreshClone::new(previous_release::COMMIT).await?;
     let current = FreshClone::new("HEAD").await?;
-    // If one fails, the other still ends before its directory is removed.
+    // Use `join!` and not `try_join!`: if the script fails in one clone, it must still finish in
+    // the other clone before that directory is removed.
     let side_by_side = async |script| {
         let (before, now) = tokio::join!(previous.cpu_of(script), current.cpu_of(script));
         anyhow::Ok((before?, now?))
     };
     let build = side_by_side("make build").await?;
-    // Both need the same ports.
+    // The clones run `make up` one after the other, because both need the same ports.
     let up = (
         previous.cpu_of(UP_AND_DOWN).await?,
         current.cpu_of(UP_AND_DOWN).await?,
@@ -60,7 +64,7 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     ])
 }
 
-/// Removed when it is dropped.
+/// A temporary clone of the repository at one commit, which is removed on drop.
 struct FreshClone {
     directory: TempDir,
     commit: &'static str,
@@ -100,7 +104,8 @@ impl FreshClone {
     }
 }
 
-/// What it says goes to standard error, since the figures go to standard output.
+/// Runs a command and fails if it fails. Its stdout is redirected to stderr, because stdout is
+/// reserved for the benchmark results.
 async fn run(command: &mut Command) -> Result<()> {
     let command = command.stdin(Stdio::null()).stdout(std::io::stderr());
     let status = command.status().await?;

@@ -1,4 +1,5 @@
-//! For how long no scheduler is active after a clean stop.
+//! Measures how long a standby takes to become the active scheduler after a clean stop of its
+//! predecessor.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
-//! What `usage` and `backup diff` cost where the database has one million keys and 2 GB: time, the
-//! scheduler's memory, and the writes of a client, beside those during a plain snapshot.
+//! Measures `usage` and `backup diff` on a 2 GB database with one million keys: their duration, the
+//! scheduler's memory, and a client's write latency compared with the latency during a plain
+//! snapshot.
 
 use std::fs;
 use std::io::Read;
@@ -19,7 +20,7 @@ use crate::scheduler::ticks;
 use crate::{Goal, Row};
 
 const KEYS: usize = 1_000_000;
-/// Two of them fill a page of etcd, so the keys take 2 GB.
+/// Two values of this size fill a page of etcd's database, so one million keys take 2 GB.
 const VALUE_BYTES: usize = 1_950;
 const PUTS_AT_ONCE: usize = 100;
 const PREFIXES: usize = 100;
@@ -43,7 +44,8 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     let mut client = etcd::client_at(leader).await?;
     let operator = service.command_line()?;
     operator.succeed("backup create").await?;
-    // Memory that the backup has left would hide what the reader needs.
+    // Restart the scheduler, because memory still allocated from the backup would hide how much the
+    // measured commands need.
     service.kill_scheduler()?;
     service.start_scheduler(None)?;
     at_rest(&mut service).await?;
@@ -69,7 +71,7 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
 
     let deleted = (KEYS / PREFIXES) as u64;
     let seen: Usage = serde_json::from_str(&usage.said)?;
-    // One key is that of the writing client.
+    // The `+ 1` is the key that the concurrent writer has added.
     ensure!(seen.total.keys == KEYS as u64 - deleted + 1, "{seen:?}");
     let first = serde_json::from_str(diff.said.lines().next().unwrap_or_default())?;
     let KeyLine::Differences(counts) = first else {
@@ -107,7 +109,8 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Keys of different prefixes take turns, so the reader has to sort. Values shrink to about half in a backup.
+/// Writes one million keys. Consecutive writes use different prefixes, so the code that reads the
+/// database has to sort the keys. The values compress to about half their size in a backup.
 async fn fill(mut client: Client) -> Result<()> {
     let (started, mut random) = (Instant::now(), vec![0; 1 << 20]);
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
@@ -126,7 +129,7 @@ async fn fill(mut client: Client) -> Result<()> {
                 });
         let puts = Txn::new().and_then(puts.collect::<Vec<_>>());
         if client.txn(puts.clone()).await.is_err() {
-            // An election drops requests.
+            // Retry once, because a leader election drops requests.
             tokio::time::sleep(Duration::from_secs(10)).await;
             client.txn(puts).await?;
         }
@@ -135,13 +138,13 @@ async fn fill(mut client: Client) -> Result<()> {
     Ok(())
 }
 
-/// How a command went.
+/// The output and the measurements of one command.
 struct Run {
     said: String,
     took: Duration,
-    /// Seconds of the scheduler on all processors. Other work on the machine hardly changes them.
+    /// The scheduler's CPU time in seconds, which other work on the machine hardly affects.
     computed: f64,
-    /// The times of a client's writes meanwhile, the shortest first.
+    /// The latencies of a client's writes during the command, in ascending order.
     times: Vec<Duration>,
 }
 
@@ -174,7 +177,7 @@ async fn beside_writes(
             || is_over.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty)
         {
             let started = Instant::now();
-            // One that etcd gives up counts with its time.
+            // The latency of a write that fails or times out is recorded too.
             let _ = client.put("written", "x", None).await;
             times.push(started.elapsed());
             tokio::time::sleep(BETWEEN_WRITES).await;

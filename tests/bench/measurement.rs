@@ -1,4 +1,4 @@
-//! The samples of one figure, beside those of its baseline.
+//! The samples of one benchmark result and of its baseline, and how they are summarized.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Unit {
         format!("{value:.decimals$}")
     }
 
-    /// The median, and for several samples their number and range.
+    /// Formats the median of the samples. If there are several samples, adds their range and count.
     fn summary(self, samples: &[f64], shows_mean: bool) -> String {
         let mut middle = format!("{}{}", self.number(median(samples)), self.suffix());
         if shows_mean {
@@ -66,7 +66,7 @@ struct Baseline {
     samples: Vec<f64>,
 }
 
-/// A row of the benchmarks page.
+/// One benchmark result, which becomes a row in `docs/reference/benchmarks.md`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Measurement {
     pub(crate) figure: String,
@@ -74,10 +74,12 @@ pub(crate) struct Measurement {
     samples: Vec<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     baseline: Option<Baseline>,
-    /// Whether the mean stands beside the median, which says little about samples with two modes.
+    /// Whether the mean is shown beside the median. The median alone is misleading for bimodal
+    /// samples.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     shows_means: bool,
-    /// The page shows no limits.
+    /// The limit that the result should meet. It is not stored, because the published tables show
+    /// no limits.
     #[serde(skip)]
     goal: Option<Goal>,
 }
@@ -125,7 +127,9 @@ impl Measurement {
         self
     }
 
-    /// Sets the limit of [`Goal::near`], for the ratio if there is a baseline, and otherwise for the median.
+    /// Sets the goal that the result exceeds its `published` value by no more than the margin of
+    /// [`Goal::near`]. The result is the ratio to the baseline if there is a baseline, and the
+    /// median otherwise.
     pub(crate) fn near(mut self, published: f64) -> Self {
         self.goal = Some(Goal::near(
             published,
@@ -134,13 +138,14 @@ impl Measurement {
         self
     }
 
-    /// The ratio of the medians.
+    /// Returns the median of the samples divided by the median of the baseline, or `None` without a
+    /// baseline.
     pub(crate) fn ratio(&self) -> Option<f64> {
         let baseline = self.baseline.as_ref()?;
         Some(median(&self.samples) / median(&baseline.samples))
     }
 
-    /// What was measured, the baseline, and the ratio.
+    /// Returns the table cells for the measured value, the baseline, and their ratio.
     pub(crate) fn cells(&self) -> [String; 3] {
         let baseline = self.baseline.as_ref().map(|baseline| {
             format!(
@@ -184,7 +189,7 @@ pub(crate) fn milliseconds(times: &[Duration]) -> impl Iterator<Item = f64> {
     seconds(times).map(|seconds| seconds * 1000.0)
 }
 
-/// Three decimals keep the file of samples readable.
+/// Rounds the samples to three decimals, which keeps the file of samples readable.
 fn rounded(samples: impl IntoIterator<Item = f64>) -> Vec<f64> {
     samples
         .into_iter()
@@ -196,7 +201,8 @@ fn mean(samples: &[f64]) -> f64 {
     samples.iter().sum::<f64>() / samples.len() as f64
 }
 
-/// Of an even number of samples, the mean of the middle two. Without any it is NaN, which meets no limit.
+/// Returns the median, which for an even number of samples is the mean of the middle two. Returns
+/// NaN if there are no samples, so that no limit is met.
 fn median(samples: &[f64]) -> f64 {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -1,4 +1,5 @@
-//! A migration of 1 GB, beside `snapshot save`, `etcdutl` and a start by hand.
+//! Measures the migration of a 1 GB database, compared with a manual `snapshot save`, `etcdutl`
+//! restore and start.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let mut rows = Vec::new();
     for values in Values::ALL {
         let (mut service, _, follower) = large_service(build, values).await?;
-        // A verification of one run's backups would run beside the next.
+        // Disable backup verification, which would still be running during the next measurement.
         service
             .command_line()?
             .succeed("update start --set backup.verify=false")
@@ -53,7 +54,8 @@ async fn measure(
     ])
 }
 
-/// Until our cluster serves, the same by hand, and until the command has ended.
+/// Runs one migration and one manual migration. Returns the time until our new cluster serves, the
+/// time until the manually restored cluster serves, and the time until the `migrate` command exits.
 async fn migrate(service: &mut Service, follower: &str) -> Result<[Duration; 3]> {
     let file = service.root().join("snapshot.db");
     let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;

@@ -1,8 +1,10 @@
-//! What the offers of many agents cost a scheduler that looks for room and finds none.
+//! Measures the scheduler's cost of processing offers from many agents, none of which has the
+//! capacity for a member.
 //!
-//! The master is a stand-in, since one machine cannot run thousands of agents. It speaks the scheduler
-//! API over HTTP, and ignores all calls but `SUBSCRIBE` and `DECLINE`. It redirects the search for an
-//! earlier service to a real master.
+//! The Mesos master is a mock, because one machine cannot run thousands of agents. It speaks the
+//! scheduler API over HTTP, and ignores all calls except `SUBSCRIBE` and `DECLINE`. The requests
+//! with which a starting scheduler searches for an existing service are redirected to a real
+//! master.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +34,8 @@ use crate::{Build, footprint};
 const ROUNDS: u32 = 100;
 const FRAMEWORK_ID: &str = "framework";
 
-/// `published_ms` is the CPU time of one round on the benchmarks page.
+/// Measures rounds of offers from the given number of agents. `published_ms` is the CPU time per
+/// round that is published in `docs/reference/benchmarks.md`.
 pub(crate) async fn row(
     build: &Build,
     agents: usize,
@@ -193,7 +196,7 @@ async fn handle_call(
     Ok(response)
 }
 
-/// It has no ports, and too few CPUs for a member.
+/// Returns an offer that cannot hold a member, because it has no ports and too few CPUs.
 fn small_offer(agent: usize, round: u32) -> v1::Offer {
     let scalar = |name: &str, value: f64| v1::Resource {
         name: name.into(),

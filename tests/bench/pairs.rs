@@ -1,13 +1,15 @@
-//! Runs of ours and of a baseline, in turns, so that the machine's changing speed affects both.
+//! Paired timings of an operation of ours and of its baseline. The two are run alternately, so that
+//! changes in the machine's speed affect both.
 
 use std::time::Duration;
 
 use crate::measurement::{Measurement, seconds};
 use crate::median;
 
-/// How many pairs an operation of seconds gets, and each figure of the README.
+/// The number of paired runs for an operation that takes seconds, and for every result that the
+/// README shows.
 pub(crate) const SHORT: usize = 5;
-/// How many pairs another operation of minutes gets.
+/// The number of paired runs for an operation that takes minutes and is not shown in the README.
 pub(crate) const LONG: usize = 3;
 
 #[derive(Default)]
@@ -34,7 +36,7 @@ impl Pairs {
         Measurement::times(figure, &self.ours).against(baseline, seconds(&self.by_hand))
     }
 
-    /// Of the medians.
+    /// Returns the median of our times divided by the median of the baseline's times.
     pub(crate) fn ratio(&self) -> f64 {
         median(self.ours.iter().copied()).div_duration_f64(self.baseline())
     }

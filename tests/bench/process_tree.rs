@@ -1,7 +1,9 @@
-//! The CPU time of one script with all that it starts, while other work runs on the machine.
+//! Measures the CPU time of a script and all its descendant processes, unaffected by other work on
+//! the machine.
 //!
-//! The kernel adds the time of a process to that of the one that waits for it. Daemons leave their parent, so this binary
-//! runs once more for each script, as the subreaper that inherits them.
+//! The kernel adds the CPU time of a process to the process that waits for it. Daemons detach from
+//! their parent, so this binary runs itself again for each script, as a subreaper that inherits the
+//! daemons and waits for them.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -12,13 +14,15 @@ use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, wait};
 
 use crate::spent::TICK;
 
-/// The first argument that makes this binary call [`run_as_subreaper`] with the second one.
+/// If this flag is the binary's first argument, the binary calls [`run_as_subreaper`] with its
+/// second argument as the script.
 pub(crate) const MODE: &str = "--cpu-of";
 
-/// As long as CI may take.
+/// The timeout for one script, which equals the time limit of CI.
 const LIMIT: Duration = Duration::from_secs(90 * 60);
 
-/// The command for [`cpu_of`]. The script gets its directory and environment.
+/// Returns the command that [`cpu_of`] runs to measure `script`. The script inherits the command's
+/// working directory and environment.
 pub(crate) fn command(script: &str) -> Result<tokio::process::Command> {
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
     command.args([MODE, script]);
@@ -34,7 +38,8 @@ pub(crate) async fn cpu_of(command: &mut tokio::process::Command) -> Result<Dura
     Ok(TICK * String::from_utf8(output.stdout)?.trim().parse::<u32>()?)
 }
 
-/// Runs a script, and prints the ticks of all its processes that have ended. The script's output goes to stderr.
+/// Runs a script, and prints the total CPU time in clock ticks of all its processes that have
+/// exited. The script's own output goes to stderr.
 pub(crate) fn run_as_subreaper(script: &str) -> Result<()> {
     set_child_subreaper(Some(getpid()))?;
     let mut shell = Command::new("sh");
@@ -50,7 +55,8 @@ pub(crate) fn run_as_subreaper(script: &str) -> Result<()> {
     ensure!(status.exit_status() == Some(0), "`{script}` has failed");
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 
-    // `cutime` and `cstime` are the fields 16 and 17 (proc_pid_stat(5)). The second one is the name, in parentheses.
+    // `cutime` and `cstime` are fields 16 and 17 (proc_pid_stat(5)). Counting starts after field 2,
+    // which is the process name in parentheses.
     let stat = fs::read_to_string("/proc/self/stat")?;
     let (_, after_name) = stat.rsplit_once(") ").context("no process status")?;
     let ticks = after_name

@@ -1,4 +1,5 @@
-//! 200 clients poll `/v1/status` without a pause, against this release and 1.7.0.
+//! Measures the API's throughput while 200 clients poll `/v1/status` continuously, in this release
+//! and in 1.7.0.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -14,18 +15,20 @@ use crate::measurement::{Measurement, Unit};
 
 const CLIENTS: u8 = 200;
 
-/// The scheduler limits the connections of one address.
+/// The number of source addresses that the clients use, because the scheduler limits the
+/// connections per address.
 const ADDRESSES: u8 = 8;
 
 const ROUNDS: usize = 3;
 
-/// Longer than a member's last answer stays valid.
+/// How long the clients poll. This is longer than a member's last probe result stays valid, so
+/// probes that the load delays would show as a fault in the status.
 const POLLS_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Default)]
 struct Polls {
     answers: u32,
-    /// The answers with the verdict `degraded` or `down`.
+    /// The number of responses with the verdict `degraded` or `down`.
     faults: u32,
 }
 
@@ -83,7 +86,8 @@ async fn round(programs: &Path) -> Result<Polls> {
     Ok(all)
 }
 
-/// The clients share the CPUs with the scheduler, so they do not parse the JSON.
+/// Polls the status until `end`, and counts the responses and the faults in them. It searches the
+/// body instead of parsing the JSON, because the clients share the CPUs with the scheduler.
 async fn poll(client: reqwest::Client, url: String, end: Instant) -> Polls {
     let mut polls = Polls::default();
     let status = async || {

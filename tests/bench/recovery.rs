@@ -1,4 +1,5 @@
-//! A backup, and the recovery of a cluster that has lost all data, with the package's limits and without any.
+//! Measures a backup, and the recovery of a cluster that has lost all its data, both with the
+//! resource limits of the DC/OS package and without limits.
 
 use std::fs;
 use std::process::Command;
@@ -26,11 +27,14 @@ use crate::{Build, Goal, median};
 
 const MEGABYTES: u64 = 500;
 const MEMBERS: usize = 3;
-/// For random values, which Python packs fastest.
+/// The reference ratio of our backup's duration to that of a snapshot packed with Python's
+/// `tarfile`. It was taken with random values, which Python packs fastest.
 const AGAINST_PYTHON: f64 = 0.35;
-/// The most that one of five backups adds: the median of the four cases that 1.7.0 has published.
+/// The reference value for the most memory that any of five backups adds to the scheduler. It is
+/// the median of the four cases that were published for 1.7.0.
 const ADDED_MEMORY_MB: f64 = 25.6;
-/// An operator needs longer to decide. Meanwhile the scheduler notices the loss.
+/// How long the cluster stays down before the restore begins. This lets the scheduler notice the
+/// loss, and is less than an operator would need to decide.
 const DOWN_FOR: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -47,7 +51,7 @@ pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement
         }
         for values in Values::ALL {
             let measured = Box::pin(measure(build, isolation, values, rounds)).await?;
-            // The next case takes minutes, and may fail.
+            // Print the results at once, because the next case takes minutes and may fail.
             measured.iter().for_each(|row| eprintln!("{}", row.row()));
             rows.extend(measured);
         }
@@ -83,7 +87,7 @@ async fn measure(
     for (section, option) in [("node", "mem"), ("node", "disk"), ("etcd", "quota")] {
         service.remove_option(section, option);
     }
-    // A verification would run beside the next measurement.
+    // Disable backup verification, which would still be running during the next measurement.
     service.set_option("backup", "verify", false.into());
     service.start_scheduler(None)?;
     let urls = client_urls(&service.wait_until_healthy().await?);
@@ -104,7 +108,8 @@ async fn measure(
         added_memory.push(resident_at_most(scheduler)? - resident);
         backups.push(ours, by_hand);
         cpu.push(scheduler_cpu(&service)?.saturating_sub(before));
-        // It takes as long as all other backups together, and hardly varies.
+        // Measure the Python baseline only once: it takes as long as all the other backups
+        // together, and hardly varies.
         if round == 0 {
             let started = Instant::now();
             packed_bytes = pack_with_python(&file)?;
@@ -127,7 +132,7 @@ async fn measure(
             operator.succeed("backup create").await?;
         }
     }
-    // A cgroup can be removed only after its process.
+    // Stop the scheduler first, because its cgroup cannot be removed while it contains a process.
     service.kill_scheduler()?;
 
     let case = format!(
@@ -139,7 +144,8 @@ async fn measure(
             "no limits"
         }
     );
-    // The published figures: a backup's time and CPU, and the same for a recovery, each divided by the time by hand.
+    // The published reference values: the duration and CPU time of a backup and of a recovery, each
+    // divided by the duration of the manual procedure.
     let [backup, backup_cpu, recovery, recovery_cpu] = if is_limited {
         [1.7, 1.2, 1.2, 0.35]
     } else {
@@ -192,7 +198,8 @@ async fn measure(
     ])
 }
 
-/// What DC/OS' `dcos-etcdctl backup` does after its snapshot. Returns the size of the archive.
+/// Packs a snapshot with Python's `tarfile`, as DC/OS' `dcos-etcdctl backup` does. Returns the size
+/// of the archive in bytes.
 fn pack_with_python(snapshot: &std::path::Path) -> Result<u64> {
     let archive = snapshot.with_extension("tar.gz");
     let status = Command::new("python3")
@@ -211,7 +218,8 @@ fn scheduler_cpu(service: &Service) -> Result<Duration> {
     )?))
 }
 
-/// Returns our time, that by hand from the same archive, and the scheduler's CPU.
+/// Destroys the data of all members, and restores the latest backup. Returns our time until the
+/// first write, the time of a manual recovery from the same archive, and the scheduler's CPU time.
 async fn recover(
     service: &mut Service,
     urls: Vec<String>,

@@ -1,6 +1,8 @@
-//! Keeps the newest samples of each group in a file, and writes the tables of the documents from that file.
+//! Stores the latest samples of each benchmark group in `benchmarks.jsonl`, and generates the
+//! tables in the documentation from that file.
 //!
-//! A table follows a line `<!-- benchmarks: SELECTOR; SELECTOR -->`, where each selector is a group or a figure.
+//! Each table follows a line `<!-- benchmarks: SELECTOR; SELECTOR -->`, where a selector is the
+//! name of a group or of a single result.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,12 +16,12 @@ const SAMPLES: &str = "docs/reference/benchmarks.jsonl";
 const DOCUMENTS: [&str; 2] = ["docs/reference/benchmarks.md", "README.md"];
 const HEAD: &str = "| Figure | Measured | Baseline | Ratio |\n|---|---|---|---|\n";
 
-/// A line of the file.
+/// A line of `benchmarks.jsonl`.
 #[derive(Serialize, Deserialize)]
 struct Entry {
     group: String,
     release: String,
-    /// Whether the processor had SHA instructions, which change every figure with a checksum.
+    /// Whether the CPU had SHA instructions, which affect every benchmark that computes a checksum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     sha_ni: bool,
     #[serde(flatten)]
@@ -76,7 +78,8 @@ fn with_tables(document: &str, entries: &[Entry]) -> String {
     rewritten
 }
 
-/// `None` if a selector has no samples yet.
+/// Renders the Markdown table for the selectors, or returns `None` if one of them has no samples
+/// yet.
 fn table(selectors: &str, entries: &[Entry]) -> Option<String> {
     let mut table = HEAD.to_owned();
     for selector in selectors.split("; ") {

@@ -1,4 +1,5 @@
-//! A restore of 1 GB, beside a script with `etcdutl` and beside the steps of DC/OS' own tool.
+//! Measures the restore of a 1 GB database, compared with a script that uses `etcdutl`, and with
+//! the steps of DC/OS' `dcos-etcdctl restore`.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -29,13 +30,13 @@ pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement
     let mut rows = Vec::new();
     for values in Values::ALL {
         let (service, _, follower) = large_service(build, values).await?;
-        // A verification of one run's backups would run beside the next.
+        // Disable backup verification, which would still be running during the next measurement.
         service
             .command_line()?
             .succeed("update start --set backup.verify=false")
             .await?;
         let measured = Box::pin(measure(&service, &follower, values, rounds)).await?;
-        // The next kind of data takes minutes, and may fail.
+        // Print the results at once, because the next kind of values takes minutes and may fail.
         measured.iter().for_each(|row| eprintln!("{}", row.row()));
         rows.extend(measured);
     }
@@ -57,7 +58,8 @@ async fn measure(
     operator
         .succeed(&format!("backup download latest {}", archive.display()))
         .await?;
-    // The script replaces and saves as much data as we do.
+    // Load the snapshot into the baseline cluster, so that the baseline script has as much data to
+    // back up and replace as our restore has.
     let mut bare = ByHand::founded(service, LARGE_QUOTA_MB).await?;
     bare.restore(Source::Snapshot(&snapshot)).await?;
 
@@ -136,20 +138,22 @@ async fn measure(
     Ok(rows)
 }
 
-/// What the clients of one restore have seen.
+/// The measurements of one restore, as clients have observed it.
 struct Run {
     began: Instant,
     /// The longest time between two acknowledged writes.
     outage: Duration,
-    /// Until the restored cluster has acknowledged a write.
+    /// The time from the start of the restore until the restored cluster acknowledged its first
+    /// write.
     serves: Duration,
     total: Duration,
-    /// The last number that the replaced cluster has acknowledged.
+    /// The last value of the counter key that the old cluster acknowledged before it was replaced.
     counted: u64,
 }
 
-/// Runs a restore, ours or a baseline, under two writers. One pauses between its writes and goes on with the restored
-/// cluster. The other one counts without a pause, until the leader stops.
+/// Runs a restore, ours or a baseline, while two clients write. The first client writes at
+/// intervals, and continues on the restored cluster. The second increments a counter as fast as it
+/// can, until the old leader stops.
 async fn under_writes(
     urls: Vec<String>,
     leader: String,
@@ -175,7 +179,7 @@ async fn under_writes(
     })
 }
 
-/// A safety backup, and the last acknowledged write that it must have.
+/// A safety backup, with the last acknowledged counter value, which the backup must contain.
 struct SafetyBackup {
     id: String,
     key: String,
@@ -191,7 +195,9 @@ impl SafetyBackup {
     }
 }
 
-/// Restores the safety backup of the round before, or else the latest backup, and adds the time of each phase.
+/// Restores the safety backup `source` of the previous round, or the latest backup in the first
+/// round. Appends the duration of each phase to `phases`, and returns the measurements and the new
+/// safety backup.
 async fn restore(
     service: &Service,
     source: Option<&SafetyBackup>,
@@ -237,7 +243,8 @@ async fn restore(
                 .value_str()?,
         )?;
     }
-    // What a restore has saved is not what `latest` means.
+    // Look up the ID of the new safety backup, because `latest` does not refer to the backup that a
+    // restore has taken.
     let listed = operator.succeed("backup list --json").await?;
     let mut listed: BackupList = serde_json::from_str(&listed)?;
     let saved = SafetyBackup {
@@ -248,7 +255,8 @@ async fn restore(
     Ok((run, saved))
 }
 
-/// When the last download has ended, and when the members began to stop.
+/// Polls the status during a restore. Returns the time at which the last download finished, and the
+/// time at which the members began to stop.
 async fn watch_staging(service: &Service) -> Result<[Instant; 2]> {
     let is_downloading = |status: &ServiceStatus| {
         let mut members = status.pods.iter().flat_map(|pod| &pod.member);
@@ -285,7 +293,8 @@ fn counter_key(round: usize) -> String {
     format!("counted/{round}")
 }
 
-/// Gives the last number that was acknowledged.
+/// Writes increasing numbers to `key` until a write fails, and returns the last acknowledged
+/// number.
 async fn count_until_refused(url: String, key: String) -> Result<u64> {
     let options = ConnectOptions::new().with_timeout(Duration::from_secs(5));
     let mut client = Client::connect([url], Some(options)).await?;

@@ -1,4 +1,4 @@
-//! How the scheduler's cost grows with the number of agents and of members.
+//! Measures how the scheduler's CPU and memory use grow with the number of agents and of members.
 
 use anyhow::{Context, Result};
 use etcd_tests::Service;

@@ -1,4 +1,5 @@
-//! What the scheduler costs at rest, how soon it answers, and what it does on a slow disk.
+//! Measures the idle scheduler's CPU use, how soon its API answers after a start, and how a slow
+//! disk delays the bootstrap.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,14 +11,14 @@ use rustix::process::Pid;
 use crate::spent::{Spent, TICK};
 use crate::{Build, Goal, Row, birth};
 
-/// By then nothing is left to be done.
+/// How long to wait after the cluster has become healthy, so that the scheduler has no work left.
 pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(20);
 
 pub(crate) const RESTS_FOR: Duration = Duration::from_secs(60);
 
 const STARTS: usize = 7;
 
-/// A commit on a slow disk.
+/// The delay that is added to each commit of the state store, to simulate a slow disk.
 const SLOW_COMMIT: Duration = Duration::from_millis(50);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
@@ -60,7 +61,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     ])
 }
 
-/// Only the scheduler's own work counts.
+/// Sleeps for `time`, and returns the elapsed time and the CPU time of the scheduler process alone.
 pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<Spent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let (before, started) = (ticks(pid)?, Instant::now());
@@ -71,10 +72,10 @@ pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<Sp
     })
 }
 
-/// How long a process has been at work.
+/// Returns the user and system CPU time of a process, in clock ticks.
 pub(crate) fn ticks(pid: Pid) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
-    // The name of the program may contain spaces.
+    // Skip the process name, which may contain spaces.
     let (_, after_name) = stat.rsplit_once(") ").context("no process status")?;
     let mut fields = after_name.split(' ').skip(11);
     let mut next = || {
@@ -87,7 +88,8 @@ pub(crate) fn ticks(pid: Pid) -> Result<f64> {
     Ok(next()? + next()?)
 }
 
-/// The median of several starts.
+/// Returns the median time, over several restarts, from the scheduler's start until its API
+/// answers.
 async fn first_answer(service: &mut Service) -> Result<Duration> {
     let mut times = Vec::with_capacity(STARTS);
     for _ in 0..STARTS {
@@ -107,7 +109,8 @@ async fn first_answer(service: &mut Service) -> Result<Duration> {
     Ok(times[STARTS / 2])
 }
 
-/// A birth stores each of its steps.
+/// Measures the bootstrap of a cluster with a slow state store. The delay adds up, because the
+/// scheduler persists each step of the bootstrap.
 async fn birth_on_slow_disk(build: &Build) -> Result<Spent> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);

@@ -1,4 +1,5 @@
-//! Whether the scheduler leaks memory, descriptors or tasks in half an hour of routine work.
+//! Checks that the scheduler leaks no memory, file descriptors or tasks during half an hour of
+//! routine work.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +24,8 @@ const RESTART_INTERVAL: Duration = Duration::from_secs(100);
 const KEYS: u64 = 500;
 const POLLED: [&str; 5] = ["/v1/status", "/v1/health", "/v1/events", "/v1/doctor", "/"];
 
-/// A backup may fail while its member restarts, but a soak without its load proves nothing.
+/// The minimum number of backups that must complete during the soak test. A backup may fail while
+/// its member restarts, but the test proves nothing without the load of backups.
 const LEAST_BACKUPS: usize = 25;
 
 const FIGURES: [(&str, Unit); 4] = [
@@ -33,7 +35,7 @@ const FIGURES: [(&str, Unit); 4] = [
     ("Threads", Unit::Count),
 ];
 
-/// In the order of [`FIGURES`].
+/// One value for each entry of [`FIGURES`], in the same order.
 type Sample = [f64; 4];
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
@@ -114,7 +116,8 @@ async fn sample(service: &Service) -> Result<Sample> {
     Ok([resident(pid)?, entries("fd")?, tasks, entries("task")?])
 }
 
-/// Asks as monitors and an open web UI do, and collects the IDs of complete backups. Returns only an error.
+/// Polls the API as monitoring systems and an open web UI do, and collects the IDs of complete
+/// backups. Runs until an error occurs.
 async fn poll(service: &Service, backups: &mut BTreeSet<String>) -> Result<()> {
     loop {
         for path in POLLED {
@@ -132,7 +135,8 @@ async fn poll(service: &Service, backups: &mut BTreeSet<String>) -> Result<()> {
     }
 }
 
-/// Overwrites the same keys and compacts their history, so that the database does not grow. Returns only an error.
+/// Keeps overwriting a fixed set of keys, and compacts their history so that the database does not
+/// grow. Runs until an error occurs.
 async fn write(status: &ServiceStatus) -> Result<()> {
     let mut client = etcd::client(status).await?;
     let mut revisions = 0_u64;
@@ -154,7 +158,7 @@ async fn write(status: &ServiceStatus) -> Result<()> {
     }
 }
 
-/// Returns only an error.
+/// Restarts one member after another at a fixed interval. Runs until an error occurs.
 async fn restart_members(service: &Service) -> Result<()> {
     let operator = service.command_line()?;
     for pod in (0..3).cycle() {

@@ -1,22 +1,24 @@
-//! Seconds, and seconds of CPU. Where other machines share the processors, the latter vary less.
+//! Measures wall-clock time and CPU time. CPU time varies less when other virtual machines share
+//! the host's CPUs.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-/// What `/proc` counts in, on every Linux.
+/// The clock tick in which `/proc` reports CPU time. It is the same on every Linux system.
 pub(crate) const TICK: Duration = Duration::from_millis(10);
 
-/// What something has taken.
+/// The wall-clock time and the CPU time that an operation has taken.
 #[derive(Clone, Copy)]
 pub(crate) struct Spent {
     pub(crate) time: Duration,
-    /// Of the whole machine, since members are no children of this process.
+    /// The CPU time. `Stopwatch` measures it for the whole machine, because the etcd members are
+    /// not children of this process.
     pub(crate) cpu: Duration,
 }
 
-/// Measures from its start on.
+/// Measures the wall-clock time and the whole machine's CPU time since `start` was called.
 pub(crate) struct Stopwatch {
     started: Instant,
     busy: Duration,
