@@ -2,7 +2,7 @@
 
 use etcd_launch::MemberId;
 
-use super::log_redaction::string_of;
+use super::log_redaction::string_value_range;
 use super::messages::{self, Finding};
 
 const MAX_QUOTE_BYTES: usize = 200;
@@ -67,7 +67,7 @@ impl Entry {
     /// truncated line is not valid JSON.
     pub(crate) fn parse(line: &str) -> Self {
         let field = |name| {
-            let raw = &line[string_of(line.as_bytes(), name)?];
+            let raw = &line[string_value_range(line.as_bytes(), name)?];
             Some(serde_json::from_str(&format!("\"{raw}\"")).unwrap_or(raw.to_owned()))
         };
         let level = field("level").and_then(|name| Level::parse(&name));

@@ -16,7 +16,7 @@ const ERROR_EXPIRES_AFTER: Duration = Duration::from_secs(30);
 
 /// A repeating error is reported only if etcd has logged it within this time. An older error would
 /// not explain a fault that has just begun.
-const ERROR_IS_QUOTED_FOR: Duration = Duration::from_secs(10);
+const MAX_REPORTED_ERROR_AGE: Duration = Duration::from_secs(10);
 
 /// The maximum number of distinct errors that are tracked. It bounds memory use when a message has
 /// a different text each time.
@@ -31,7 +31,7 @@ const PROBE_FAILURE_EXPIRES_AFTER: Duration = Duration::from_secs(7);
 
 /// How long a peer's probes must keep failing before the peer counts as unreachable. etcd's prober
 /// can log two more failures after the peer has recovered.
-const PROBES_FAIL_FOR: Duration = Duration::from_secs(9);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(9);
 
 /// The failures found in the logs of all etcd processes of one task. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -64,13 +64,13 @@ impl Streak {
         }
     }
 
-    fn is_lasting(&self) -> bool {
-        self.last - self.first >= PROBES_FAIL_FOR
+    fn proves_peer_unreachable(&self) -> bool {
+        self.last - self.first >= UNREACHABLE_AFTER
     }
 }
 
 impl LogFindings {
-    fn current(&self, now: Instant) -> MutexGuard<'_, Findings> {
+    fn lock_and_expire(&self, now: Instant) -> MutexGuard<'_, Findings> {
         let mut findings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         findings
             .errors
@@ -87,7 +87,7 @@ impl LogFindings {
     pub(crate) fn record(&self, entry: &Entry, now: Instant) -> bool {
         let (message, error) = (&entry.message, entry.error.as_str());
         let is = |finding| entry.finding == Some(finding);
-        let mut findings = self.current(now);
+        let mut findings = self.lock_and_expire(now);
         findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
         if let Some(finding) = entry.finding {
             findings.snapshot = findings.snapshot.after(finding, now);
@@ -108,9 +108,9 @@ impl LogFindings {
             return false;
         };
         let before = findings.failed_probes.remove(&peer);
-        let was_down = before.as_ref().is_some_and(Streak::is_lasting);
+        let was_down = before.as_ref().is_some_and(Streak::proves_peer_unreachable);
         let streak = Streak::extended(before, truncate(error), now);
-        let is_down = streak.is_lasting();
+        let is_down = streak.proves_peer_unreachable();
         findings.failed_probes.insert(peer, streak);
         is_down && !was_down
     }
@@ -118,7 +118,7 @@ impl LogFindings {
     /// Resets the findings when an etcd process has exited, and stores its `fatal` log entry as the
     /// exit reason.
     pub(crate) fn process_exited(&self, fatal: Option<&Entry>) {
-        *self.current(Instant::now()) = Findings {
+        *self.lock_and_expire(Instant::now()) = Findings {
             exit_reason: fatal.map(Entry::quote),
             ..Findings::default()
         };
@@ -126,26 +126,26 @@ impl LogFindings {
 
     /// Returns the fatal message of the etcd process that exited last, or `None` if it logged none.
     pub(crate) fn exit_reason(&self, now: Instant) -> Option<String> {
-        self.current(now).exit_reason.clone()
+        self.lock_and_expire(now).exit_reason.clone()
     }
 
     /// Whether the running etcd is waiting for the file lock on its database, according to its
     /// latest log line.
     pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
-        self.current(now).lock_wait.is_some()
+        self.lock_and_expire(now).lock_wait.is_some()
     }
 
     pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {
-        self.current(Instant::now()).snapshot
+        self.lock_and_expire(Instant::now()).snapshot
     }
 
     /// Returns the error that etcd has been repeating for the longest time. While etcd waits for
     /// the lock on its database, returns the message about that wait instead.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
-        let findings = self.current(now);
+        let findings = self.lock_and_expire(now);
         let errors = findings.errors.values();
         let repeated = errors.filter(|streak| {
-            streak.last > streak.first && now - streak.last < ERROR_IS_QUOTED_FOR
+            streak.last > streak.first && now - streak.last < MAX_REPORTED_ERROR_AGE
         });
         let oldest = repeated.min_by_key(|streak| streak.first);
         let oldest = oldest.map(|streak| &streak.text);
@@ -156,10 +156,10 @@ impl LogFindings {
     /// the Raft streams would not reveal these peers, because a stream can stay open for minutes
     /// while packets are dropped.
     pub(crate) fn unreachable_peers(&self, now: Instant) -> Vec<(MemberId, String)> {
-        let findings = self.current(now);
+        let findings = self.lock_and_expire(now);
         let failing = findings.failed_probes.iter();
         failing
-            .filter(|(_, streak)| streak.is_lasting())
+            .filter(|(_, streak)| streak.proves_peer_unreachable())
             .map(|(peer, streak)| (*peer, streak.text.clone()))
             .collect()
     }

@@ -5,15 +5,18 @@
 
 use super::entry::Level;
 
-fn of(argument: &str) -> Option<Level> {
+fn parse_level_flag(argument: &str) -> Option<Level> {
     Level::parse(&argument.strip_prefix("--log-level=")?.to_ascii_lowercase())
 }
 
 pub(crate) fn is_for_etcd(argument: &str) -> bool {
-    of(argument) <= Some(Level::Info)
+    parse_level_flag(argument) <= Some(Level::Info)
 }
 
 pub(crate) fn minimum(arguments: &[String]) -> Level {
-    let last = arguments.iter().rev().find_map(|argument| of(argument));
+    let last = arguments
+        .iter()
+        .rev()
+        .find_map(|argument| parse_level_flag(argument));
     last.unwrap_or(Level::Debug)
 }

@@ -42,8 +42,8 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
     let has_values = is_debug || find(line, V2_REQUEST).is_some();
     for marker in WEBSOCKET_FRAMES.into_iter().filter(|_| is_debug) {
         if let Some(start) = find(line, marker).map(|at| at + marker.len()) {
-            let message =
-                string_of(line, "msg").filter(|message| message.contains(&start));
+            let message = string_value_range(line, "msg")
+                .filter(|message| message.contains(&start));
             let end = message.map_or(line.trim_ascii_end().len(), |message| message.end);
             line.splice(start..end, MASK.iter().copied());
         }
@@ -52,7 +52,7 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
         .into_iter()
         .chain(SECRET_AT_DEBUG.into_iter().filter(|_| has_values))
     {
-        if let Some(value) = string_of(line, field) {
+        if let Some(value) = string_value_range(line, field) {
             line.splice(value, MASK.iter().copied());
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
 
 /// Returns the byte range of the string value of a JSON field, without the quotes. The field's name
 /// cannot be matched by accident inside another string, because the quotes would be escaped there.
-pub(super) fn string_of(line: &[u8], field: &str) -> Option<Range<usize>> {
+pub(super) fn string_value_range(line: &[u8], field: &str) -> Option<Range<usize>> {
     let key = format!("\"{field}\":");
     let after_key = find(line, key.as_bytes())? + key.len();
     let rest = line[after_key..].trim_ascii_start().strip_prefix(b"\"")?;

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 
 /// How often etcd's metrics are read. This is at least one heartbeat interval, because
 /// `etcd.heartbeat_interval` is at most a fifth of the election timeout, which etcd limits to 50 s.
-const READ_EVERY: Duration = Duration::from_secs(10);
-const READ_WITHIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A follower counts as silent when the leader has received nothing from it for this many poll
 /// intervals in a row.
@@ -31,9 +31,9 @@ pub(super) async fn follow(
 ) -> ! {
     let mut followers = Followers::default();
     loop {
-        sleep(READ_EVERY).await;
-        let page = read_metrics(client_url, tls).await.unwrap_or_default();
-        followers = followers.next(&page);
+        sleep(POLL_INTERVAL).await;
+        let metrics = read_metrics(client_url, tls).await.unwrap_or_default();
+        followers = followers.next(&metrics);
         publish(followers.silent());
     }
 }
@@ -41,7 +41,9 @@ pub(super) async fn follow(
 /// Fetches the member's `/metrics`, or returns `None` on any error. Each call builds a new HTTP
 /// client, so that renewed certificates are used.
 async fn read_metrics(client_url: &str, tls: Option<&TlsFiles>) -> Option<String> {
-    let client = etcd_resolver::http_client().no_proxy().timeout(READ_WITHIN);
+    let client = etcd_resolver::http_client()
+        .no_proxy()
+        .timeout(REQUEST_TIMEOUT);
     let client = match tls {
         Some(files) if client_url.starts_with("https:") => {
             client.tls_backend_preconfigured(trust::child_client_config(files).await?)
@@ -63,12 +65,16 @@ struct Follower {
 }
 
 impl Followers {
-    fn next(&self, page: &str) -> Self {
-        if !page.lines().any(|line| line == "etcd_server_is_leader 1") {
+    fn next(&self, metrics: &str) -> Self {
+        if !metrics
+            .lines()
+            .any(|line| line == "etcd_server_is_leader 1")
+        {
             return Followers::default();
         }
-        let sent = by_peer(page, "etcd_network_peer_sent_bytes_total{To=\"");
-        let received = by_peer(page, "etcd_network_peer_received_bytes_total{From=\"");
+        let sent = counter_by_peer(metrics, "etcd_network_peer_sent_bytes_total{To=\"");
+        let received =
+            counter_by_peer(metrics, "etcd_network_peer_received_bytes_total{From=\"");
         let followers = sent.into_keys().map(|peer| {
             let received_bytes = received.get(&peer).copied().unwrap_or_default();
             let silent_intervals = match self.0.get(&peer) {
@@ -99,12 +105,12 @@ impl Followers {
 
 /// Parses the values of a Prometheus counter whose only label is a member ID. `prefix` is the text
 /// of a metric line up to that ID.
-fn by_peer(page: &str, prefix: &str) -> BTreeMap<MemberId, u64> {
+fn counter_by_peer(metrics: &str, prefix: &str) -> BTreeMap<MemberId, u64> {
     let parse = |line: &str| {
         let (peer, value) = line.strip_prefix(prefix)?.split_once("\"} ")?;
         Some((peer.parse().ok()?, value.parse::<f64>().ok()? as u64))
     };
-    page.lines().filter_map(parse).collect()
+    metrics.lines().filter_map(parse).collect()
 }
 
 #[cfg(test)]
@@ -113,7 +119,7 @@ mod tests {
 
     /// Returns the metrics of a member that has received the given numbers of bytes from the peers
     /// `a1` and `b2`, and nothing from the peer `c3`.
-    fn page(is_leader: u8, from_a1: &str, from_b2: &str) -> String {
+    fn metrics(is_leader: u8, from_a1: &str, from_b2: &str) -> String {
         format!(
             "etcd_network_peer_received_bytes_total{{From=\"a1\"}} {from_a1}\n\
              etcd_network_peer_received_bytes_total{{From=\"b2\"}} {from_b2}\n\
@@ -127,18 +133,18 @@ mod tests {
     #[test]
     fn a_follower_is_silent_while_the_leader_receives_nothing_from_it() {
         let mut followers = Followers::default();
-        for (page, silent) in [
-            (page(1, "1.000001e+06", "7"), &[][..]),
-            (page(1, "1.000002e+06", "7"), &[]),
-            (page(1, "1.000003e+06", "7"), &[0xb2, 0xc3]),
-            (page(1, "1.000004e+06", "8"), &[0xc3]),
-            (page(0, "1.000004e+06", "8"), &[]),
-            (page(1, "1.000004e+06", "8"), &[]),
+        for (metrics, silent) in [
+            (metrics(1, "1.000001e+06", "7"), &[][..]),
+            (metrics(1, "1.000002e+06", "7"), &[]),
+            (metrics(1, "1.000003e+06", "7"), &[0xb2, 0xc3]),
+            (metrics(1, "1.000004e+06", "8"), &[0xc3]),
+            (metrics(0, "1.000004e+06", "8"), &[]),
+            (metrics(1, "1.000004e+06", "8"), &[]),
             (String::new(), &[]),
         ] {
-            followers = followers.next(&page);
+            followers = followers.next(&metrics);
             let expected = silent.iter().copied().map(MemberId).collect();
-            assert_eq!(followers.silent(), expected, "{page}");
+            assert_eq!(followers.silent(), expected, "{metrics}");
         }
     }
 }

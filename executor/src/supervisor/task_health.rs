@@ -79,9 +79,9 @@ impl TaskHealth {
             self.failures.saturating_add(1)
         };
         match self.failures {
-            0 => self.set(self.drained_until.is_none_or(|until| now >= until)),
+            0 => self.set_healthy(self.drained_until.is_none_or(|until| now >= until)),
             1..UNHEALTHY_AFTER_FAILURES => None,
-            _ => self.set(false),
+            _ => self.set_healthy(false),
         }
     }
 
@@ -93,7 +93,7 @@ impl TaskHealth {
 
     pub(crate) fn drain(&mut self, now: Instant) -> Option<v1::TaskStatus> {
         self.drained_until = Some(now + DRAIN_EXPIRES_AFTER);
-        self.set(false)
+        self.set_healthy(false)
     }
 
     pub(crate) fn end_drain(&mut self) {
@@ -104,7 +104,7 @@ impl TaskHealth {
         // Clear the health so that an update with the restart reason is sent even if the task is
         // already unhealthy.
         self.answering.as_mut()?.healthy = None;
-        let mut status = self.set(false)?;
+        let mut status = self.set_healthy(false)?;
         let label = v1::Label {
             key: RESTART_REASON.to_owned(),
             value: Some(why.to_owned()),
@@ -113,7 +113,7 @@ impl TaskHealth {
         Some(status)
     }
 
-    fn set(&mut self, healthy: bool) -> Option<v1::TaskStatus> {
+    fn set_healthy(&mut self, healthy: bool) -> Option<v1::TaskStatus> {
         let status = self.answering.as_mut()?;
         status.set_reason(v1::task_status::Reason::TaskHealthCheckStatusUpdated);
         (status.healthy.replace(healthy) != Some(healthy)).then(|| status.clone())

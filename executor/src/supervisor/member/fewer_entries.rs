@@ -14,7 +14,7 @@ use crate::supervisor::reporter::Reporter;
 
 /// The grace period for stopping etcd when an OOM kill is imminent. It is long enough to transfer
 /// the leadership, but no longer, because Raft entries keep arriving while etcd stops.
-const GRACE_WITHOUT_MEMORY: Duration = Duration::from_secs(1);
+const GRACE_BEFORE_OOM_KILL: Duration = Duration::from_secs(1);
 
 impl<R: Reporter> Member<'_, R> {
     /// Waits until etcd must be restarted to keep fewer Raft entries in memory. Returns the grace
@@ -28,7 +28,7 @@ impl<R: Reporter> Member<'_, R> {
         kept: KeptEntries,
         client: &MemberClient,
     ) -> Duration {
-        let in_turn = async {
+        let in_time_slot = async {
             let why = tokio::select! {
                 () = kept.are_too_many(self.data(), self.version, &self.spec.tuning) => {
                     "clients write large values; starting etcd again with fewer entries in memory"
@@ -37,7 +37,7 @@ impl<R: Reporter> Member<'_, R> {
                     "the raft log fills the memory; starting etcd again while the others serve"
                 }
             };
-            while !self.may_stop_in_its_turn(client).await {
+            while !self.may_stop_in_next_time_slot(client).await {
                 self.reporter.end_drain();
             }
             why
@@ -48,13 +48,13 @@ impl<R: Reporter> Member<'_, R> {
             self.reporter.end_drain();
         };
         tokio::select! {
-            why = in_turn => {
+            why = in_time_slot => {
                 announce(why);
                 self.default_grace()
             }
             () = no_time_is_left(self.data()) => {
                 announce("the raft log fills the memory; starting etcd again before the kernel kills it");
-                GRACE_WITHOUT_MEMORY
+                GRACE_BEFORE_OOM_KILL
             }
         }
     }
@@ -62,18 +62,19 @@ impl<R: Reporter> Member<'_, R> {
     /// Waits for this member's next time slot for a restart, and drains the member from load
     /// balancers. Returns whether all members served requests both before and after the wait, so
     /// that this member may stop.
-    async fn may_stop_in_its_turn(&self, client: &MemberClient) -> bool {
+    async fn may_stop_in_next_time_slot(&self, client: &MemberClient) -> bool {
         let members = client.members().await.unwrap_or_default();
-        let before = |it: &&Listed| it.id < self.spec.identity.member_id.0;
-        let all_served = !members.is_empty() && self.all_serve(&members).await.is_ok();
-        turn_of(members.iter().filter(before).count(), members.len()).await;
+        let has_lower_id = |it: &&Listed| it.id < self.spec.identity.member_id.0;
+        let all_served =
+            !members.is_empty() && self.check_all_serve(&members).await.is_ok();
+        turn_of(members.iter().filter(has_lower_id).count(), members.len()).await;
         if all_served && self.reporter.drain() {
             tokio::time::sleep(etcd_launch::DRAIN_TIME).await;
         }
-        all_served && self.all_serve(&members).await.is_ok()
+        all_served && self.check_all_serve(&members).await.is_ok()
     }
 
-    async fn all_serve(&self, members: &[Listed]) -> Result<(), EtcdError> {
+    async fn check_all_serve(&self, members: &[Listed]) -> Result<(), EtcdError> {
         let tls = self.tls_files();
         for url in members
             .iter()

@@ -23,11 +23,11 @@ use crate::volume::{self, kept_data, wal_reserve};
 /// How often the data directory is checked at most before one start. Each round can set aside the
 /// data of one former member. If the directory is still unusable after this many rounds, moving
 /// more data would not help.
-const GATE_ROUNDS: usize = 16;
+const MAX_CHECK_ROUNDS: usize = 16;
 
 /// How often a restore that lacks disk space checks whether protected data of a replaced cluster
 /// has been released for deletion.
-const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_millis(200);
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl<R: Reporter> Member<'_, R> {
     /// Returns what is currently known about the history of the volume. The launch spec only
@@ -50,13 +50,16 @@ impl<R: Reporter> Member<'_, R> {
         if self.spec.restore_from.is_none() {
             wal_reserve::release(self.data());
         }
-        let may_start = self.judge_volume(&history).await?;
+        let may_start = self.check_and_prepare_volume(&history).await?;
         self.has_started |= may_start;
         Ok(may_start)
     }
 
-    async fn judge_volume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
-        for _ in 0..GATE_ROUNDS {
+    async fn check_and_prepare_volume(
+        &mut self,
+        history: &DataHistory,
+    ) -> Result<bool, MemberError> {
+        for _ in 0..MAX_CHECK_ROUNDS {
             let guard = volume::read_guard(self.data())?;
             let found = data_dir::inspect(self.data())?;
             let identity = &self.spec.identity;
@@ -104,7 +107,7 @@ impl<R: Reporter> Member<'_, R> {
         if self.has_started || volume::staged(self.data(), &self.spec.identity).is_dir() {
             return Ok(true);
         }
-        self.remove_leftovers();
+        self.remove_stale_staged_data();
         if self.spec.restore_from.is_none()
             || !restoring::fits_on_volume(self.spec, self.version, self.data())?
         {
@@ -123,8 +126,8 @@ impl<R: Reporter> Member<'_, R> {
     /// Prepares a start of etcd with the member's existing data. Returns `false` if a stop was
     /// requested in the meantime.
     async fn resume(&mut self, history: &DataHistory) -> Result<bool, MemberError> {
-        self.remove_leftovers();
-        let Some(log) = self.unless_stopped(self.check_log()).await else {
+        self.remove_stale_staged_data();
+        let Some(log) = self.unless_stopped(self.check_wal()).await else {
             return Ok(false);
         };
         let Some(reached) = log? else {
@@ -159,15 +162,15 @@ impl<R: Reporter> Member<'_, R> {
         let is_staged =
             is_restored && volume::staged(self.data(), &self.spec.identity).is_dir();
         if !is_staged {
-            self.remove_leftovers();
-            self.make_room(history)?;
+            self.remove_stale_staged_data();
+            self.reclaim_space(history)?;
         }
         self.write_guard(false)?;
         if is_restored && !volume::use_staged(self.data(), &self.spec.identity)? {
             self.reporter.report(Phase::Restoring);
             let restored = async {
-                while self.make_room(history)? {
-                    tokio::time::sleep(LOOK_FOR_SPACE_EVERY).await;
+                while self.reclaim_space(history)? {
+                    tokio::time::sleep(SPACE_POLL_INTERVAL).await;
                 }
                 let restored =
                     restoring::prepare(self.spec, self.version, self.directories);
@@ -193,7 +196,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Deletes the temporary files of a failed restore, and returns the error to report: `DiskFull`
     /// if the disk has too little free space for a new WAL.
     fn fail_restore(&self, source: JobError) -> MemberError {
-        self.remove_leftovers();
+        self.remove_stale_staged_data();
         match volume::free_space(self.data(), 0, 1) {
             Ok(free) if free < NEW_WAL_BYTES => MemberError::DiskFull { free, source },
             _ => MemberError::Restore(source),
@@ -203,7 +206,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Deletes set-aside data of former members if its space is needed and the launch spec allows
     /// it. Returns `true` if the restore still lacks space while protected data (see `kept_data`)
     /// is on the volume, so that the caller must wait for its release.
-    fn make_room(&self, history: &DataHistory) -> io::Result<bool> {
+    fn reclaim_space(&self, history: &DataHistory) -> io::Result<bool> {
         if !history.superseded_can_go {
             return Ok(false);
         }
@@ -234,7 +237,7 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Deletes the restore data that an earlier executor has staged. Does nothing once etcd has
     /// been started, because this executor may then be staging a restore itself.
-    fn remove_leftovers(&self) {
+    fn remove_stale_staged_data(&self) {
         if !self.has_started
             && let Err(error) = volume::remove_staged(self.data())
         {
@@ -245,7 +248,7 @@ impl<R: Reporter> Member<'_, R> {
     /// Checks that the WAL on the volume has every entry that the member is known to have had.
     /// Returns the newest known log position, or `None` if etcd exited during its first start,
     /// before it stored anything in the WAL.
-    async fn check_log(&self) -> Result<Option<LogPosition>, MemberError> {
+    async fn check_wal(&self) -> Result<Option<LogPosition>, MemberError> {
         let data = self.data().to_owned();
         // Finding the end of the WAL reads about 64 MiB. It runs on another thread, so that a stop
         // request is not delayed.
