@@ -27,7 +27,7 @@ const ROUNDS: usize = 11;
 /// during each round.
 const WRITES_PER_ROUND: usize = 11_000;
 const CHANGES: usize = 1_000_000;
-const REPLAYED: usize = 50_000;
+const REPLAYED_CHANGES: usize = 50_000;
 const WRITERS: usize = 200;
 const SEGMENTS_PER_WEEK: u64 = 60_000;
 
@@ -39,7 +39,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let at_rest = resident(pid)?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
-    set(
+    set_backup_option(
         &service,
         &format!("store=file://{} --set backup.verify=false", store.display()),
     )
@@ -47,10 +47,10 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
 
     let (mut with, mut without) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        set(&service, "continuous=false").await?;
+        set_backup_option(&service, "continuous=false").await?;
         without.push(steady_p99(&client).await?);
-        set(&service, "continuous=true").await?;
-        stored(&service, &client).await?;
+        set_backup_option(&service, "continuous=true").await?;
+        wait_until_recoverable(&service, &client).await?;
         with.push(steady_p99(&client).await?);
         eprintln!("p99 with {with:.1?}, without {without:.1?}");
     }
@@ -65,13 +65,13 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     }
     sleep(Duration::from_secs(10)).await;
     fs::rename(&away, &store)?;
-    stored(&service, &client).await?;
+    wait_until_recoverable(&service, &client).await?;
     let memory = resident_at_most(pid)? - at_rest;
     eprintln!("{memory:.1} MB above rest");
 
     service.command_line()?.succeed("backup create").await?;
     write_changes(&client).await?;
-    let revision = stored(&service, &client).await?;
+    let revision = wait_until_recoverable(&service, &client).await?;
     fs::write(format!("/proc/{}/clear_refs", pid.as_raw_nonzero()), "5")?;
     let started = Instant::now();
     let built = service
@@ -82,7 +82,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     ensure!(built.contains(&format!("Revision: {revision}.")), "{built}");
     let replayed_in = replay(&service)
         .await?
-        .mul_f64(CHANGES as f64 / REPLAYED as f64);
+        .mul_f64(CHANGES as f64 / REPLAYED_CHANGES as f64);
 
     let before = start_and_list(&mut service).await?;
     let folder = store.join("etcd@segments/earlier");
@@ -134,14 +134,14 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     ])
 }
 
-async fn set(service: &Service, option: &str) -> Result<()> {
+async fn set_backup_option(service: &Service, option: &str) -> Result<()> {
     let command = format!("update start --set backup.{option}");
     service.command_line()?.succeed(&command).await.map(drop)
 }
 
 /// Waits until the continuous backup can recover etcd's current revision, and returns that
 /// revision.
-async fn stored(service: &Service, client: &KvClient) -> Result<i64> {
+async fn wait_until_recoverable(service: &Service, client: &KvClient) -> Result<i64> {
     let answer = client.clone().get("none", None).await?;
     let (revision, started) = (
         answer.header().context("no header")?.revision(),
@@ -171,7 +171,7 @@ async fn stored(service: &Service, client: &KvClient) -> Result<i64> {
     }
 }
 
-async fn change(client: &mut KvClient, number: usize) -> Result<()> {
+async fn write_change(client: &mut KvClient, number: usize) -> Result<()> {
     let key = format!("/changed/{}", number % 100_000);
     client.put(key, format!("{number:0100}"), None).await?;
     Ok(())
@@ -181,9 +181,11 @@ async fn steady_p99(client: &KvClient) -> Result<Duration> {
     let (mut puts, mut ticks) = (JoinSet::new(), interval(Duration::from_millis(1)));
     for number in 0..WRITES_PER_ROUND {
         let (due, mut client) = (ticks.tick().await, client.clone());
-        puts.spawn(
-            async move { change(&mut client, number).await.map(|()| due.elapsed()) },
-        );
+        puts.spawn(async move {
+            write_change(&mut client, number)
+                .await
+                .map(|()| due.elapsed())
+        });
     }
     Ok(p99(puts
         .join_all()
@@ -198,7 +200,7 @@ async fn write_changes(client: &KvClient) -> Result<()> {
         let mut client = client.clone();
         writers.spawn(async move {
             for number in (first..CHANGES).step_by(WRITERS) {
-                change(&mut client, number).await?;
+                write_change(&mut client, number).await?;
             }
             Ok(())
         });
@@ -206,8 +208,8 @@ async fn write_changes(client: &KvClient) -> Result<()> {
     writers.join_all().await.into_iter().collect()
 }
 
-/// Writes `REPLAYED` changes one after another into a new single-member etcd, and returns how long
-/// that took.
+/// Writes `REPLAYED_CHANGES` changes one after another into a new single-member etcd, and returns
+/// how long that took.
 async fn replay(service: &Service) -> Result<Duration> {
     let lease = Lease::take()?;
     let [url, peer] =
@@ -228,13 +230,13 @@ async fn replay(service: &Service) -> Result<Duration> {
         Client::connect([url], None).await?.kv_client(),
         Instant::now(),
     );
-    while let Err(why) = change(&mut client, 0).await {
+    while let Err(why) = write_change(&mut client, 0).await {
         ensure!(started.elapsed() < PATIENCE, why);
         sleep(LOOK_AGAIN).await;
     }
     let started = Instant::now();
-    for number in 0..REPLAYED {
-        change(&mut client, number).await?;
+    for number in 0..REPLAYED_CHANGES {
+        write_change(&mut client, number).await?;
     }
     Ok(started.elapsed())
 }

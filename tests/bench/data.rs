@@ -30,7 +30,8 @@ impl Values {
     }
 
     fn samples(self) -> Result<Vec<Vec<u8>>> {
-        let mut samples: Vec<_> = texts()?.into_iter().map(String::into_bytes).collect();
+        let mut samples: Vec<_> =
+            json_values()?.into_iter().map(String::into_bytes).collect();
         if matches!(self, Values::Random) {
             samples.iter_mut().for_each(|sample| fastrand::fill(sample));
         }
@@ -40,7 +41,7 @@ impl Values {
 
 /// Returns JSON values that compress about as well as typical client data. There are enough
 /// distinct values that a compressor never finds the same one twice in its window.
-fn texts() -> Result<Vec<String>> {
+fn json_values() -> Result<Vec<String>> {
     let bytes = usize::try_from(VALUE_BYTES)?;
     let mut state = 1_u64;
     let text = |_| {
@@ -77,9 +78,9 @@ pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Res
         writers.spawn(async move {
             let options = ConnectOptions::new().with_timeout(Duration::from_secs(30));
             let mut client = Client::connect([url], Some(options)).await?;
-            let texts = values.samples()?;
+            let samples = values.samples()?;
             let count = (megabytes << 20) / VALUE_BYTES / WRITERS;
-            for (number, text) in (0..count).zip(texts.iter().cycle()) {
+            for (number, text) in (0..count).zip(samples.iter().cycle()) {
                 let key = format!("fill/{writer}/{number}");
                 // Retry, because a stalling disk makes etcd's requests time out.
                 let mut retries = 0..RETRIES;

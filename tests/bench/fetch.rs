@@ -20,7 +20,7 @@ use crate::replacement::LARGE_VOLUME_MB;
 /// The default store keeps three backups.
 const BACKUPS: usize = 3;
 const MEGABYTES_EACH: u64 = 340;
-const FETCHED_WITHIN: Duration = Duration::from_secs(600);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let hosts = [Host::new().root_disk(2 * LARGE_VOLUME_MB)];
@@ -58,7 +58,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             break contents.map(|content| content.archive_bytes).sum::<u64>();
         }
         ensure!(
-            started.elapsed() < FETCHED_WITHIN,
+            started.elapsed() < FETCH_TIMEOUT,
             "the fetch does not end: {list}"
         );
         let asked = Instant::now();

@@ -25,21 +25,22 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     // Use `join!` and not `try_join!`: if the script fails in one clone, it must still finish in
     // the other clone before that directory is removed.
     let side_by_side = async |script| {
-        let (before, now) = tokio::join!(previous.cpu_of(script), current.cpu_of(script));
+        let (before, now) =
+            tokio::join!(previous.cpu_time_of(script), current.cpu_time_of(script));
         anyhow::Ok((before?, now?))
     };
     let build = side_by_side("make build").await?;
     // The clones run `make up` one after the other, because both need the same ports.
     let up = (
-        previous.cpu_of(UP_AND_DOWN).await?,
-        current.cpu_of(UP_AND_DOWN).await?,
+        previous.cpu_time_of(UP_AND_DOWN).await?,
+        current.cpu_time_of(UP_AND_DOWN).await?,
     );
     let test = side_by_side("make test").await?;
     let before = (build.0 + up.0 + test.0).as_secs_f64();
     let now = (build.1 + up.1 + test.1).as_secs_f64();
 
     let started = Instant::now();
-    let cpu = current.cpu_of("make test").await?.as_secs_f64();
+    let cpu = current.cpu_time_of("make test").await?.as_secs_f64();
     let time = started.elapsed();
     Ok(vec![
         Row {
@@ -89,7 +90,7 @@ impl FreshClone {
         self.directory.path().join("project")
     }
 
-    async fn cpu_of(&self, script: &str) -> Result<Duration> {
+    async fn cpu_time_of(&self, script: &str) -> Result<Duration> {
         let mut command = process_tree::command(script)?;
         command
             .current_dir(self.project())
@@ -98,7 +99,7 @@ impl FreshClone {
             .env_remove("MAKEFLAGS")
             .env("ETCD_LOCAL_CACHE", self.directory.path().join("cache"))
             .env("GOCACHE", self.directory.path().join("go"));
-        let cpu = process_tree::cpu_of(&mut command).await?;
+        let cpu = process_tree::cpu_time_of(&mut command).await?;
         eprintln!("{}: {} s of CPU for `{script}`", self.commit, cpu.as_secs());
         Ok(cpu)
     }

@@ -16,17 +16,17 @@ use serde_json::json;
 
 use crate::footprint::{resident, resident_at_most};
 use crate::gaps::at_rest;
-use crate::scheduler::ticks;
+use crate::scheduler::cpu_ticks;
 use crate::{Goal, Row};
 
 const KEYS: usize = 1_000_000;
 /// Two values of this size fill a page of etcd's database, so one million keys take 2 GB.
 const VALUE_BYTES: usize = 1_950;
-const PUTS_AT_ONCE: usize = 100;
+const PUTS_PER_TXN: usize = 100;
 const PREFIXES: usize = 100;
 const QUOTA_MB: u64 = 4096;
 const VOLUME_MB: u32 = 12_000;
-const BETWEEN_WRITES: Duration = Duration::from_millis(5);
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(crate) async fn rows() -> Result<Vec<Row>> {
     let host = || Host::new().root_disk(2 * VOLUME_MB);
@@ -63,17 +63,17 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
         while answer.chunk().await?.is_some() {}
         Ok(String::new())
     };
-    let plain = beside_writes(&client, pid, snapshot).await?;
-    let usage = beside_writes(&client, pid, operator.succeed("usage --json")).await?;
+    let plain = run_during_writes(&client, pid, snapshot).await?;
+    let usage = run_during_writes(&client, pid, operator.succeed("usage --json")).await?;
     let diff = operator.succeed("backup diff latest --json");
-    let diff = beside_writes(&client, pid, diff).await?;
-    let most = resident_at_most(pid)? - at_rest;
+    let diff = run_during_writes(&client, pid, diff).await?;
+    let peak_memory = resident_at_most(pid)? - at_rest;
 
     let deleted = (KEYS / PREFIXES) as u64;
-    let seen: Usage = serde_json::from_str(&usage.said)?;
+    let seen: Usage = serde_json::from_str(&usage.output)?;
     // The `+ 1` is the key that the concurrent writer has added.
     ensure!(seen.total.keys == KEYS as u64 - deleted + 1, "{seen:?}");
-    let first = serde_json::from_str(diff.said.lines().next().unwrap_or_default())?;
+    let first = serde_json::from_str(diff.output.lines().next().unwrap_or_default())?;
     let KeyLine::Differences(counts) = first else {
         anyhow::bail!("the counts do not come first");
     };
@@ -83,28 +83,28 @@ pub(crate) async fn rows() -> Result<Vec<Row>> {
     let megabytes = seen.file_bytes >> 20;
     let mut rows = vec![Row {
         figure: format!("a plain snapshot of one million keys, {megabytes} MB"),
-        measured: format!("{}; {}", plain.time(), plain.writes()),
+        measured: format!("{}; {}", plain.format_time(), plain.format_writes()),
         goal: None,
     }];
     for (command, it) in [("usage", &usage), ("backup diff latest", &diff)] {
         rows.push(Row {
             figure: format!("`{command}` of the same"),
-            measured: it.time(),
-            goal: goal("at most 60 s", it.took <= Duration::from_secs(60)),
+            measured: it.format_time(),
+            goal: goal("at most 60 s", it.duration <= Duration::from_secs(60)),
         });
         rows.push(Row {
             figure: format!("a client during `{command}`"),
-            measured: it.writes(),
+            measured: it.format_writes(),
             goal: goal(
                 "p99 as beside a plain snapshot",
-                it.write(99) <= plain.write(99),
+                it.write_latency(99) <= plain.write_latency(99),
             ),
         });
     }
     rows.push(Row {
         figure: "scheduler's memory meanwhile, above rest".to_owned(),
-        measured: format!("{most:.1} MB"),
-        goal: goal("at most 40 MB", most <= 40.0),
+        measured: format!("{peak_memory:.1} MB"),
+        goal: goal("at most 40 MB", peak_memory <= 40.0),
     });
     Ok(rows)
 }
@@ -116,9 +116,9 @@ async fn fill(mut client: Client) -> Result<()> {
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
     random.iter_mut().for_each(|byte| *byte = b'a' + *byte % 16);
     let mut values = random.as_chunks::<VALUE_BYTES>().0.iter().cycle();
-    for first in (0..KEYS).step_by(PUTS_AT_ONCE) {
+    for first in (0..KEYS).step_by(PUTS_PER_TXN) {
         let puts =
-            (first..first + PUTS_AT_ONCE)
+            (first..first + PUTS_PER_TXN)
                 .zip(&mut values)
                 .map(|(number, value)| {
                     TxnOp::put(
@@ -139,61 +139,64 @@ async fn fill(mut client: Client) -> Result<()> {
 }
 
 /// The output and the measurements of one command.
-struct Run {
-    said: String,
-    took: Duration,
+struct CommandRun {
+    output: String,
+    duration: Duration,
     /// The scheduler's CPU time in seconds, which other work on the machine hardly affects.
-    computed: f64,
+    cpu_seconds: f64,
     /// The latencies of a client's writes during the command, in ascending order.
-    times: Vec<Duration>,
+    write_latencies: Vec<Duration>,
 }
 
-impl Run {
-    fn time(&self) -> String {
-        let (took, computed) = (self.took.as_secs_f64(), self.computed);
-        format!("{took:.1} s, {computed:.1} s of the scheduler's CPU")
+impl CommandRun {
+    fn format_time(&self) -> String {
+        let (duration, cpu_seconds) = (self.duration.as_secs_f64(), self.cpu_seconds);
+        format!("{duration:.1} s, {cpu_seconds:.1} s of the scheduler's CPU")
     }
 
-    fn write(&self, percentile: usize) -> Duration {
-        self.times[self.times.len() * percentile / 100]
+    fn write_latency(&self, percentile: usize) -> Duration {
+        self.write_latencies[self.write_latencies.len() * percentile / 100]
     }
 
-    fn writes(&self) -> String {
-        let [median, p99] = [50, 99].map(|it| self.write(it).as_secs_f64() * 1000.0);
-        let count = self.times.len();
+    fn format_writes(&self) -> String {
+        let [median, p99] =
+            [50, 99].map(|it| self.write_latency(it).as_secs_f64() * 1000.0);
+        let count = self.write_latencies.len();
         format!("{count} writes, median {median:.1} ms, p99 {p99:.1} ms")
     }
 }
 
-async fn beside_writes(
+async fn run_during_writes(
     client: &Client,
     scheduler: Pid,
     command: impl Future<Output = Result<String>>,
-) -> Result<Run> {
-    let (mut client, (over, is_over)) = (client.clone(), std::sync::mpsc::channel());
+) -> Result<CommandRun> {
+    let (mut client, (stop_sender, stop_receiver)) =
+        (client.clone(), std::sync::mpsc::channel());
     let writer = tokio::spawn(async move {
-        let mut times = Vec::new();
-        while times.is_empty()
-            || is_over.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty)
+        let mut write_latencies = Vec::new();
+        while write_latencies.is_empty()
+            || stop_receiver.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty)
         {
             let started = Instant::now();
             // The latency of a write that fails or times out is recorded too.
             let _ = client.put("written", "x", None).await;
-            times.push(started.elapsed());
-            tokio::time::sleep(BETWEEN_WRITES).await;
+            write_latencies.push(started.elapsed());
+            tokio::time::sleep(WRITE_INTERVAL).await;
         }
-        times.sort();
-        times
+        write_latencies.sort();
+        write_latencies
     });
-    let (started, before) = (Instant::now(), ticks(scheduler)?);
-    let said = command.await?;
-    let (took, computed) = (started.elapsed(), (ticks(scheduler)? - before) / 100.0);
-    over.send(())?;
-    let times = writer.await?;
-    Ok(Run {
-        said,
-        took,
-        computed,
-        times,
+    let (started, before) = (Instant::now(), cpu_ticks(scheduler)?);
+    let output = command.await?;
+    let (duration, cpu_seconds) =
+        (started.elapsed(), (cpu_ticks(scheduler)? - before) / 100.0);
+    stop_sender.send(())?;
+    let write_latencies = writer.await?;
+    Ok(CommandRun {
+        output,
+        duration,
+        cpu_seconds,
+        write_latencies,
     })
 }

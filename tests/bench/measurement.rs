@@ -29,7 +29,7 @@ impl Unit {
         }
     }
 
-    fn number(self, value: f64) -> String {
+    fn format_number(self, value: f64) -> String {
         let decimals = match value.abs() {
             _ if self == Unit::Count => 0,
             ..0.1 => 3,
@@ -42,9 +42,14 @@ impl Unit {
 
     /// Formats the median of the samples. If there are several samples, adds their range and count.
     fn summary(self, samples: &[f64], shows_mean: bool) -> String {
-        let mut middle = format!("{}{}", self.number(median(samples)), self.suffix());
+        let mut middle =
+            format!("{}{}", self.format_number(median(samples)), self.suffix());
         if shows_mean {
-            middle += &format!(", mean {}{}", self.number(mean(samples)), self.suffix());
+            middle += &format!(
+                ", mean {}{}",
+                self.format_number(mean(samples)),
+                self.suffix()
+            );
         }
         if samples.len() == 1 {
             return middle;
@@ -53,8 +58,8 @@ impl Unit {
         let most = samples.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         format!(
             "{middle} ({} to {}, n = {})",
-            self.number(least),
-            self.number(most),
+            self.format_number(least),
+            self.format_number(most),
             samples.len()
         )
     }

@@ -27,7 +27,7 @@ use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 
 use crate::measurement::{Measurement, Unit, milliseconds};
-use crate::scheduler::ticks;
+use crate::scheduler::cpu_ticks;
 use crate::spent::TICK;
 use crate::{Build, footprint};
 
@@ -55,12 +55,12 @@ pub(crate) async fn row(
         .await?;
 
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let ticks_before = ticks(pid)?;
+    let ticks_before = cpu_ticks(pid)?;
     let mut times = Vec::new();
     for round in 0..ROUNDS {
         times.push(master.offer_until_declined(agents, round).await?);
     }
-    let cpu = TICK.mul_f64(ticks(pid)? - ticks_before) / ROUNDS;
+    let cpu = TICK.mul_f64(cpu_ticks(pid)? - ticks_before) / ROUNDS;
     let figure = |what: &str| format!("A round of offers from {agents} agents: {what}");
     Ok([
         Measurement::new(figure("CPU"), Unit::Milliseconds, milliseconds(&[cpu]))

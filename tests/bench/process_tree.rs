@@ -19,20 +19,22 @@ use crate::spent::TICK;
 pub(crate) const MODE: &str = "--cpu-of";
 
 /// The timeout for one script, which equals the time limit of CI.
-const LIMIT: Duration = Duration::from_secs(90 * 60);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(90 * 60);
 
-/// Returns the command that [`cpu_of`] runs to measure `script`. The script inherits the command's
-/// working directory and environment.
+/// Returns the command that [`cpu_time_of`] runs to measure `script`. The script inherits the
+/// command's working directory and environment.
 pub(crate) fn command(script: &str) -> Result<tokio::process::Command> {
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
     command.args([MODE, script]);
     Ok(command)
 }
 
-pub(crate) async fn cpu_of(command: &mut tokio::process::Command) -> Result<Duration> {
+pub(crate) async fn cpu_time_of(
+    command: &mut tokio::process::Command,
+) -> Result<Duration> {
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
     let output = command.kill_on_drop(true).spawn()?.wait_with_output();
-    let output = tokio::time::timeout(LIMIT, output).await;
+    let output = tokio::time::timeout(SCRIPT_TIMEOUT, output).await;
     let output = output.with_context(|| format!("{command:?} takes too long"))??;
     ensure!(output.status.success(), "{command:?} has failed");
     Ok(TICK * String::from_utf8(output.stdout)?.trim().parse::<u32>()?)

@@ -17,16 +17,16 @@ const CLIENTS: u8 = 200;
 
 /// The number of source addresses that the clients use, because the scheduler limits the
 /// connections per address.
-const ADDRESSES: u8 = 8;
+const SOURCE_ADDRESSES: u8 = 8;
 
 const ROUNDS: usize = 3;
 
 /// How long the clients poll. This is longer than a member's last probe result stays valid, so
 /// probes that the load delays would show as a fault in the status.
-const POLLS_FOR: Duration = Duration::from_secs(30);
+const POLL_DURATION: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Default)]
-struct Polls {
+struct PollCounts {
     answers: u32,
     /// The number of responses with the verdict `degraded` or `down`.
     faults: u32,
@@ -40,8 +40,9 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         ours.push(round(&build.directory).await?);
         theirs.push(round(&previous).await?);
     }
-    let rate = |polls: &Polls| f64::from(polls.answers) / POLLS_FOR.as_secs_f64();
-    let faults = |polls: &Polls| f64::from(polls.faults);
+    let rate =
+        |polls: &PollCounts| f64::from(polls.answers) / POLL_DURATION.as_secs_f64();
+    let faults = |polls: &PollCounts| f64::from(polls.faults);
     let rates = Measurement::new(
         "Answers a second to 200 clients that poll the status",
         Unit::Count,
@@ -61,24 +62,25 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     ])
 }
 
-async fn round(programs: &Path) -> Result<Polls> {
+async fn round(binaries: &Path) -> Result<PollCounts> {
     let mut service = Service::on_agents(3).await?;
-    service.use_programs_in(programs);
+    service.use_programs_in(binaries);
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
     let url = format!("http://{}/v1/status", service.address());
-    let end = Instant::now() + POLLS_FOR;
+    let end = Instant::now() + POLL_DURATION;
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
-        let address = IpAddr::from(Ipv4Addr::new(127, 0, 1, 1 + number % ADDRESSES));
+        let address =
+            IpAddr::from(Ipv4Addr::new(127, 0, 1, 1 + number % SOURCE_ADDRESSES));
         let client = reqwest::Client::builder()
             .no_proxy()
             .tls_certs_only([])
             .local_address(address)
-            .timeout(POLLS_FOR);
+            .timeout(POLL_DURATION);
         clients.spawn(poll(client.build()?, url.clone(), end));
     }
-    let mut all = Polls::default();
+    let mut all = PollCounts::default();
     for polls in clients.join_all().await {
         all.answers += polls.answers;
         all.faults += polls.faults;
@@ -88,8 +90,8 @@ async fn round(programs: &Path) -> Result<Polls> {
 
 /// Polls the status until `end`, and counts the responses and the faults in them. It searches the
 /// body instead of parsing the JSON, because the clients share the CPUs with the scheduler.
-async fn poll(client: reqwest::Client, url: String, end: Instant) -> Polls {
-    let mut polls = Polls::default();
+async fn poll(client: reqwest::Client, url: String, end: Instant) -> PollCounts {
+    let mut polls = PollCounts::default();
     let status = async || {
         client
             .get(&url)

@@ -21,7 +21,7 @@ use crate::footprint::resident_at_most;
 use crate::measurement::{Measurement, Unit, seconds};
 use crate::pairs::{self, Pairs};
 use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
-use crate::scheduler::ticks;
+use crate::scheduler::cpu_ticks;
 use crate::spent::TICK;
 use crate::{Build, Goal, median};
 
@@ -29,13 +29,13 @@ const MEGABYTES: u64 = 500;
 const MEMBERS: usize = 3;
 /// The reference ratio of our backup's duration to that of a snapshot packed with Python's
 /// `tarfile`. It was taken with random values, which Python packs fastest.
-const AGAINST_PYTHON: f64 = 0.35;
+const REFERENCE_RATIO_TO_PYTHON: f64 = 0.35;
 /// The reference value for the most memory that any of five backups adds to the scheduler. It is
 /// the median of the four cases that were published for 1.7.0.
-const ADDED_MEMORY_MB: f64 = 25.6;
+const REFERENCE_ADDED_MEMORY_MB: f64 = 25.6;
 /// How long the cluster stays down before the restore begins. This lets the scheduler notice the
 /// loss, and is less than an operator would need to decide.
-const DOWN_FOR: Duration = Duration::from_secs(15);
+const DOWNTIME_BEFORE_RESTORE: Duration = Duration::from_secs(15);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 pub(crate) async fn rows(build: &Build, rounds: usize) -> Result<Vec<Measurement>> {
@@ -80,10 +80,10 @@ async fn measure(
     });
     let cgroup = cgroup.transpose()?;
     let limits = cgroup.iter().flat_map(SchedulerCgroup::enter);
-    let words = limits
+    let command_prefix = limits
         .chain(service.cluster.on_schedulers_host().to_vec())
         .collect();
-    service.run_within(words);
+    service.run_within(command_prefix);
     for (section, option) in [("node", "mem"), ("node", "disk"), ("etcd", "quota")] {
         service.remove_option(section, option);
     }
@@ -96,7 +96,7 @@ async fn measure(
 
     let (operator, file) = (service.command_line()?, service.root().join("snapshot.db"));
     let [mut backups, mut packed, mut recoveries] = <[Pairs; 3]>::default();
-    let (mut cpu, mut lost_cpu, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
+    let (mut cpu, mut recovery_cpu_times, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
     let scheduler = service.scheduler_pid().context("no scheduler runs")?;
     let mut added_memory = Vec::new();
     for round in 0..pairs::SHORT {
@@ -125,7 +125,7 @@ async fn measure(
     for round in 1..=rounds {
         let (ours, by_hand, cpu) = Box::pin(recover(&mut service, urls.clone())).await?;
         recoveries.push(ours, by_hand);
-        lost_cpu.push(cpu);
+        recovery_cpu_times.push(cpu);
         operator.succeed("plan watch restore").await?;
         service.wait_until_healthy().await?;
         if round < rounds {
@@ -174,7 +174,7 @@ async fn measure(
                 format!("The first of these backups, {case}"),
                 "snapshot and `tarfile`",
             )
-            .near(AGAINST_PYTHON),
+            .near(REFERENCE_RATIO_TO_PYTHON),
         Measurement::new(
             format!("Size of the archive, {case}"),
             Unit::Megabytes,
@@ -187,14 +187,19 @@ async fn measure(
             Unit::Megabytes,
             added_memory.into_iter().reduce(f64::max),
         )
-        .near(ADDED_MEMORY_MB),
+        .near(REFERENCE_ADDED_MEMORY_MB),
         recoveries
             .measurement(
                 format!("All members lost, until the first write, {case}"),
                 "by hand",
             )
             .near(recovery),
-        cpu_row("recovery", lost_cpu, recoveries.baseline(), recovery_cpu),
+        cpu_row(
+            "recovery",
+            recovery_cpu_times,
+            recoveries.baseline(),
+            recovery_cpu,
+        ),
     ])
 }
 
@@ -213,7 +218,7 @@ fn pack_with_python(snapshot: &std::path::Path) -> Result<u64> {
 }
 
 fn scheduler_cpu(service: &Service) -> Result<Duration> {
-    Ok(TICK.mul_f64(ticks(
+    Ok(TICK.mul_f64(cpu_ticks(
         service.scheduler_pid().context("no scheduler runs")?,
     )?))
 }
@@ -242,10 +247,10 @@ async fn recover(
         service.signal(pid, Signal::KILL)?;
         bare.kill(number);
     }
-    tokio::time::sleep(DOWN_FOR).await;
+    tokio::time::sleep(DOWNTIME_BEFORE_RESTORE).await;
 
     rustix::fs::sync();
-    let written = tokio::spawn(first_write(bare_urls, Instant::now()));
+    let written = tokio::spawn(time_until_first_write(bare_urls, Instant::now()));
     let unpacked = Command::new("tar")
         .args(["-xzf", "backup.tar.gz"])
         .current_dir(&root)
@@ -258,7 +263,7 @@ async fn recover(
 
     rustix::fs::sync();
     let before = scheduler_cpu(service)?;
-    let written = tokio::spawn(first_write(urls, Instant::now()));
+    let written = tokio::spawn(time_until_first_write(urls, Instant::now()));
     operator
         .succeed("restore latest --yes --without-saving-present-data")
         .await?;
@@ -270,7 +275,7 @@ async fn recover(
     ))
 }
 
-async fn first_write(urls: Vec<String>, started: Instant) -> Result<Duration> {
+async fn time_until_first_write(urls: Vec<String>, started: Instant) -> Result<Duration> {
     for url in urls
         .iter()
         .cycle()

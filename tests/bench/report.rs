@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::measurement::Measurement;
 
-const SAMPLES: &str = "docs/reference/benchmarks.jsonl";
+const SAMPLES_FILE: &str = "docs/reference/benchmarks.jsonl";
 const DOCUMENTS: [&str; 2] = ["docs/reference/benchmarks.md", "README.md"];
-const HEAD: &str = "| Figure | Measured | Baseline | Ratio |\n|---|---|---|---|\n";
+const TABLE_HEADER: &str =
+    "| Figure | Measured | Baseline | Ratio |\n|---|---|---|---|\n";
 
 /// A line of `benchmarks.jsonl`.
 #[derive(Serialize, Deserialize)]
@@ -48,7 +49,7 @@ pub(crate) fn publish(group: &str, measurements: Vec<Measurement>) -> Result<()>
     for entry in &entries {
         lines += &(serde_json::to_string(entry)? + "\n");
     }
-    fs::write(in_repository(SAMPLES), lines)?;
+    fs::write(in_repository(SAMPLES_FILE), lines)?;
 
     let entries = read_samples()?;
     for path in DOCUMENTS.map(in_repository) {
@@ -58,9 +59,9 @@ pub(crate) fn publish(group: &str, measurements: Vec<Measurement>) -> Result<()>
 }
 
 fn read_samples() -> Result<Vec<Entry>> {
-    let text = fs::read_to_string(in_repository(SAMPLES)).context(SAMPLES)?;
+    let text = fs::read_to_string(in_repository(SAMPLES_FILE)).context(SAMPLES_FILE)?;
     let entries = text.lines().map(serde_json::from_str);
-    entries.collect::<Result<_, _>>().context(SAMPLES)
+    entries.collect::<Result<_, _>>().context(SAMPLES_FILE)
 }
 
 fn with_tables(document: &str, entries: &[Entry]) -> String {
@@ -81,7 +82,7 @@ fn with_tables(document: &str, entries: &[Entry]) -> String {
 /// Renders the Markdown table for the selectors, or returns `None` if one of them has no samples
 /// yet.
 fn table(selectors: &str, entries: &[Entry]) -> Option<String> {
-    let mut table = HEAD.to_owned();
+    let mut table = TABLE_HEADER.to_owned();
     for selector in selectors.split("; ") {
         let mut selected = entries
             .iter()
@@ -138,7 +139,7 @@ mod tests {
             format!("Text\n<!-- benchmarks: {selectors} -->\n{table}\nMore\n")
         };
         let new = format!(
-            "{HEAD}| Outage | 4.5 s (4.0 to 6.0, n = 3) | by hand: 18.0 s | 0.25 |\n"
+            "{TABLE_HEADER}| Outage | 4.5 s (4.0 to 6.0, n = 3) | by hand: 18.0 s | 0.25 |\n"
         );
         for (selectors, expected) in [
             ("restore", &*new),

@@ -65,7 +65,7 @@ async fn measure(
 
     let [
         mut outages,
-        mut serves,
+        mut until_serving,
         mut serves_as_dcos,
         mut totals,
         mut unsaved,
@@ -85,17 +85,17 @@ async fn measure(
             saving = block_in_place(|| save_by_hand(&follower, &safety_backup))?;
             bare.restore(Source::Snapshot(&snapshot)).await
         };
-        let script = under_writes(urls.clone(), leader, round, script).await?;
+        let script = run_during_writes(urls.clone(), leader, round, script).await?;
         fs::remove_file(&safety_backup)?;
 
         bare.delete_replaced_data()?;
         let leader = bare.leader_url().await?;
         let unpacking = bare.restore(Source::Archive(&archive));
-        let as_dcos = under_writes(urls, leader, round, unpacking).await?;
+        let as_dcos = run_during_writes(urls, leader, round, unpacking).await?;
 
         outages.push(ours.outage, script.outage);
-        serves.push(ours.serves, script.serves);
-        serves_as_dcos.push(ours.serves, as_dcos.serves);
+        until_serving.push(ours.until_serving, script.until_serving);
+        serves_as_dcos.push(ours.until_serving, as_dcos.until_serving);
         totals.push(ours.total, script.total);
         unsaved.push(ours.total, script.total.saturating_sub(saving));
     }
@@ -115,7 +115,7 @@ async fn measure(
         serves_as_dcos
             .measurement(&until_it_serves, "as `dcos-etcdctl restore`")
             .near(1.0),
-        serves.measurement(until_it_serves, "by hand, with a safety backup"),
+        until_serving.measurement(until_it_serves, "by hand, with a safety backup"),
         totals
             .measurement(
                 format!("Whole restore of 1.2 GB, {values}"),
@@ -139,27 +139,27 @@ async fn measure(
 }
 
 /// The measurements of one restore, as clients have observed it.
-struct Run {
+struct RestoreRun {
     began: Instant,
     /// The longest time between two acknowledged writes.
     outage: Duration,
     /// The time from the start of the restore until the restored cluster acknowledged its first
     /// write.
-    serves: Duration,
+    until_serving: Duration,
     total: Duration,
     /// The last value of the counter key that the old cluster acknowledged before it was replaced.
-    counted: u64,
+    last_counter: u64,
 }
 
 /// Runs a restore, ours or a baseline, while two clients write. The first client writes at
 /// intervals, and continues on the restored cluster. The second increments a counter as fast as it
 /// can, until the old leader stops.
-async fn under_writes(
+async fn run_during_writes(
     urls: Vec<String>,
     leader: String,
     round: usize,
     restore: impl Future<Output = Result<()>>,
-) -> Result<Run> {
+) -> Result<RestoreRun> {
     rustix::fs::sync();
     let counter = tokio::spawn(count_until_refused(leader, counter_key(round)));
     let writer = Writer::start(urls, 0);
@@ -170,12 +170,13 @@ async fn under_writes(
     tokio::time::sleep(WRITES_BEFORE_AND_AFTER).await;
     let written = writer.finish_with_details().await?;
     let served_at = written.cluster_changed_at;
-    Ok(Run {
+    Ok(RestoreRun {
         began,
         outage: written.longest_gap,
-        serves: served_at.context("the restored cluster has taken no write")? - began,
+        until_serving: served_at.context("the restored cluster has taken no write")?
+            - began,
         total,
-        counted: counter.await??,
+        last_counter: counter.await??,
     })
 }
 
@@ -183,14 +184,14 @@ async fn under_writes(
 struct SafetyBackup {
     id: String,
     key: String,
-    counted: u64,
+    last_counter: u64,
 }
 
 impl SafetyBackup {
     fn check(&self, value: &str) -> Result<()> {
-        let (counted, held) = (self.counted, value.trim().parse::<u64>()?);
-        eprintln!("{counted} writes acknowledged, {held} in the safety backup");
-        ensure!(counted > 0 && held >= counted, "writes are lost");
+        let (last_counter, held) = (self.last_counter, value.trim().parse::<u64>()?);
+        eprintln!("{last_counter} writes acknowledged, {held} in the safety backup");
+        ensure!(last_counter > 0 && held >= last_counter, "writes are lost");
         Ok(())
     }
 }
@@ -203,7 +204,7 @@ async fn restore(
     source: Option<&SafetyBackup>,
     round: usize,
     phases: &mut [Vec<Duration>; 4],
-) -> Result<(Run, SafetyBackup)> {
+) -> Result<(RestoreRun, SafetyBackup)> {
     let (operator, status) = (service.command_line()?, service.status().await?);
     let urls = client_urls(&status);
     let leader = status.pods.iter().find(|pod| pod.leader);
@@ -217,14 +218,15 @@ async fn restore(
         ends = Some(seen);
         Ok(())
     };
-    let run = under_writes(urls.clone(), leader.context("no leader")?, round, restoring)
-        .await?;
+    let run =
+        run_during_writes(urls.clone(), leader.context("no leader")?, round, restoring)
+            .await?;
 
     let [transferred, staged] = ends.context("the phases were not seen")?;
     let ends = [
         transferred - run.began,
         staged - run.began,
-        run.serves,
+        run.until_serving,
         run.total,
     ];
     let mut begin = Duration::ZERO;
@@ -250,7 +252,7 @@ async fn restore(
     let saved = SafetyBackup {
         id: listed.backups.pop().context("nothing was saved")?.id,
         key: counter_key(round),
-        counted: run.counted,
+        last_counter: run.last_counter,
     };
     Ok((run, saved))
 }

@@ -5,7 +5,7 @@ use etcd_tests::Service;
 use serde_json::json;
 
 use crate::measurement::{Measurement, Unit};
-use crate::scheduler::{RESTS_FOR, SETTLES_WITHIN, spent_during};
+use crate::scheduler::{IDLE_MEASUREMENT_TIME, SETTLE_TIME, spent_during};
 use crate::{Build, footprint, offers};
 
 pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
@@ -27,8 +27,8 @@ async fn at_rest(
     service.set_option("node", "count", json!(members));
     service.start_scheduler(None)?;
     service.wait_until_healthy().await?;
-    tokio::time::sleep(SETTLES_WITHIN).await;
-    let spent = spent_during(&service, RESTS_FOR).await?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let spent = spent_during(&service, IDLE_MEASUREMENT_TIME).await?;
     let percent = 100.0 * spent.cpu.div_duration_f64(spent.time);
     let memory =
         footprint::resident(service.scheduler_pid().context("no scheduler runs")?)?;

@@ -12,9 +12,9 @@ use crate::spent::{Spent, TICK};
 use crate::{Build, Goal, Row, birth};
 
 /// How long to wait after the cluster has become healthy, so that the scheduler has no work left.
-pub(crate) const SETTLES_WITHIN: Duration = Duration::from_secs(20);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(20);
 
-pub(crate) const RESTS_FOR: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_MEASUREMENT_TIME: Duration = Duration::from_secs(60);
 
 const STARTS: usize = 7;
 
@@ -25,12 +25,12 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let (birth, _) = birth::birth(&mut service).await?;
-    tokio::time::sleep(SETTLES_WITHIN).await;
-    let at_rest = spent_during(&service, RESTS_FOR).await?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let at_rest = spent_during(&service, IDLE_MEASUREMENT_TIME).await?;
     let share = 100.0 * at_rest.cpu.div_duration_f64(at_rest.time);
-    let first_answer = first_answer(&mut service).await?;
+    let time_to_first_response = time_to_first_response(&mut service).await?;
     drop(service);
-    let slow_birth = birth_on_slow_disk(build).await?;
+    let slow_bootstrap = bootstrap_on_slow_disk(build).await?;
     let name = build.name;
     Ok(vec![
         Row {
@@ -43,17 +43,17 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
         },
         Row {
             figure: format!("scheduler's start to its first answer, {name}"),
-            measured: format!("{} ms", first_answer.as_millis()),
+            measured: format!("{} ms", time_to_first_response.as_millis()),
             goal: Some(Goal {
                 text: "within a second",
-                met: first_answer <= Duration::from_secs(1),
+                met: time_to_first_response <= Duration::from_secs(1),
             }),
         },
         Row {
             figure: format!("start to three healthy voters, 50 ms a commit, {name}"),
             measured: format!(
                 "{:.2} s against {:.2} s",
-                slow_birth.time.as_secs_f64(),
+                slow_bootstrap.time.as_secs_f64(),
                 birth.time.as_secs_f64()
             ),
             goal: None,
@@ -64,16 +64,16 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
 /// Sleeps for `time`, and returns the elapsed time and the CPU time of the scheduler process alone.
 pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<Spent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
-    let (before, started) = (ticks(pid)?, Instant::now());
+    let (before, started) = (cpu_ticks(pid)?, Instant::now());
     tokio::time::sleep(time).await;
     Ok(Spent {
         time: started.elapsed(),
-        cpu: TICK.mul_f64(ticks(pid)? - before),
+        cpu: TICK.mul_f64(cpu_ticks(pid)? - before),
     })
 }
 
 /// Returns the user and system CPU time of a process, in clock ticks.
-pub(crate) fn ticks(pid: Pid) -> Result<f64> {
+pub(crate) fn cpu_ticks(pid: Pid) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()))?;
     // Skip the process name, which may contain spaces.
     let (_, after_name) = stat.rsplit_once(") ").context("no process status")?;
@@ -90,17 +90,14 @@ pub(crate) fn ticks(pid: Pid) -> Result<f64> {
 
 /// Returns the median time, over several restarts, from the scheduler's start until its API
 /// answers.
-async fn first_answer(service: &mut Service) -> Result<Duration> {
+async fn time_to_first_response(service: &mut Service) -> Result<Duration> {
     let mut times = Vec::with_capacity(STARTS);
     for _ in 0..STARTS {
         service.kill_scheduler()?;
         let started = Instant::now();
         service.start_scheduler(None)?;
         while service.get("/v1/livez").await.is_err() {
-            ensure!(
-                started.elapsed() < SETTLES_WITHIN,
-                "the API does not answer"
-            );
+            ensure!(started.elapsed() < SETTLE_TIME, "the API does not answer");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         times.push(started.elapsed());
@@ -111,7 +108,7 @@ async fn first_answer(service: &mut Service) -> Result<Duration> {
 
 /// Measures the bootstrap of a cluster with a slow state store. The delay adds up, because the
 /// scheduler persists each step of the bootstrap.
-async fn birth_on_slow_disk(build: &Build) -> Result<Spent> {
+async fn bootstrap_on_slow_disk(build: &Build) -> Result<Spent> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let delay = service.root().join("delay");

@@ -22,11 +22,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 const RESTART_INTERVAL: Duration = Duration::from_secs(100);
 const KEYS: u64 = 500;
-const POLLED: [&str; 5] = ["/v1/status", "/v1/health", "/v1/events", "/v1/doctor", "/"];
+const POLLED_PATHS: [&str; 5] =
+    ["/v1/status", "/v1/health", "/v1/events", "/v1/doctor", "/"];
 
 /// The minimum number of backups that must complete during the soak test. A backup may fail while
 /// its member restarts, but the test proves nothing without the load of backups.
-const LEAST_BACKUPS: usize = 25;
+const MIN_BACKUPS: usize = 25;
 
 const FIGURES: [(&str, Unit); 4] = [
     ("Resident memory", Unit::Megabytes),
@@ -62,7 +63,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         error = restart_members(&service) => error.map(|()| Vec::new()),
     }?;
     ensure!(
-        backups.len() >= LEAST_BACKUPS,
+        backups.len() >= MIN_BACKUPS,
         "only {} backups were taken",
         backups.len()
     );
@@ -120,7 +121,7 @@ async fn sample(service: &Service) -> Result<Sample> {
 /// backups. Runs until an error occurs.
 async fn poll(service: &Service, backups: &mut BTreeSet<String>) -> Result<()> {
     loop {
-        for path in POLLED {
+        for path in POLLED_PATHS {
             let (status, _) = service.get(path).await?;
             ensure!(!status.is_client_error(), "{path}: {status}");
         }

@@ -21,13 +21,13 @@ pub(crate) struct Spent {
 /// Measures the wall-clock time and the whole machine's CPU time since `start` was called.
 pub(crate) struct Stopwatch {
     started: Instant,
-    busy: Duration,
+    machine_cpu_time: Duration,
 }
 
 impl Stopwatch {
     pub(crate) fn start() -> Result<Self> {
         Ok(Stopwatch {
-            busy: busy()?,
+            machine_cpu_time: machine_cpu_time()?,
             started: Instant::now(),
         })
     }
@@ -35,7 +35,7 @@ impl Stopwatch {
     pub(crate) fn spent(&self) -> Result<Spent> {
         Ok(Spent {
             time: self.started.elapsed(),
-            cpu: busy()?.saturating_sub(self.busy),
+            cpu: machine_cpu_time()?.saturating_sub(self.machine_cpu_time),
         })
     }
 }
@@ -47,11 +47,12 @@ impl fmt::Display for Spent {
     }
 }
 
-fn busy() -> Result<Duration> {
-    busy_in(&std::fs::read_to_string("/proc/stat")?).context("no times in /proc/stat")
+fn machine_cpu_time() -> Result<Duration> {
+    parse_machine_cpu_time(&std::fs::read_to_string("/proc/stat")?)
+        .context("no times in /proc/stat")
 }
 
-fn busy_in(stat: &str) -> Option<Duration> {
+fn parse_machine_cpu_time(stat: &str) -> Option<Duration> {
     let ticks = stat.lines().next()?.split_whitespace().skip(1);
     let ticks: Vec<u64> = ticks.map(|it| it.parse().ok()).collect::<Option<_>>()?;
     let [user, nice, system, _idle, _disk, hard, soft, ..] = ticks[..] else {
@@ -70,7 +71,10 @@ mod tests {
     #[test]
     fn waiting_and_the_work_of_other_machines_do_not_count() {
         let stat = "cpu  100 10 20 9000 9000 3 4 9000 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
-        assert_eq!(busy_in(stat), Some(Duration::from_millis(1_370)));
-        assert_eq!(busy_in("cpu  1 2\n"), None);
+        assert_eq!(
+            parse_machine_cpu_time(stat),
+            Some(Duration::from_millis(1_370))
+        );
+        assert_eq!(parse_machine_cpu_time("cpu  1 2\n"), None);
     }
 }
