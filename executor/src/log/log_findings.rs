@@ -92,7 +92,9 @@ impl LogFindings {
         if let Some(finding) = entry.finding {
             findings.snapshot = findings.snapshot.after(finding, now);
         }
-        if let Some(peer) = entry.peer.filter(|_| is(Finding::StreamUp)) {
+        if is(Finding::StreamUp)
+            && let Some(peer) = entry.peer
+        {
             findings.failed_probes.remove(&peer);
         }
         let is_error = entry.level >= Some(Level::Warn) && !error.is_empty();
@@ -104,7 +106,10 @@ impl LogFindings {
             let streak = Streak::extended(before, entry.quote(), now);
             findings.errors.insert(message.to_owned(), streak);
         }
-        let Some(peer) = entry.peer.filter(|_| is(Finding::ProbeFailed)) else {
+        if !is(Finding::ProbeFailed) {
+            return false;
+        }
+        let Some(peer) = entry.peer else {
             return false;
         };
         let before = findings.failed_probes.remove(&peer);
@@ -143,13 +148,15 @@ impl LogFindings {
     /// the lock on its database, returns the message about that wait instead.
     pub(crate) fn repeated_error(&self, now: Instant) -> Option<String> {
         let findings = self.lock_and_expire(now);
+        if let Some(lock_wait) = &findings.lock_wait {
+            return Some(lock_wait.clone());
+        }
         let errors = findings.errors.values();
         let repeated = errors.filter(|streak| {
             streak.last > streak.first && now - streak.last < MAX_REPORTED_ERROR_AGE
         });
         let oldest = repeated.min_by_key(|streak| streak.first);
-        let oldest = oldest.map(|streak| &streak.text);
-        findings.lock_wait.as_ref().or(oldest).cloned()
+        oldest.map(|streak| streak.text.clone())
     }
 
     /// Returns the peers that keep failing etcd's probes, each with its latest error. The state of

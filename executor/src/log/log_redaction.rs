@@ -40,18 +40,16 @@ pub(crate) fn redact(line: &mut Vec<u8>) {
     let head = &line[..line.len().min(48)];
     let is_debug = find(head, b"debug").is_some();
     let has_values = is_debug || find(line, V2_REQUEST).is_some();
-    for marker in WEBSOCKET_FRAMES.into_iter().filter(|_| is_debug) {
-        if let Some(start) = find(line, marker).map(|at| at + marker.len()) {
+    for marker in WEBSOCKET_FRAMES {
+        if is_debug && let Some(start) = find(line, marker).map(|at| at + marker.len()) {
             let message = string_value_range(line, "msg")
                 .filter(|message| message.contains(&start));
             let end = message.map_or(line.trim_ascii_end().len(), |message| message.end);
             line.splice(start..end, MASK.iter().copied());
         }
     }
-    for field in SECRET_FIELDS
-        .into_iter()
-        .chain(SECRET_AT_DEBUG.into_iter().filter(|_| has_values))
-    {
+    let request_fields: &[&str] = if has_values { &SECRET_AT_DEBUG } else { &[] };
+    for &field in SECRET_FIELDS.iter().chain(request_fields) {
         if let Some(value) = string_value_range(line, field) {
             line.splice(value, MASK.iter().copied());
         }

@@ -116,7 +116,9 @@ impl TaskHealth {
     fn set_healthy(&mut self, healthy: bool) -> Option<v1::TaskStatus> {
         let status = self.answering.as_mut()?;
         status.set_reason(v1::task_status::Reason::TaskHealthCheckStatusUpdated);
-        (status.healthy.replace(healthy) != Some(healthy)).then(|| status.clone())
+        let has_changed = status.healthy != Some(healthy);
+        status.healthy = Some(healthy);
+        has_changed.then(|| status.clone())
     }
 }
 
