@@ -37,6 +37,7 @@ impl DoctorReport {
         findings
     }
 
+    /// Returns how many findings are serious.
     #[must_use]
     pub fn serious(&self) -> usize {
         self.findings

@@ -13,6 +13,9 @@
 //! one-machine mode and the tests read. Readers ignore fields that they do not
 //! know, so a newer scheduler may add some.
 
+// The doc comments of this crate become the help of the CLI and the OpenAPI document.
+#![warn(missing_docs)]
+
 pub mod agents;
 pub mod backup_id;
 pub mod backups;
@@ -29,6 +32,7 @@ pub mod health;
 pub mod keys;
 pub mod logs;
 pub mod message;
+#[expect(missing_docs, reason = "its comments become neither help nor OpenAPI")]
 pub mod next_step;
 pub mod openapi;
 pub mod operations;

@@ -6,16 +6,19 @@
 pub mod agents;
 pub mod artifacts;
 pub mod backups;
+#[expect(missing_docs, reason = "its comments become neither help nor OpenAPI")]
 pub mod catalog;
 pub mod configurations;
 pub mod debug;
 pub mod keys;
 pub mod operations;
+#[expect(missing_docs, reason = "its comments become neither help nor OpenAPI")]
 pub mod parameters;
 pub mod plan_starts;
 pub mod plans;
 pub mod pods;
 pub mod restores;
+#[expect(missing_docs, reason = "its comments become neither help nor OpenAPI")]
 pub mod route;
 pub mod service;
 pub mod state;

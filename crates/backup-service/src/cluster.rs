@@ -61,10 +61,6 @@ pub trait Cluster: Send + Sync {
 /// A connection to one etcd member. Each method sends the request of the same name in
 /// [`etcd_admin::MemberClient`].
 #[async_trait]
-#[expect(
-    missing_docs,
-    reason = "the client of etcd-admin documents each request"
-)]
 pub trait Member: Send + Sync {
     async fn status(&self) -> Result<MemberStatus, EtcdError>;
     async fn linearizable_read(&self) -> Result<i64, EtcdError>;

@@ -27,7 +27,6 @@ const CLEANUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The kind of work that a job does. Its `Display` text is written to follow the words "no
 /// progress:".
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the text of each kind describes it")]
 pub enum JobKind {
     Backup(String),
     Verification(String),

@@ -49,7 +49,6 @@ pub enum Report {
 /// A command or a manual task with which an operator applies a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "each variant documents its fields")]
 pub enum Action {
     /// `pod restart`
     RestartPod { pod: Pod },

@@ -1,5 +1,8 @@
 //! The copies of the data from which a cluster can be recovered after an outage.
 
+// The doc comments of this module become part of the OpenAPI document.
+#![warn(missing_docs)]
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -8,7 +8,6 @@ use crate::{Action, Pod};
 /// A fact that only the operator can know, and that must be true before a remedy is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-#[expect(missing_docs, reason = "each variant documents its fields")]
 pub enum Precondition {
     /// The host never comes back.
     HostLost { host: String },

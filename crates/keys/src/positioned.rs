@@ -7,7 +7,6 @@ pub use std::os::unix::fs::FileExt;
 
 /// A substitute for `std::os::unix::fs::FileExt`. Unlike the original, it moves the file's cursor.
 #[cfg(not(unix))]
-#[expect(missing_docs, reason = "see std::os::unix::fs::FileExt")]
 pub trait FileExt {
     fn at(&self, offset: u64) -> io::Result<&std::fs::File>;
 

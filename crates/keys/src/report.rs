@@ -1,6 +1,9 @@
 //! The types in which keys are reported to operators, both for a local file and through the API.
 //! Keys and values are escaped as described in [`crate::text`].
 
+// The doc comments of this module become part of the OpenAPI document.
+#![warn(missing_docs)]
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

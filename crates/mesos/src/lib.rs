@@ -45,7 +45,6 @@
 
 mod generated {
     #![expect(
-        missing_docs,
         unreachable_pub,
         reason = "generated from the protocol files, which say what is worth saying"
     )]

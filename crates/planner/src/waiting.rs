@@ -40,7 +40,6 @@ use crate::model::time::Timestamp;
 
 /// Why a pod, or the whole service, does not go on, in the words that operators read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum WaitingReason {
     // Mesos and its offers.
     #[error("{why}. The members keep running, and nothing is started or stopped")]

@@ -26,6 +26,7 @@ pub struct FirstLine {
 }
 
 impl ServiceStatus {
+    /// Returns the line with which `status` and the web UI begin.
     #[must_use]
     pub fn first_line(&self) -> FirstLine {
         let conditions = &self.conditions;

@@ -22,7 +22,6 @@ const EMPTY_REVISION: i64 = 1;
 
 /// A warning for `status`, the metrics and the events.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "each message documents its variant")]
 pub enum Warning {
     #[error("The last backup failed: {0}")]
     Failed(String),

@@ -459,14 +459,12 @@ pub enum CommandRefusal {
     Save(#[from] SaveError),
     /// The command needs running members, and a restore has stopped them or is about to.
     #[error("Cannot {command}: {restore}")]
-    #[expect(missing_docs, reason = "the sentence says it")]
     Restoring {
         command: String,
         restore: RunningRestore,
     },
     /// Wraps another refusal, together with the running operation that caused it.
     #[error("{refusal}. In the way: {operation}")]
-    #[expect(missing_docs, reason = "the sentence says it")]
     BehindOperation {
         refusal: Box<CommandRefusal>,
         operation: String,

@@ -84,10 +84,6 @@ pub struct TaskFound {
 
 /// Why the scheduler does not adopt an existing service that it has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    missing_docs,
-    reason = "`waiting/adoption.rs` has the sentence of each"
-)]
 pub enum NotAdopted {
     HasScheduler(FrameworkId),
     SeveralFrameworks(String),

@@ -173,7 +173,6 @@ pub struct CertificateFacts {
 
 /// When a certificate expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "`name` is the certificate's subject")]
 pub enum Expiry {
     Expired { name: String, at: String },
     Soon { name: String, days: u64 },

@@ -12,7 +12,6 @@ use crate::model::offer::Megabytes;
 
 /// The cause of a wait or a failure. If an operator can help, its message names the command.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum Cause {
     // A member has to reach a certain state first.
     #[error("waiting for {0} to be healthy")]

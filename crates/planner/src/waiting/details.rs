@@ -13,7 +13,6 @@ use crate::model::offer::Megabytes;
 
 /// The step that a member's launch has reached.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum LaunchStep {
     #[error("the offer is being accepted")]
     Accepting,
@@ -31,7 +30,6 @@ pub enum LaunchStep {
 
 /// The preparation that a restore is doing while the members still serve.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum RestoreStep {
     #[error("checking backup {backup}")]
     CheckingBackup { backup: String },
@@ -80,7 +78,6 @@ impl fmt::Display for StagingProgress {
 
 /// The progress of a restore's safety backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum SaveProgress {
     #[error("it is kept on the volumes until the members have reported it")]
     AwaitingReports,

@@ -7,7 +7,6 @@ use thiserror::Error;
 /// whole model, so a check in `status/` produces them, and operators read that check's text instead
 /// of these messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "the sentence says it")]
 pub enum ServiceFault {
     #[error("the scheduler's state may be older than the cluster's members")]
     OutdatedState,

@@ -4,7 +4,6 @@ use crate::model::observed::{Observed, Probe};
 use crate::model::seen::Seen;
 use crate::model::time::Timestamp;
 
-#[expect(missing_docs, reason = "each names its field")]
 impl Seen {
     pub fn probe(&self) -> Option<&Probe> {
         self.probes.last.as_ref()

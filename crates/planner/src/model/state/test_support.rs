@@ -6,7 +6,6 @@ use crate::model::target::LaunchConfig;
 
 macro_rules! editable {
     ($Type:ty { $($method:ident => $field:ident: $Field:ty,)+ }) => {
-        #[expect(missing_docs, reason = "each names its field")]
         impl $Type {
             $(pub fn $method(&mut self) -> &mut $Field { &mut self.$field })+
         }
@@ -178,7 +177,6 @@ impl FromIterator<(SlotName, Slot)> for Slots {
 
 /// The fields from which tests build a `Slot`. All other fields get their defaults.
 #[derive(Default)]
-#[expect(missing_docs, reason = "each is the field of `Slot`")]
 pub struct SlotFields {
     pub generation: PodGeneration,
     pub placement: Option<Placement>,
