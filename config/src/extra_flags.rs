@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::load::of_etcd::instead_of_flag;
+use crate::load::etcd_settings::advice_for_refused_flag;
 
 /// The etcd flags whose values contain commas. DC/OS and environment variables split a list at
 /// commas, so the parser has to join the parts of these values again.
@@ -138,7 +138,7 @@ impl Flag {
     /// Returns a warning if this flag enables debug logging, with which etcd exposes recent values
     /// without authentication. `--debug` is the flag of etcd 3.4 for this.
     #[must_use]
-    pub fn disclosure(&self) -> Option<String> {
+    pub fn exposure_warning(&self) -> Option<String> {
         let value = self.value.to_ascii_lowercase();
         let is_debug = matches!(
             (&*self.name, &*value),
@@ -226,7 +226,7 @@ impl Flag {
                 "{safeguard} protects the data and the clients, and cannot be disabled"
             ));
         }
-        match instead_of_flag(name, &self.value) {
+        match advice_for_refused_flag(name, &self.value) {
             Some(instead) => {
                 Err(format!("--{} cannot be passed on: {instead}", self.name))
             }

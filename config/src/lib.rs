@@ -21,7 +21,6 @@ mod choices;
 pub mod extra_flags;
 #[cfg(feature = "load")]
 mod given;
-mod kept;
 #[cfg(feature = "load")]
 pub mod load;
 mod names;
@@ -33,6 +32,7 @@ mod plugin_labels;
 mod protections;
 mod quantities;
 mod redaction;
+mod retention;
 #[cfg(feature = "load")]
 mod schedule;
 mod service_name;
@@ -48,7 +48,6 @@ pub use check::{Problem, Warning};
 pub use choices::{DeployStrategy, DiskType, LogFormat, LogLevel, TlsCa};
 #[cfg(feature = "load")]
 pub use given::{GivenOptions, merged};
-pub use kept::{KEEP_OPTIONS, KeepCounts};
 pub use names::{Signer, split_zookeeper_url};
 pub use new_defaults::{DEFAULTS_REVISION, NEW_DEFAULTS, NewDefault};
 pub use options::{
@@ -64,6 +63,7 @@ pub use quantities::{Megabytes, MemberCount, MilliCpus, Millis, Port, Seconds};
 #[cfg(feature = "load")]
 pub use redaction::redact_document;
 pub use redaction::{HIDDEN, hide_url_secrets, is_redacted, redact, replace_urls};
+pub use retention::{KEEP_OPTIONS, KeepCounts};
 #[cfg(feature = "load")]
 pub use schedule::Schedule;
 pub use service_name::ServiceName;

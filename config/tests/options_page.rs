@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 use std::path::Path;
 
-use etcd_config::load::OF_ETCD;
+use etcd_config::load::ETCD_FLAG_ADVICE;
 use etcd_config::{OptionRow, Options, Value, option_table, section_title};
 
 const END_OF_MARK: &str = "run `UPDATE_EXPECT=1 make test`. -->\n";
@@ -63,10 +63,10 @@ fn generated() -> String {
     page.push_str(
         "\n## Settings of etcd\n\nThose with another name or unit here:\n\n| etcd | here |\n|---|---|\n",
     );
-    for of in &OF_ETCD {
+    for of in &ETCD_FLAG_ADVICE {
         let flags = of.flags.iter().map(|flag| format!("`{flag}`"));
         let flags = flags.collect::<Vec<_>>().join(", ");
-        writeln!(page, "| {flags} | {} |", of.here).expect("text");
+        writeln!(page, "| {flags} | {} |", of.advice).expect("text");
     }
     page
 }

@@ -17,7 +17,7 @@ mod http;
 mod options_gate;
 mod start;
 mod state;
-mod told;
+mod telemetry;
 mod web_ui;
 
 #[cfg(test)]

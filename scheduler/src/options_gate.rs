@@ -2,7 +2,7 @@
 //!
 //! New options reach a service through a scheduler start or an API request. The
 //! [kinds of proposal](Way) differ only in how they combine the options into a [`Proposal`].
-//! [`validate`] applies each rule to the proposal, and returns all refusals or a [`Permit`]. The
+//! [`validate`] applies each rule to the proposal, and returns all refusals or a [`TargetPermit`]. The
 //! state store accepts a target only with a permit, so no code path can bypass a rule. The gate does
 //! no I/O: files, binaries and stores are tested beforehand, and the results are among its [`Facts`].
 //!
@@ -67,7 +67,7 @@ const ACCESS_OPTIONS: [&str; 5] = [
 /// The kind of a proposal: the path by which new options reach a service. The options form of the
 /// web UI uses `Merge`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum ProposalKind {
     /// A scheduler start without stored options: a new installation, or an adoption of existing
     /// members.
     FirstStart,
@@ -134,9 +134,11 @@ impl Rule {
 
     /// Returns how this rule is enforced for a kind of proposal, as in the table in this module's
     /// documentation. The default is to refuse, so a new kind of proposal is exempt from no rule.
-    pub(crate) fn enforcement(self, kind: Way) -> Enforcement {
+    pub(crate) fn enforcement(self, kind: ProposalKind) -> Enforcement {
         use Enforcement::{Refuse, Skip, Warn};
-        use Way::{FirstStart, Removal, Restart, RestoredState, Rollback, Start};
+        use ProposalKind::{
+            FirstStart, Removal, Restart, RestoredState, Rollback, Start,
+        };
         match (self, kind) {
             (_, Removal)
             | (Rule::Protection, FirstStart | Restart)
@@ -158,13 +160,13 @@ impl Rule {
         }
     }
 
-    fn refuses(self, kind: Way, facts: &Facts<'_>) -> bool {
+    fn refuses(self, kind: ProposalKind, facts: &Facts<'_>) -> bool {
         let is_lenient = self == Rule::Bypass
             && (facts.platform == Platform::LocalDcos || !facts.state.has_begun());
         self.enforcement(kind) == Enforcement::Refuse && !is_lenient
     }
 
-    pub(crate) fn applies_to(self, kind: Way) -> bool {
+    pub(crate) fn applies_to(self, kind: ProposalKind) -> bool {
         self.enforcement(kind) != Enforcement::Skip
     }
 
@@ -216,7 +218,7 @@ impl Rule {
 /// validate.
 #[derive(Clone, Debug)]
 pub(crate) struct Proposal {
-    pub(crate) way: Way,
+    pub(crate) kind: ProposalKind,
     /// The options to store if the proposal is accepted.
     pub(crate) options: Options,
     /// The options that an operator has set explicitly, in this change or in an earlier one.
@@ -237,9 +239,9 @@ pub(crate) struct Proposal {
 impl Proposal {
     /// Creates a proposal that validates and stores the same `options`, and in which every given
     /// option counts as set in this change.
-    pub(crate) fn new(way: Way, options: Options, given: GivenOptions) -> Self {
+    pub(crate) fn new(way: ProposalKind, options: Options, given: GivenOptions) -> Self {
         Proposal {
-            way,
+            kind: way,
             requested: options.clone(),
             options,
             named: given.clone(),
@@ -254,18 +256,18 @@ impl Proposal {
     /// On DC/OS, a rollback arrives as a merge and then as a start. So for the rules about access
     /// options, a merge or start counts as a rollback if it returns those options to their values
     /// from before the update.
-    fn kind_for(&self, rule: Rule) -> Way {
+    fn kind_for(&self, rule: Rule) -> ProposalKind {
         let restores_access = self.before_update.as_ref().is_some_and(|before| {
             etcd_config::changes(before, &self.requested)
                 .iter()
                 .all(|change| !ACCESS_OPTIONS.contains(&change.option))
         });
-        match (rule, self.way) {
+        match (rule, self.kind) {
             (
                 Rule::Bypass | Rule::BackupKey | Rule::BackupStore,
-                Way::Merge | Way::Start,
-            ) if restores_access => Way::Rollback,
-            _ => self.way,
+                ProposalKind::Merge | ProposalKind::Start,
+            ) if restores_access => ProposalKind::Rollback,
+            _ => self.kind,
         }
     }
 
@@ -295,12 +297,12 @@ pub(crate) struct Facts<'a> {
     pub(crate) state: &'a PersistedState,
     /// The size of the largest database that has been seen, in bytes.
     pub(crate) largest_database: u64,
-    pub(crate) findings: &'a Findings,
+    pub(crate) findings: &'a InspectionFindings,
 }
 
 /// The results of testing the binaries, files and backup store that a proposal names.
 #[derive(Clone, Debug)]
-pub(crate) struct Findings {
+pub(crate) struct InspectionFindings {
     pub(crate) binaries: Binaries,
     pub(crate) unusable_certificates: Vec<Refusal>,
     pub(crate) unreadable_secrets: Vec<Refusal>,
@@ -312,10 +314,10 @@ pub(crate) struct Findings {
     pub(crate) lacked_backup_key: bool,
 }
 
-impl From<Binaries> for Findings {
+impl From<Binaries> for InspectionFindings {
     /// Returns the findings for the case that only the binaries were tested.
     fn from(binaries: Binaries) -> Self {
-        Findings {
+        InspectionFindings {
             binaries,
             unusable_certificates: Vec::new(),
             unreadable_secrets: Vec::new(),
@@ -329,9 +331,9 @@ impl From<Binaries> for Findings {
 
 /// All reasons for which a proposal was refused, each with the rule that it violates.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Refusals(pub(crate) Vec<(Rule, Refusal)>);
+pub(crate) struct OptionRefusals(pub(crate) Vec<(Rule, Refusal)>);
 
-impl Refusals {
+impl OptionRefusals {
     /// Returns one line for each reason, in the format of the DC/OS SDK's validation errors.
     pub(crate) fn lines(&self) -> Vec<String> {
         self.0
@@ -341,18 +343,18 @@ impl Refusals {
     }
 }
 
-impl fmt::Display for Refusals {
+impl fmt::Display for OptionRefusals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.lines().join("\n"))
     }
 }
 
-impl std::error::Error for Refusals {}
+impl std::error::Error for OptionRefusals {}
 
 /// Proof that the options gate has accepted a target, which the state store requires before it
 /// stores the target. Only this module can create or change a permit.
 #[derive(Clone, Debug)]
-pub(crate) struct Permit {
+pub(crate) struct TargetPermit {
     configuration: Configuration,
     target: Target,
     changes: Vec<Change>,
@@ -360,7 +362,7 @@ pub(crate) struct Permit {
     advice: Vec<Warning>,
 }
 
-impl Permit {
+impl TargetPermit {
     pub(crate) fn configuration(&self) -> &Configuration {
         &self.configuration
     }
@@ -391,7 +393,7 @@ pub(crate) fn validate(
     current: Option<&Configuration>,
     proposal: &Proposal,
     facts: &Facts<'_>,
-) -> Result<Permit, Refusals> {
+) -> Result<TargetPermit, OptionRefusals> {
     let mut refusals: Vec<(Rule, Refusal)> = Vec::new();
     let mut tolerated = Vec::new();
     for rule in Rule::ALL {
@@ -422,7 +424,7 @@ pub(crate) fn validate(
         }
     }
     if !refusals.is_empty() {
-        return Err(Refusals(refusals));
+        return Err(OptionRefusals(refusals));
     }
 
     let binaries = facts.findings.binaries.clone();
@@ -438,7 +440,7 @@ pub(crate) fn validate(
     let mut changes = proposal.changes(current);
     changes
         .extend(current.and_then(|current| exposure::consent(current, proposal, facts)));
-    Ok(Permit {
+    Ok(TargetPermit {
         configuration,
         target,
         changes,
@@ -454,7 +456,7 @@ pub(crate) fn keep_current(
     current: &Configuration,
     stored: &Target,
     start: &Options,
-) -> Permit {
+) -> TargetPermit {
     let current = current.in_process_of(start);
     let configuration = Configuration {
         etcd_steps: current.etcd_steps,
@@ -465,7 +467,7 @@ pub(crate) fn keep_current(
         missing_protections: stored.missing_protections.clone(),
         ..configuration.target()
     };
-    Permit {
+    TargetPermit {
         configuration,
         target,
         changes: Vec::new(),
@@ -488,7 +490,7 @@ fn advice(
     }
     if let Some(current) = current {
         warnings.extend(describe_retention(current, proposal));
-        if Rule::StateLocation.applies_to(proposal.way)
+        if Rule::StateLocation.applies_to(proposal.kind)
             && let Ok(warning) =
                 state_location::validate(&current.options, &proposal.requested, facts)
         {

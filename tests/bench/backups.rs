@@ -102,8 +102,8 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
     let encrypted = encrypted_backups(&mut service, &follower, &file).await?;
     let against_etcdctl = |figure: &str, times: &[Duration]| {
         Measurement::times(figure, times)
-            .against("`etcdctl snapshot save`", seconds(&by_hand))
-            .near(1.1)
+            .with_baseline("`etcdctl snapshot save`", seconds(&by_hand))
+            .with_goal_near(1.1)
     };
     Ok(vec![
         against_etcdctl("Snapshot through the API", &read),
@@ -114,13 +114,13 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Megabytes,
             peaks,
         )
-        .near(PEAK_MEMORY_MB),
+        .with_goal_near(PEAK_MEMORY_MB),
         Measurement::new(
             "Write latency (p99) during a backup",
             Unit::Milliseconds,
             milliseconds(&[busy]),
         )
-        .against("without a backup", milliseconds(&[idle])),
+        .with_baseline("without a backup", milliseconds(&[idle])),
     ])
 }
 
@@ -149,8 +149,8 @@ async fn encrypted_backups(
         ensure!(said.contains(".age"), "not encrypted: {said}");
     }
     Ok(Measurement::times("Encrypted backup", &times)
-        .against("`etcdctl snapshot save`", seconds(&by_hand))
-        .near(1.2))
+        .with_baseline("`etcdctl snapshot save`", seconds(&by_hand))
+        .with_goal_near(1.2))
 }
 
 pub(crate) fn save_by_hand(url: &str, file: &Path) -> Result<Duration> {

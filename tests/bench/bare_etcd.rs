@@ -16,7 +16,7 @@ use anyhow::{Result, bail};
 use etcd_tests::{Service, programs, service};
 
 use crate::birth::LOOK_AGAIN;
-use crate::spent::{Spent, Stopwatch};
+use crate::time_spent::{Stopwatch, TimeSpent};
 
 /// The ways to start three: what the table calls them, and the pause between.
 pub(crate) const WAYS: [(&str, Duration); 2] = [
@@ -48,7 +48,7 @@ impl Drop for Running {
 ///
 /// Runs beside the service's idle Mesos, on its addresses and its disk, so
 /// that both births have the same conditions.
-pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<Spent> {
+pub(crate) async fn birth(service: &Service, pause: Duration) -> Result<TimeSpent> {
     let directory = service.root().join("bare");
     std::fs::create_dir(&directory)?;
     let hosts = HOSTS.map(|host| service.cluster.lease().ip(host));

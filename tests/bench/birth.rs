@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use etcd_tests::{Service, service};
 
 use crate::measurement::{Measurement, seconds};
-use crate::spent::{Spent, Stopwatch};
+use crate::time_spent::{Stopwatch, TimeSpent};
 use crate::timeline::{self, Timeline};
 use crate::{Build, bare_etcd};
 
@@ -20,7 +20,7 @@ pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// The births of one build, or the bare ones.
 pub(crate) struct Births {
     pub(crate) name: &'static str,
-    pub(crate) times: Vec<Spent>,
+    pub(crate) times: Vec<TimeSpent>,
     /// None for bare ones, which have no scheduler to tell.
     pub(crate) timelines: Vec<Timeline>,
 }
@@ -62,7 +62,7 @@ async fn measure(builds: &[Build]) -> Result<Vec<Births>> {
 }
 
 /// One birth of a service whose agents are ready.
-pub(crate) async fn birth(service: &mut Service) -> Result<(Spent, Timeline)> {
+pub(crate) async fn birth(service: &mut Service) -> Result<(TimeSpent, Timeline)> {
     let start = SystemTime::now();
     let (started, stopwatch) = (Instant::now(), Stopwatch::start()?);
     service.start_scheduler(None)?;
@@ -100,8 +100,8 @@ pub(crate) async fn rows(builds: &[Build]) -> Result<Vec<Measurement>> {
             );
             rows.push(
                 start
-                    .against(bare.name, seconds(&bare.durations()))
-                    .near(6.7),
+                    .with_baseline(bare.name, seconds(&bare.durations()))
+                    .with_goal_near(6.7),
             );
         }
         rows.extend(timeline::rows(ours));

@@ -107,23 +107,23 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
             Unit::Milliseconds,
             milliseconds(&with),
         )
-        .against("without a continuous backup", milliseconds(&without))
-        .near(1.3),
+        .with_baseline("without a continuous backup", milliseconds(&without))
+        .with_goal_near(1.3),
         Measurement::new(
             "Scheduler's peak memory while recording, above rest",
             Unit::Megabytes,
             [memory],
         )
-        .near(35.0),
+        .with_goal_near(35.0),
         Measurement::times(
             "A recovery point from one million changes, built and read",
             &[built_in],
         )
-        .against(
+        .with_baseline(
             "replay into one etcd, extrapolated from 50,000 changes",
             seconds(&[replayed_in]),
         )
-        .near(42.0 / 1076.0),
+        .with_goal_near(42.0 / 1076.0),
         Measurement::new(
             "Scheduler's peak memory for that point, above rest",
             Unit::Megabytes,

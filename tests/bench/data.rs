@@ -63,14 +63,14 @@ fn json_values() -> Result<Vec<String>> {
 
 /// Returns the size in MB from `ETCD_BENCH_MB`, which overrides the size of every large database
 /// for a quick test of the benchmark code.
-pub(crate) fn trial_megabytes() -> Option<u64> {
+pub(crate) fn size_override_mb() -> Option<u64> {
     std::env::var("ETCD_BENCH_MB").ok()?.parse().ok()
 }
 
 /// Fills the database with `megabytes` of values, enough that a new learner receives a snapshot
 /// instead of the Raft log.
 pub(crate) async fn fill(urls: &[String], values: Values, megabytes: u64) -> Result<()> {
-    let megabytes = trial_megabytes().unwrap_or(megabytes);
+    let megabytes = size_override_mb().unwrap_or(megabytes);
     let started = Instant::now();
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {

@@ -32,7 +32,7 @@ pub(crate) async fn memory_at_rest(build: &Build) -> Result<Vec<Measurement>> {
                 Unit::Megabytes,
                 [all],
             )
-            .near(published),
+            .with_goal_near(published),
             Measurement::new(
                 format!("Of that, the mapped binary of the {program}"),
                 Unit::Megabytes,

@@ -30,7 +30,7 @@
 //! | leaks of the scheduler in half an hour of routine work | `soak.rs` |
 //! | speed of the simulation | `simulation.rs` |
 //! | `make up` and `make test` in a fresh clone | `fresh_clone.rs` |
-//! | seconds of CPU | `spent.rs`, `process_tree.rs` |
+//! | seconds of CPU | `time_spent.rs`, `process_tree.rs` |
 
 mod backups;
 mod bare_etcd;
@@ -63,7 +63,7 @@ mod scheduler;
 mod secure;
 mod simulation;
 mod soak;
-mod spent;
+mod time_spent;
 mod timeline;
 mod writer;
 
@@ -135,7 +135,7 @@ const DOCUMENTED: [&str; 15] = [
 #[tokio::main]
 async fn main() -> Result<()> {
     if let [_, mode, script] = &std::env::args().collect::<Vec<_>>()[..]
-        && mode == process_tree::MODE
+        && mode == process_tree::SUBREAPER_FLAG
     {
         return process_tree::run_as_subreaper(script);
     }
@@ -157,7 +157,7 @@ async fn main() -> Result<()> {
         rows.iter().for_each(|row| println!("{row}"));
         if DOCUMENTED.contains(group)
             && builds.iter().all(|build| build.name == "release")
-            && data::trial_megabytes().is_none()
+            && data::size_override_mb().is_none()
         {
             report::publish(group, measurements)?;
         }
@@ -187,11 +187,13 @@ async fn sample(group: &str, builds: &[Build]) -> Result<Option<Vec<Measurement>
         "replacement-large" => replacement::large(Way::DeadToSpare).await,
         "in-place-small" => replacement::small(Way::InPlace).await,
         "in-place-large" => replacement::large(Way::InPlace).await,
-        "rolling-update" => Box::pin(rolling_update::rows(rounds(pairs::SHORT)?)).await,
+        "rolling-update" => {
+            Box::pin(rolling_update::rows(rounds(pairs::SHORT_OPERATION_RUNS)?)).await
+        }
         "backups" => backups::rows(build).await,
         "fetch" => Box::pin(fetch::rows(build)).await,
-        "recovery" => recovery::rows(build, rounds(pairs::LONG)?).await,
-        "restore" => restore::rows(build, rounds(pairs::SHORT)?).await,
+        "recovery" => recovery::rows(build, rounds(pairs::LONG_OPERATION_RUNS)?).await,
+        "restore" => restore::rows(build, rounds(pairs::SHORT_OPERATION_RUNS)?).await,
         "migration" => migration::rows(build).await,
         "continuous" => Box::pin(continuous::rows(build)).await,
         "soak" => Box::pin(soak::rows(build)).await,

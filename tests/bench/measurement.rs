@@ -110,7 +110,7 @@ impl Measurement {
     }
 
     /// Adds a baseline with the same unit.
-    pub(crate) fn against(
+    pub(crate) fn with_baseline(
         mut self,
         name: &str,
         samples: impl IntoIterator<Item = f64>,
@@ -133,9 +133,9 @@ impl Measurement {
     }
 
     /// Sets the goal that the result exceeds its `published` value by no more than the margin of
-    /// [`Goal::near`]. The result is the ratio to the baseline if there is a baseline, and the
+    /// [`Goal::with_goal_near`]. The result is the ratio to the baseline if there is a baseline, and the
     /// median otherwise.
-    pub(crate) fn near(mut self, published: f64) -> Self {
+    pub(crate) fn with_goal_near(mut self, published: f64) -> Self {
         self.goal = Some(Goal::near(
             published,
             self.ratio().unwrap_or(median(&self.samples)),
@@ -229,10 +229,10 @@ mod tests {
             (alone(&[1.0, 3.0, 90.0]), true),
             (alone(&[3.1]), false),
             (alone(&[]), false),
-            (alone(&[30.0]).against("", [10.0]), true),
-            (alone(&[1.0]).against("", [0.3]), false),
+            (alone(&[30.0]).with_baseline("", [10.0]), true),
+            (alone(&[1.0]).with_baseline("", [0.3]), false),
         ] {
-            let row = measurement.near(2.0).row();
+            let row = measurement.with_goal_near(2.0).row();
             assert_eq!(row.goal.unwrap().met, is_met, "{row}");
         }
     }
@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn samples_with_two_modes_show_their_means() {
         let measurement = Measurement::new("", Unit::Seconds, [1.0, 1.0, 4.0])
-            .against("by hand", [1.0, 7.0, 7.0])
+            .with_baseline("by hand", [1.0, 7.0, 7.0])
             .with_means();
         assert_eq!(
             measurement.cells(),

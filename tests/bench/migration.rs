@@ -34,7 +34,7 @@ async fn measure(
     values: Values,
 ) -> Result<[Measurement; 2]> {
     let (mut served, mut totals) = (Pairs::default(), Vec::new());
-    for _ in 0..pairs::LONG {
+    for _ in 0..pairs::LONG_OPERATION_RUNS {
         let [ours, by_hand, total] = Box::pin(migrate(service, follower)).await?;
         served.push(ours, by_hand);
         totals.push(total);
@@ -46,7 +46,7 @@ async fn measure(
                 format!("Migration until the new cluster serves, {values}"),
                 "by hand",
             )
-            .near(2.1),
+            .with_goal_near(2.1),
         Measurement::times(
             format!("Migration with the comparison and a safety backup, {values}"),
             &totals,

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 
 use crate::measurement::{Measurement, Unit, milliseconds};
 use crate::scheduler::cpu_ticks;
-use crate::spent::TICK;
+use crate::time_spent::TICK;
 use crate::{Build, footprint};
 
 const ROUNDS: u32 = 100;
@@ -64,7 +64,7 @@ pub(crate) async fn row(
     let figure = |what: &str| format!("A round of offers from {agents} agents: {what}");
     Ok([
         Measurement::new(figure("CPU"), Unit::Milliseconds, milliseconds(&[cpu]))
-            .near(published_ms),
+            .with_goal_near(published_ms),
         Measurement::new(
             figure("until all are declined"),
             Unit::Milliseconds,

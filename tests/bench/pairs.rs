@@ -8,9 +8,9 @@ use crate::median;
 
 /// The number of paired runs for an operation that takes seconds, and for every result that the
 /// README shows.
-pub(crate) const SHORT: usize = 5;
+pub(crate) const SHORT_OPERATION_RUNS: usize = 5;
 /// The number of paired runs for an operation that takes minutes and is not shown in the README.
-pub(crate) const LONG: usize = 3;
+pub(crate) const LONG_OPERATION_RUNS: usize = 3;
 
 #[derive(Default)]
 pub(crate) struct Pairs {
@@ -33,7 +33,8 @@ impl Pairs {
         figure: impl Into<String>,
         baseline: &str,
     ) -> Measurement {
-        Measurement::times(figure, &self.ours).against(baseline, seconds(&self.by_hand))
+        Measurement::times(figure, &self.ours)
+            .with_baseline(baseline, seconds(&self.by_hand))
     }
 
     /// Returns the median of our times divided by the median of the baseline's times.

@@ -12,11 +12,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, wait};
 
-use crate::spent::TICK;
+use crate::time_spent::TICK;
 
 /// If this flag is the binary's first argument, the binary calls [`run_as_subreaper`] with its
 /// second argument as the script.
-pub(crate) const MODE: &str = "--cpu-of";
+pub(crate) const SUBREAPER_FLAG: &str = "--cpu-of";
 
 /// The timeout for one script, which equals the time limit of CI.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(90 * 60);
@@ -25,7 +25,7 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(90 * 60);
 /// command's working directory and environment.
 pub(crate) fn command(script: &str) -> Result<tokio::process::Command> {
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
-    command.args([MODE, script]);
+    command.args([SUBREAPER_FLAG, script]);
     Ok(command)
 }
 

@@ -48,14 +48,14 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
         Unit::Count,
         ours.iter().map(rate),
     )
-    .against("1.7.0", theirs.iter().map(rate));
+    .with_baseline("1.7.0", theirs.iter().map(rate));
     let is_twice = rates.ratio().is_some_and(|ratio| ratio >= 2.0);
     let false_faults = Measurement::new(
         "Of those in 30 s, with a false fault",
         Unit::Count,
         ours.iter().map(faults),
     )
-    .against("1.7.0", theirs.iter().map(faults));
+    .with_baseline("1.7.0", theirs.iter().map(faults));
     Ok(vec![
         rates.with_goal("at least twice those of 1.7.0", is_twice),
         false_faults.with_goal("none", ours.iter().all(|polls| polls.faults == 0)),

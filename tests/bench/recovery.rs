@@ -22,7 +22,7 @@ use crate::measurement::{Measurement, Unit, seconds};
 use crate::pairs::{self, Pairs};
 use crate::replacement::{LARGE_QUOTA_MB, LARGE_VOLUME_MB};
 use crate::scheduler::cpu_ticks;
-use crate::spent::TICK;
+use crate::time_spent::TICK;
 use crate::{Build, Goal, median};
 
 const MEGABYTES: u64 = 500;
@@ -99,7 +99,7 @@ async fn measure(
     let (mut cpu, mut recovery_cpu_times, mut packed_bytes) = (Vec::new(), Vec::new(), 0);
     let scheduler = service.scheduler_pid().context("no scheduler runs")?;
     let mut added_memory = Vec::new();
-    for round in 0..pairs::SHORT {
+    for round in 0..pairs::SHORT_OPERATION_RUNS {
         let by_hand = save_by_hand(&urls[0], &file)?;
         let resident = reset_peak(scheduler)?;
         let (before, started) = (scheduler_cpu(&service)?, Instant::now());
@@ -168,32 +168,32 @@ async fn measure(
                 format!("Backup of 570 MB, {case}"),
                 "`etcdctl snapshot save`",
             )
-            .near(backup),
+            .with_goal_near(backup),
         packed
             .measurement(
                 format!("The first of these backups, {case}"),
                 "snapshot and `tarfile`",
             )
-            .near(REFERENCE_RATIO_TO_PYTHON),
+            .with_goal_near(REFERENCE_RATIO_TO_PYTHON),
         Measurement::new(
             format!("Size of the archive, {case}"),
             Unit::Megabytes,
             megabytes(fs::metadata(archive)?.len()),
         )
-        .against("`tarfile`", megabytes(packed_bytes)),
+        .with_baseline("`tarfile`", megabytes(packed_bytes)),
         cpu_row("backup", cpu, backups.baseline(), backup_cpu),
         Measurement::new(
             format!("Most memory that one backup adds to the scheduler, {case}"),
             Unit::Megabytes,
             added_memory.into_iter().reduce(f64::max),
         )
-        .near(REFERENCE_ADDED_MEMORY_MB),
+        .with_goal_near(REFERENCE_ADDED_MEMORY_MB),
         recoveries
             .measurement(
                 format!("All members lost, until the first write, {case}"),
                 "by hand",
             )
-            .near(recovery),
+            .with_goal_near(recovery),
         cpu_row(
             "recovery",
             recovery_cpu_times,

@@ -152,7 +152,7 @@ fn rows_of(
         let [our_median, median_by_hand] =
             [&ours, &by_hand].map(|all| median(all.iter().copied()));
         Measurement::times(format!("{what}, until the new member {until}"), &ours)
-            .against("by hand", seconds(&by_hand))
+            .with_baseline("by hand", seconds(&by_hand))
             .with_means()
             .with_goal(text, our_median <= allowed(median_by_hand))
     };

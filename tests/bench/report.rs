@@ -133,7 +133,7 @@ mod tests {
             release: String::new(),
             sha_ni: false,
             measurement: Measurement::new("Outage", Unit::Seconds, [4.0, 6.0, 4.5])
-                .against("by hand", [18.0]),
+                .with_baseline("by hand", [18.0]),
         }];
         let document = |selectors: &str, table: &str| {
             format!("Text\n<!-- benchmarks: {selectors} -->\n{table}\nMore\n")

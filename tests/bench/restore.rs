@@ -111,23 +111,23 @@ async fn measure(
                 format!("Clients' outage in a restore of 1.2 GB, {values}"),
                 "by hand",
             )
-            .near(0.24),
+            .with_goal_near(0.24),
         serves_as_dcos
             .measurement(&until_it_serves, "as `dcos-etcdctl restore`")
-            .near(1.0),
+            .with_goal_near(1.0),
         until_serving.measurement(until_it_serves, "by hand, with a safety backup"),
         totals
             .measurement(
                 format!("Whole restore of 1.2 GB, {values}"),
                 "by hand, with a safety backup",
             )
-            .near(2.6),
+            .with_goal_near(2.6),
         unsaved
             .measurement(
                 format!("The same restores, {values}"),
                 "by hand, without a safety backup",
             )
-            .near(4.0),
+            .with_goal_near(4.0),
     ];
     for (name, times) in PHASES.iter().zip(&phases) {
         rows.push(Measurement::times(

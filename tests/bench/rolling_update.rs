@@ -93,13 +93,13 @@ fn rows_of(updates: &[(Update, Update)]) -> Vec<Measurement> {
     }
     let count = |figure: &str, of: fn(Asked) -> usize| {
         Measurement::new(figure, Unit::Count, [of(requests) as f64])
-            .against("by hand", [of(by_hand) as f64])
+            .with_baseline("by hand", [of(by_hand) as f64])
     };
     let are_gaps_short =
         gaps.ratio() <= 3.0 && updates.iter().all(|(ours, _)| ours.gap < AT_MOST);
     vec![
         took.measurement("Rolling update of three members", "by hand")
-            .near(1.3),
+            .with_goal_near(1.3),
         away.measurement("A restarted member takes no write", "by hand")
             .with_goal("at most 2 times", away.ratio() <= 2.0),
         gaps.measurement("Longest gap between two writes", "by hand")

@@ -38,7 +38,7 @@ async fn at_rest(
             Unit::PercentOfCore,
             [percent],
         )
-        .near(published_percent),
+        .with_goal_near(published_percent),
         Measurement::new(
             format!("{members} members at rest: memory"),
             Unit::Megabytes,

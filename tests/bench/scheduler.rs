@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_tests::Service;
 use rustix::process::Pid;
 
-use crate::spent::{Spent, TICK};
+use crate::time_spent::{TICK, TimeSpent};
 use crate::{Build, Goal, Row, birth};
 
 /// How long to wait after the cluster has become healthy, so that the scheduler has no work left.
@@ -62,11 +62,11 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Row>> {
 }
 
 /// Sleeps for `time`, and returns the elapsed time and the CPU time of the scheduler process alone.
-pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<Spent> {
+pub(crate) async fn spent_during(service: &Service, time: Duration) -> Result<TimeSpent> {
     let pid = service.scheduler_pid().context("no scheduler runs")?;
     let (before, started) = (cpu_ticks(pid)?, Instant::now());
     tokio::time::sleep(time).await;
-    Ok(Spent {
+    Ok(TimeSpent {
         time: started.elapsed(),
         cpu: TICK.mul_f64(cpu_ticks(pid)? - before),
     })
@@ -108,7 +108,7 @@ async fn time_to_first_response(service: &mut Service) -> Result<Duration> {
 
 /// Measures the bootstrap of a cluster with a slow state store. The delay adds up, because the
 /// scheduler persists each step of the bootstrap.
-async fn bootstrap_on_slow_disk(build: &Build) -> Result<Spent> {
+async fn bootstrap_on_slow_disk(build: &Build) -> Result<TimeSpent> {
     let mut service = Service::on_agents(3).await?;
     service.use_programs_in(&build.directory);
     let delay = service.root().join("delay");

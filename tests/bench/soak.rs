@@ -79,7 +79,7 @@ pub(crate) async fn rows(build: &Build) -> Result<Vec<Measurement>> {
                 unit,
                 of_third(2),
             )
-            .against("the 10 minutes before", of_third(1));
+            .with_baseline("the 10 minutes before", of_third(1));
             let is_steady = row.ratio().is_some_and(|ratio| (ratio - 1.0).abs() <= 0.1);
             row.with_goal("within 10 %", is_steady)
         });

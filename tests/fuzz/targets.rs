@@ -11,7 +11,7 @@ use etcd_backup::unpacking::Unpacked;
 use etcd_config::PlacementConstraints;
 use etcd_keys::changes::{Batch, ChangeLog};
 use etcd_keys::rewriting::{Leases, compact};
-use etcd_keys::{Database, Scratch, Wanted, looks, usage};
+use etcd_keys::{Database, Scratch, Wanted, key_listing, usage};
 use mesos_v1::recordio::RecordDecoder;
 
 static TARGET: LazyLock<fn(&[u8])> =
@@ -38,7 +38,7 @@ fn bbolt(mut data: &[u8]) {
     };
     let scratch = scratch();
     if let Ok(database) = Database::read(&mut data, &wanted, &scratch) {
-        looks::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
+        key_listing::keys(&database, u64::MAX, &mut |_| Ok(())).unwrap();
         usage::of(&database, b"", usage::DEPTH).unwrap();
     }
 }

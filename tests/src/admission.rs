@@ -35,7 +35,7 @@ thread_local! {
 
 /// Blocks until the machine has CPU capacity for the calling test. A test that is next in line
 /// waits for at most [`PATIENCE`]. Further calls from an admitted test return at once.
-pub fn wait_for_room() {
+pub fn wait_for_cpu_capacity() {
     THIS_TEST.with(|_| ());
 }
 

@@ -176,7 +176,12 @@ impl Browser {
     }
 
     /// Emulates a colour scheme, `dark` or `light`, and a window size.
-    pub async fn show_as(&self, scheme: &str, width: u32, height: u32) -> Result<()> {
+    pub async fn emulate_display(
+        &self,
+        scheme: &str,
+        width: u32,
+        height: u32,
+    ) -> Result<()> {
         let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
         let size = json!({
             "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false,
@@ -194,12 +199,12 @@ impl Browser {
 
     /// Returns the HTML of the elements that overflow the window or their parent, with all
     /// `<details>` expanded.
-    pub async fn sticking_out(&self) -> Result<Vec<String>> {
+    pub async fn overflowing_elements(&self) -> Result<Vec<String>> {
         Ok(serde_json::from_value(self.run(STICKING_OUT).await?)?)
     }
 
     /// Returns a screenshot of the window, as PNG.
-    pub async fn picture(&self) -> Result<Vec<u8>> {
+    pub async fn take_screenshot(&self) -> Result<Vec<u8>> {
         let picture = self
             .send_command(Method::GET, "/screenshot", &Value::Null)
             .await?;

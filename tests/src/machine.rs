@@ -21,7 +21,7 @@ pub struct Machine {
 impl Machine {
     /// Nothing runs yet.
     pub fn new(name: &str) -> Result<Self> {
-        admission::wait_for_room();
+        admission::wait_for_cpu_capacity();
         let lease = Lease::take()?;
         let [a, b, c, _] = lease.address(1, 0).ip().octets();
         let name = format!("{name}-{}", std::process::id());
@@ -44,7 +44,7 @@ impl Machine {
     /// Runs the scheduler, executor and CLI of another directory, into which `etcd-local` is copied.
     pub fn with_programs_in(mut self, directory: &Path) -> Result<Self> {
         let copy = directory.join("etcd-local");
-        etcd_local::write_program(&copy, std::fs::read(&self.program)?)?;
+        etcd_local::write_executable(&copy, std::fs::read(&self.program)?)?;
         self.program = copy;
         Ok(self)
     }

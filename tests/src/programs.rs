@@ -71,6 +71,6 @@ pub fn etcd_that_refuses(directory: &Path) -> Result<PathBuf> {
         real.join("etcd").display()
     );
     let etcd = directory.join("etcd");
-    etcd_local::write_program(&etcd, script)?;
+    etcd_local::write_executable(&etcd, script)?;
     Ok(directory)
 }

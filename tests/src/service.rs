@@ -49,7 +49,7 @@ impl Service {
 
     /// Mesos as described; the scheduler is not started yet.
     pub async fn on(options: ClusterOptions) -> Result<Self> {
-        admission::wait_for_room();
+        admission::wait_for_cpu_capacity();
         let cluster = LocalCluster::start(options).await?;
         let scheduler = Scheduler::new(&cluster, cluster.root(), 0)?;
         Ok(Service { scheduler, cluster })

@@ -150,7 +150,7 @@ fn only_status_makes_conditions_and_only_interfaces_read_them() {
     }
     for (path, code) in production_code("scheduler/src") {
         assert!(!makes(&code), "{path} makes a condition");
-        let is_interface = ["api/", "web_ui/", "told/"]
+        let is_interface = ["api/", "web_ui/", "telemetry/"]
             .iter()
             .any(|layer| path.starts_with(layer));
         assert!(

@@ -67,7 +67,7 @@ fn the_preflight_names_all_missing_packages_at_once() {
     let all = "protobuf-compiler libprotobuf-dev g++ gcc binutils python3-venv";
     assert!(last_line().contains(&format!("Debian calls them: {all}")));
     for stand_in in ["apt-get", "id"] {
-        etcd_local::write_program(&path.path().join(stand_in), "#!/bin/sh\necho 1000")
+        etcd_local::write_executable(&path.path().join(stand_in), "#!/bin/sh\necho 1000")
             .unwrap();
     }
     assert!(last_line().contains(&format!(

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use etcd_config::load::{Origin, file_remarks, read_document};
+use etcd_config::load::{Origin, options_file_warnings, read_document};
 use etcd_universe::Package;
 use etcd_universe::release::{self, FORMATS, Parts};
 use etcd_universe::render;
@@ -63,7 +63,7 @@ fn main() -> Result<()> {
                 let text = fs::read(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
                 let (_, document) = read_document(&text, &Origin::File(path))?;
-                file_remarks(&text)
+                options_file_warnings(&text)
                     .iter()
                     .for_each(|line| eprintln!("{line}"));
                 Ok(document)

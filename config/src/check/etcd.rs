@@ -36,7 +36,7 @@ impl Findings<'_> {
             if let Err(reason) = flag.validate() {
                 self.refuse("etcd.extra_flags", &[], reason);
             }
-            if let Some(disclosure) = flag.disclosure() {
+            if let Some(disclosure) = flag.exposure_warning() {
                 self.warn("etcd.extra_flags", disclosure);
             }
         }

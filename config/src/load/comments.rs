@@ -31,7 +31,7 @@ pub(super) fn strip(text: &str) -> String {
 
 /// Returns the warnings and notes to print to stderr about an options file that was accepted.
 #[must_use]
-pub fn file_remarks(file: &[u8]) -> Vec<String> {
+pub fn options_file_warnings(file: &[u8]) -> Vec<String> {
     let text = text_file::decode(file).unwrap_or_default();
     let json = strip(&text);
     let warnings = duplicate_warnings(&json).into_iter();
@@ -60,9 +60,9 @@ mod tests {
                 read_document(file.as_bytes(), &Origin::Request).unwrap();
             assert_eq!(document, expected);
             assert!(serde_json::from_str::<serde_json::Value>(&text).is_ok());
-            assert_eq!(file_remarks(file.as_bytes()), [DCOS_SYNTAX_NOTE]);
+            assert_eq!(options_file_warnings(file.as_bytes()), [DCOS_SYNTAX_NOTE]);
         }
-        assert!(file_remarks(expected.to_string().as_bytes()).is_empty());
+        assert!(options_file_warnings(expected.to_string().as_bytes()).is_empty());
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub fn parse(text: &str) -> Result<Json, BrokenJson> {
 ///
 /// Fails if the JSON is invalid, or if a field is missing or empty. The message contains none of
 /// the values.
-pub fn texts<const COUNT: usize>(
+pub fn string_fields<const COUNT: usize>(
     text: &str,
     names: [&'static str; COUNT],
 ) -> Result<[String; COUNT], String> {
@@ -77,7 +77,7 @@ mod tests {
     fn texts_by_their_names() {
         #[track_caller]
         fn check(text: &str, expected: &str) {
-            let found = texts(text, ["principal", "secret"]);
+            let found = string_fields(text, ["principal", "secret"]);
             let found = found.map_or_else(|why| why, |found| found.join(" "));
             assert_eq!(found, expected, "{text}");
         }

@@ -14,8 +14,8 @@ use super::invisible;
 use super::limits::{MAX_QUOTED_CHARS, abbreviate};
 use super::suggest::{in_unit, nearest_option, nearest_word};
 use super::{
-    CLI_VARIABLES, ENVIRONMENT_PREFIX, OPTIONS_FILE_VARIABLE, Override, json_text,
-    of_etcd, variable_of, zookeeper,
+    CLI_VARIABLES, ENVIRONMENT_PREFIX, OPTIONS_FILE_VARIABLE, Override, etcd_settings,
+    json_text, variable_of, zookeeper,
 };
 use crate::{
     HIDDEN, Kind, MilliCpus, OptionRow, Options, PlacementConstraints,
@@ -187,7 +187,7 @@ impl Reading {
                             shown_as(row, &options)
                         )
                     });
-                let of_etcd = of_etcd::meant(&section, &options);
+                let of_etcd = etcd_settings::suggest_replacement(&section, &options);
                 self.errors.push(LoadError::Unknown {
                     option: abbreviate(&section, MAX_QUOTED_CHARS),
                     origin,
@@ -254,7 +254,7 @@ impl Reading {
             return self.errors.push(LoadError::Unknown {
                 option: abbreviate(name, MAX_QUOTED_CHARS),
                 suggestion: invisible::hint(name)
-                    .or_else(|| of_etcd::meant(name, json))
+                    .or_else(|| etcd_settings::suggest_replacement(name, json))
                     .or_else(|| of_backup_tools(name))
                     .or_else(near),
                 origin,
@@ -273,7 +273,7 @@ impl Reading {
         }
         let (url, mistake) = (
             zookeeper::normalized(name, json),
-            zookeeper::mistake(name, json),
+            zookeeper::diagnose_url(name, json),
         );
         let read = |spelling| {
             read_value(&row.kind, url.as_ref().unwrap_or(json), spelling)
@@ -325,7 +325,7 @@ fn why_not(option: &str, json: &Json) -> Option<String> {
     let text = text_of(json).or_else(|| json.is_array().then(|| json.to_string()))?;
     match option {
         "node.placement_constraint" | SCHEDULER_CONSTRAINTS => {
-            PlacementConstraints::why_not(&text)
+            PlacementConstraints::describe_parse_error(&text)
         }
         "backup.schedule" | "etcd.defragment_schedule" => Schedule::new(&text).err(),
         _ => None,

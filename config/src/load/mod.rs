@@ -7,26 +7,26 @@
 mod comments;
 mod environment_limit;
 mod errors;
+pub(crate) mod etcd_settings;
 mod given_twice;
 mod invisible;
 pub mod json_text;
 pub(crate) mod layers;
 mod limits;
-pub(crate) mod of_etcd;
 mod suggest;
 mod zookeeper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-pub use comments::file_remarks;
+pub use comments::options_file_warnings;
 pub use environment_limit::validate_environment;
 pub use errors::{LoadError, LoadErrors, Origin};
+pub use etcd_settings::{ETCD_FLAG_ADVICE, EtcdFlagAdvice};
 pub use given_twice::duplicate_warnings;
 use layers::Reading;
 pub use layers::{DOCUMENT_LIMIT_BYTES, cleared, read_document, read_limited};
 pub use limits::{abbreviate, validate_limits};
-pub use of_etcd::{OF_ETCD, OfEtcd};
 pub use suggest::nearest_word;
 pub(crate) use suggest::seconds_in;
 
@@ -151,7 +151,7 @@ pub fn load_despite_errors(
     let (problems, mut warnings) = options.check_except(&refused);
     let variables = sources.environment.iter();
     warnings.extend(variables.filter_map(|(name, value)| {
-        let message = of_etcd::without_effect(name, value)?;
+        let message = etcd_settings::ignored_variable_message(name, value)?;
         Some(Warning {
             option: "etcd",
             message,

@@ -25,7 +25,7 @@ pub(super) fn normalized(option: &str, value: &Json) -> Option<Json> {
 
 /// Returns an explanation if the value of a ZooKeeper option has a common mistake, such as a wrong
 /// scheme or embedded credentials.
-pub(super) fn mistake(option: &str, value: &Json) -> Option<&'static str> {
+pub(super) fn diagnose_url(option: &str, value: &Json) -> Option<&'static str> {
     let url = url_of(option, value)?;
     match url.split_once("://") {
         Some(("file", _)) => {

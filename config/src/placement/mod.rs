@@ -6,9 +6,9 @@
 //! and one form of Marathon's own beside it: `CLUSTER` without a value.
 
 mod colons;
-mod json;
 #[cfg(feature = "load")]
-mod likely;
+mod corrections;
+mod json;
 #[cfg(feature = "load")]
 pub(crate) mod limits;
 mod parse;

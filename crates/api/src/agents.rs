@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The error code of a temporary refusal. The scheduler is working on its cause, so the client
 /// should retry.
-pub const MAY_PASS: &str = "not_yet";
+pub const RETRYABLE_REFUSAL_CODE: &str = "not_yet";
 
 /// An agent with pods, volumes or reservations of the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

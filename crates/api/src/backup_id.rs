@@ -162,7 +162,7 @@ pub fn parse(id: &str) -> Option<(&str, Option<Point>, Leases)> {
 
 /// Whether `id` names a recovery point of the continuous backup, and not just a full backup.
 #[must_use]
-pub fn is_moment(id: &str) -> bool {
+pub fn is_recovery_point(id: &str) -> bool {
     matches!(parse(id), Some((_, Some(_), _)))
 }
 

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The media type of responses that have one [`KeyLine`] per line.
-pub const LINES: &str = "application/x-ndjson";
+pub const NDJSON_MEDIA_TYPE: &str = "application/x-ndjson";
 
 /// The word that selects the live cluster where a backup ID is expected.
 pub const NOW: &str = "now";
@@ -52,7 +52,7 @@ pub enum PartialState {
 
 impl PartialState {
     /// Returns the state as a phrase that completes the sentence "the restore ...".
-    pub fn said(self) -> &'static str {
+    pub fn status_phrase(self) -> &'static str {
         match self {
             PartialState::Running => "is in progress",
             PartialState::Complete => "is complete",

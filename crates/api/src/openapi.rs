@@ -226,7 +226,9 @@ fn contents(bodies: &[Content], generator: &mut SchemaGenerator) -> Value {
     for body in bodies {
         let (media_type, schema) = match body {
             Content::Json(schema) => ("application/json", schema(generator).to_value()),
-            Content::Lines(schema) => (crate::keys::LINES, schema(generator).to_value()),
+            Content::Lines(schema) => {
+                (crate::keys::NDJSON_MEDIA_TYPE, schema(generator).to_value())
+            }
             Content::Text => ("text/plain", json!({"type": "string"})),
             Content::Other(media_type) => (*media_type, json!({})),
         };

@@ -125,7 +125,7 @@ pub enum Donors {
     /// The healthy members, which have every acknowledged write.
     Healthy,
     /// The healthy members or, after the loss of the quorum, any member that still runs.
-    Left,
+    HealthyOrSurviving,
 }
 
 /// The address and the expected identity of an etcd member.
@@ -153,7 +153,7 @@ pub struct MemberSnapshot {
     /// The snapshot data. The stream ends without an error only if the checksum matches.
     pub pieces: BoxStream<'static, Result<Vec<u8>, EtcdError>>,
     /// A guard that keeps the sending member from being defragmented until it is dropped.
-    pub reading: Box<dyn Send + Sync>,
+    pub defragmentation_guard: Box<dyn Send + Sync>,
 }
 
 /// A request to verify a backup by restoring it into a temporary etcd.

@@ -7,7 +7,7 @@ use etcd_backup::catalog::{Policy, Trigger};
 use etcd_config::{BackupOptions, GivenOptions, KeepCounts, Schedule};
 
 /// The directory of the default backup store, within the scheduler's state directory.
-pub(crate) const OWN_DIRECTORY: &str = "backups";
+pub(crate) const DEFAULT_STORE_DIRECTORY: &str = "backups";
 
 #[derive(Clone)]
 pub(crate) struct Config {
@@ -27,15 +27,21 @@ pub(crate) struct Config {
 }
 
 /// Returns the URL of the default backup store, which is on the scheduler's own disk.
-pub(crate) fn own_url(state_dir: &Path) -> String {
-    format!("file://{}", state_dir.join(OWN_DIRECTORY).display())
+pub(crate) fn default_store_url(state_dir: &Path) -> String {
+    format!(
+        "file://{}",
+        state_dir.join(DEFAULT_STORE_DIRECTORY).display()
+    )
 }
 
 /// Returns `backup.store` if it is set, and otherwise the URL of the default store in the state
 /// directory.
 #[must_use]
 pub fn store_url(backup: &BackupOptions, state_dir: &Path) -> String {
-    backup.store.clone().unwrap_or_else(|| own_url(state_dir))
+    backup
+        .store
+        .clone()
+        .unwrap_or_else(|| default_store_url(state_dir))
 }
 
 impl Config {
@@ -70,7 +76,11 @@ impl Config {
 
     /// Whether this configuration already matches the given options, so that applying them would
     /// change nothing.
-    pub(crate) fn is_from(&self, backup: &BackupOptions, given: &GivenOptions) -> bool {
+    pub(crate) fn matches_options(
+        &self,
+        backup: &BackupOptions,
+        given: &GivenOptions,
+    ) -> bool {
         self.options == *backup
             && self.kept == backup.keep_counts(|name| given.contains(name))
     }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::host::SecretSource;
 use etcd_backup::settings::{CA_BUNDLE, PEM_BEGIN, is_for_store};
-use etcd_backup::store::SILENT_FOR;
-use etcd_backup::{Known, Store, StoreError};
+use etcd_backup::store::STORE_RESPONSE_TIMEOUT;
+use etcd_backup::{ManifestCache, Store, StoreError};
 use etcd_config::Options;
 use std::sync::Arc;
 
@@ -41,7 +41,9 @@ async fn open_store(
         .await
         .map_err(StoreError::Setting)?;
     let store = Store::open(url, settings, options.service.name.as_str())?;
-    store.look_for_directory(false, SILENT_FOR).await?;
+    store
+        .look_for_directory(false, STORE_RESPONSE_TIMEOUT)
+        .await?;
     Ok(Some(store))
 }
 
@@ -49,7 +51,7 @@ async fn open_store(
 pub async fn validate_store(
     options: &Options,
     secrets: &dyn SecretSource,
-    known: &Arc<Known>,
+    known: &Arc<ManifestCache>,
 ) -> Result<(), StoreError> {
     let Some((store, url)) = open_store(options, secrets)
         .await?
@@ -65,9 +67,10 @@ pub async fn validate_store(
     else {
         return Ok(());
     };
-    let opened = tokio::time::timeout(SILENT_FOR, store.read(newest, 0)).await;
+    let opened =
+        tokio::time::timeout(STORE_RESPONSE_TIMEOUT, store.read(newest, 0)).await;
     opened
-        .map_err(|_| StoreError::Silent(url.clone(), SILENT_FOR))?
+        .map_err(|_| StoreError::Silent(url.clone(), STORE_RESPONSE_TIMEOUT))?
         .map(drop)
 }
 

@@ -17,7 +17,7 @@ use etcd_backup::catalog::{
 };
 use etcd_backup::manifest::Auth;
 use etcd_backup::store::Segment;
-use etcd_backup::timeline::Due;
+use etcd_backup::timeline::FullBackupReason;
 use etcd_backup::{Keep, Manifest};
 
 use crate::pins::Pins;
@@ -127,7 +127,7 @@ impl Attempts {
 pub(crate) struct InUse {
     /// Whether all backups count as in use, because a restore is still checking its source. Until
     /// that check ends, `latest` may resolve to any backup.
-    pub(crate) is_any_needed: bool,
+    pub(crate) are_all_in_use: bool,
     /// The IDs of the backups that running restores need. The segments of their timelines are
     /// needed too.
     pub(crate) restored: BTreeSet<String>,
@@ -136,7 +136,7 @@ pub(crate) struct InUse {
 
 impl InUse {
     pub(crate) fn is_restored(&self, id: &str) -> bool {
-        self.is_any_needed || self.restored.contains(id)
+        self.are_all_in_use || self.restored.contains(id)
     }
 
     pub(crate) fn contains(&self, id: &str) -> bool {
@@ -146,14 +146,14 @@ impl InUse {
 
 /// Why a full backup is taken now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Take {
+pub(crate) enum BackupTrigger {
     Scheduled,
-    ForContinuous(Due),
+    ForContinuous(FullBackupReason),
 }
 
 #[derive(Default)]
 pub(crate) struct Decision {
-    pub(crate) take: Option<Take>,
+    pub(crate) take: Option<BackupTrigger>,
     /// The time until the next scheduled backup, including any backoff.
     pub(crate) next_scheduled_in: Option<Duration>,
     /// Whether the continuous backup needs no further full backup although its backoff has elapsed.
@@ -230,7 +230,7 @@ impl SegmentPermit {
         if catalog.are_segments_held(&self.timeline, |id| in_use.is_restored(id)) {
             return None;
         }
-        pins.spare_segments(catalog, &self.timeline, &mut self.segments);
+        pins.exclude_pinned_segments(catalog, &self.timeline, &mut self.segments);
         if self.segments.is_empty() {
             return None;
         }
@@ -340,7 +340,7 @@ fn decide_backup(catalog: &Catalog, requests: &TakeRequests, decision: &mut Deci
                 .remaining_delay(SCHEDULE_BACKOFF),
         );
         if delay.is_zero() {
-            decision.take = Some(Take::Scheduled);
+            decision.take = Some(BackupTrigger::Scheduled);
             return;
         }
         decision.next_scheduled_in = Some(delay);
@@ -351,7 +351,9 @@ fn decide_backup(catalog: &Catalog, requests: &TakeRequests, decision: &mut Deci
             .remaining_delay(CONTINUOUS_BACKOFF)
             .is_zero()
     {
-        decision.take = catalog.full_backup_due(auth).map(Take::ForContinuous);
+        decision.take = catalog
+            .full_backup_due(auth)
+            .map(BackupTrigger::ForContinuous);
         decision.is_continuous_settled = decision.take.is_none();
     }
 }

@@ -26,7 +26,7 @@ impl Disk {
     pub(crate) fn new(state_dir: PathBuf, limit: Option<u64>) -> Self {
         let scratch = Scratch {
             directory: state_dir,
-            stays_free: RESERVED_BYTES,
+            min_free_bytes: RESERVED_BYTES,
         };
         Disk { scratch, limit }
     }

@@ -66,7 +66,7 @@ impl Environment {
     }
 
     /// Locks the whole state, as [`Self::state`] does, and returns a guard for one part of it.
-    pub(crate) fn part<T>(
+    pub(crate) fn lock_state_part<T>(
         &self,
         part: impl FnOnce(&mut State) -> &mut T,
     ) -> MappedMutexGuard<'_, T> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use etcd_backup::unpacking::Unpacked;
-use etcd_keys::{Database, Scratch, Wanted};
+use etcd_keys::{Database, ReadFilter, Scratch};
 use etcd_launch::SlotName;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -86,9 +86,9 @@ impl KeyReader {
     /// Reads the cluster's current keys, including every write that was acknowledged before the
     /// call, and returns them with the member that sent them. They are read from a snapshot,
     /// because a range request over many keys would exhaust that member's memory.
-    pub(crate) async fn keys_now(
+    pub(crate) async fn read_current_keys(
         &self,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
         self.keys_from(None, wanted, job).await
@@ -99,10 +99,10 @@ impl KeyReader {
     pub(crate) async fn keys_from(
         &self,
         pod: Option<SlotName>,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<(Database, MemberEndpoint), KeyspaceError> {
-        let _guard = self.turn(job).await;
+        let _guard = self.acquire_read_lock(job).await;
         job.set_step("waiting for a follower to start a snapshot");
         let donors = pod.map_or(Donors::Healthy, Donors::Only);
         let snapshot = self.env.cluster.snapshot(donors, job.initiator()).await;
@@ -116,7 +116,10 @@ impl KeyReader {
         Ok((self.read_keys(stream, wanted, job).await?, snapshot.source))
     }
 
-    pub(crate) async fn turn(&self, job: &Job) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn acquire_read_lock(
+        &self,
+        job: &Job,
+    ) -> tokio::sync::MutexGuard<'_, ()> {
         job.set_step(
             "waiting until the scheduler has read a database for another request",
         );
@@ -126,7 +129,7 @@ impl KeyReader {
     pub(crate) async fn read_keys(
         &self,
         mut stream: DatabaseStream<'_>,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
         // The parser need not verify a checksum: both archive and snapshot streams do that at their
@@ -160,14 +163,14 @@ impl KeyReader {
 pub(crate) fn spawn_parser(
     name: String,
     is_archive: bool,
-    mut wanted: Wanted,
+    mut wanted: ReadFilter,
     scratch: Scratch,
 ) -> (
     mpsc::Sender<Bytes>,
     impl Future<Output = Result<Database, KeyspaceError>>,
 ) {
     let (sender, pieces) = mpsc::channel(BUFFERED_CHUNKS);
-    wanted.is_checked = true;
+    wanted.skips_checksum = true;
     let parsed = spawn_thread(move || {
         let mut data = ChannelReader {
             pieces,

@@ -39,7 +39,7 @@ impl Overview {
         self.repository.list_for_client().await?;
         self.refresh_segments().await;
         let catalog = self.repository.catalog();
-        self.full.settle_interrupted(&catalog);
+        self.full.report_interrupted_backup(&catalog);
         let attempt = self.full.attempt().or(attempt_before);
         let config = self.repository.config();
         // An overdue backup starts as soon as possible, so its start time is never shown as in the
@@ -158,7 +158,8 @@ impl Overview {
                 .chain(notes)
                 .chain(moved.map(|moved| format!("{moved}.")))
                 .collect(),
-            skips_recoverable_data: skips_store || Latest::obstacle(&skipped).is_some(),
+            skips_recoverable_data: skips_store
+                || Latest::newest_repairable(&skipped).is_some(),
             ..backup
         })
     }

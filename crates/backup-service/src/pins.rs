@@ -91,7 +91,7 @@ impl Pins {
     /// Removes from the deletion candidates in `segments` those that a pinned recovery point needs.
     /// Segments after the pinned revision remain candidates, because otherwise an ignored warning
     /// about lost keys would let the store grow without limit.
-    pub(crate) fn spare_segments(
+    pub(crate) fn exclude_pinned_segments(
         &self,
         catalog: &Catalog,
         timeline: &TimelineId,

@@ -142,7 +142,11 @@ impl PrefixRestore {
         let Ok(restore) = self.partial_restore() else {
             return;
         };
-        let cause = format!("it {}: {}", restore.state.said(), restore.progress());
+        let cause = format!(
+            "it {}: {}",
+            restore.state.status_phrase(),
+            restore.progress()
+        );
         let stopped_by = self.env.state().restore.prefix_stopped_by.clone();
         let result = match (restore.state, stopped_by) {
             (PartialState::Running, _) => return,
@@ -285,7 +289,7 @@ impl PrefixRestore {
             if has_restored_all
                 && warnings
                     .iter()
-                    .any(|warning| matches!(warning, Warning::Worse { .. }))
+                    .any(|warning| matches!(warning, Warning::SuspectedDataLoss { .. }))
             {
                 // Neither an operator nor an option has asked for this backup, so it must not cause
                 // the deletion of any other backup.
@@ -412,7 +416,7 @@ impl PrefixRestore {
             sleep(BACKOFF.delay(1)).await;
         }
         let id = ended.order.backup.clone();
-        let how = format!("it {}: {}", ended.state.said(), ended.progress());
+        let how = format!("it {}: {}", ended.state.status_phrase(), ended.progress());
         info!(id, how, "the partial restore has ended");
         self.env
             .announce(What::PartialRestoreEnded { id }, Some(how));
@@ -437,7 +441,10 @@ mod tests {
         // Hold the key reader's lock in both schedulers, so that neither can read the backup and
         // the restore stays running.
         let job = Job::default();
-        let _guards = (first.keys.turn(&job).await, next.keys.turn(&job).await);
+        let _guards = (
+            first.keys.acquire_read_lock(&job).await,
+            next.keys.acquire_read_lock(&job).await,
+        );
         let begin = |backup: &str| {
             let order = PrefixOrder {
                 backup: backup.into(),

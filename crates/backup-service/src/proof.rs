@@ -13,7 +13,7 @@ use etcd_api::backups::PinReason;
 use etcd_backup::Manifest;
 use etcd_backup::catalog::Catalog;
 
-use crate::config::own_url;
+use crate::config::default_store_url;
 use crate::repository::Repository;
 
 /// Whether a backup can be relied on as a copy of the data from which it was made.
@@ -164,7 +164,7 @@ fn durability(
 ) -> Durability {
     let (env, config) = (&repository.env, repository.config());
     let url = backup.earlier_store.as_ref().unwrap_or(&config.url);
-    if env.sandbox_machine.is_none() || *url != own_url(env.disk.state_dir()) {
+    if env.sandbox_machine.is_none() || *url != default_store_url(env.disk.state_dir()) {
         return Durability::Durable;
     }
     let pins = repository.pins().of(backup);
@@ -198,7 +198,7 @@ mod tests {
             BackupStatus::Restorable(Durability::Durable)
         );
 
-        let store = state.path().join(crate::config::OWN_DIRECTORY);
+        let store = state.path().join(crate::config::DEFAULT_STORE_DIRECTORY);
         std::fs::remove_dir_all(&store).unwrap();
         std::fs::write(&store, "").unwrap();
         repository.list().await.unwrap_err();

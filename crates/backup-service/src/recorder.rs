@@ -22,7 +22,7 @@ use etcd_admin::watching::AuthStatus;
 use etcd_api::What;
 use etcd_backup::catalog::View;
 use etcd_backup::manifest::Auth;
-use etcd_backup::timeline::Due;
+use etcd_backup::timeline::FullBackupReason;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -34,7 +34,7 @@ use crate::state::recording::RecorderState;
 use parking_lot::MappedMutexGuard;
 
 /// How long a client's request waits for the buffered changes to be written to the store.
-pub(crate) const FLUSHED_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const CHANGE_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Recorder {
     env: Arc<Environment>,
@@ -69,7 +69,7 @@ impl Recorder {
     }
 
     fn state(&self) -> MappedMutexGuard<'_, RecorderState> {
-        self.env.part(|state| &mut state.recorder)
+        self.env.lock_state_part(|state| &mut state.recorder)
     }
 
     pub(crate) fn status(&self) -> RecorderStatus {
@@ -146,19 +146,21 @@ impl Recorder {
 
 /// Returns why the continuous backup needs a new full backup, as a machine-readable code and as
 /// text for a message.
-pub(crate) fn describe_due(due: Due) -> (&'static str, &'static str) {
+pub(crate) fn describe_due(due: FullBackupReason) -> (&'static str, &'static str) {
     match due {
-        Due::Uncovered => ("uncovered", "no full backup leads to the current changes"),
-        Due::AuthChanged => (
+        FullBackupReason::Uncovered => {
+            ("uncovered", "no full backup leads to the current changes")
+        }
+        FullBackupReason::AuthChanged => (
             "auth_changed",
             "users or roles have changed, which a watch does not show",
         ),
-        Due::Old => ("old", "the newest one is a day old"),
-        Due::KeyChanged => (
+        FullBackupReason::Old => ("old", "the newest one is a day old"),
+        FullBackupReason::KeyChanged => (
             "key_changed",
             "the newest one may have another encryption key",
         ),
-        Due::Forked => (
+        FullBackupReason::Forked => (
             "forked",
             "another installation has restored from this store",
         ),

@@ -20,8 +20,8 @@ use etcd_api::backup_id::{self, LATEST};
 use etcd_backup::catalog::{
     Catalog, Listing, Location, Origin, Policy, Service, TimelineId,
 };
-use etcd_backup::store::{Half, SILENT_FOR};
-use etcd_backup::{Known, Manifest, Store, StoreError, catalog};
+use etcd_backup::store::{STORE_RESPONSE_TIMEOUT, UnfinishedUpload};
+use etcd_backup::{Manifest, ManifestCache, Store, StoreError, catalog};
 use etcd_config::{BackupOptions, GivenOptions};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -63,7 +63,7 @@ enum LockKey {
 pub(crate) struct Repository {
     pub(crate) env: Arc<Environment>,
     /// The cache of the manifests that have been read.
-    manifests: Arc<Known>,
+    manifests: Arc<ManifestCache>,
     locks: KeyedLock<LockKey>,
     pin_added: Notify,
 }
@@ -72,7 +72,7 @@ impl Repository {
     pub(crate) fn new(env: Arc<Environment>) -> Self {
         let cache = std::fs::read(env.disk.state_dir().join(MANIFEST_CACHE_FILE));
         Repository {
-            manifests: Arc::new(Known::read(&cache.unwrap_or_default())),
+            manifests: Arc::new(ManifestCache::read(&cache.unwrap_or_default())),
             locks: KeyedLock::default(),
             pin_added: Notify::new(),
             env,
@@ -89,7 +89,7 @@ impl Repository {
     }
 
     fn stores(&self) -> MappedMutexGuard<'_, Stores> {
-        self.env.part(|state| &mut state.stores)
+        self.env.lock_state_part(|state| &mut state.stores)
     }
 
     pub(crate) fn config(&self) -> Arc<Config> {
@@ -105,7 +105,7 @@ impl Repository {
     pub(crate) fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
         let (mut state, now_ms) = (self.state(), self.env.now_ms());
         let old = self.config();
-        if old.is_from(options, given) {
+        if old.matches_options(options, given) {
             return;
         }
         let new = Config::new(options, given, self.env.disk.state_dir());
@@ -185,7 +185,7 @@ impl Repository {
         if is_recorded(&self.state()) {
             return;
         }
-        let new = self.catalog().unrecorded().cloned();
+        let new = self.catalog().pending_history_entry().cloned();
         let mut state = self.state();
         if !is_recorded(&state) {
             state.history.extend(new);
@@ -234,7 +234,9 @@ impl Repository {
                 source,
             })?;
         }
-        store.look_for_directory(has_backups, SILENT_FOR).await?;
+        store
+            .look_for_directory(has_backups, STORE_RESPONSE_TIMEOUT)
+            .await?;
         for url in earlier {
             store = store.beside(&url, open(&url));
         }
@@ -343,7 +345,7 @@ impl Repository {
         self.list_for_client().await?;
         if id == LATEST {
             let latest = self.query(Catalog::latest).await??;
-            let obstacle = catalog::Latest::obstacle(&latest.skipped);
+            let obstacle = catalog::Latest::newest_repairable(&latest.skipped);
             return Ok(obstacle
                 .map_or(&latest.point, |(point, _)| point)
                 .base
@@ -367,7 +369,7 @@ impl Repository {
             .note(&self.config().url, StoreContent::Backups, self.env.now_ms());
     }
 
-    pub(crate) fn take_unfinished_uploads(&self) -> Vec<Half> {
+    pub(crate) fn take_unfinished_uploads(&self) -> Vec<UnfinishedUpload> {
         std::mem::take(&mut self.state().unfinished_uploads)
     }
 }

@@ -93,14 +93,16 @@ impl RestoreChecker {
         self.full.preempt().await;
         // It may still be on its way from a URL.
         if let Some(why) = job
-            .wait_for(self.full.copy_ended(backup))
+            .wait_for(self.full.wait_for_attempt_end(backup))
             .await
             .and_then(|it| it.error)
         {
             return Err(BackupError::NotImported(why));
         }
         let id = &match users {
-            Some(UserChoice::Current) => self.users.keep_current(id, &job).await?,
+            Some(UserChoice::Current) => {
+                self.users.id_with_current_users(id, &job).await?
+            }
             _ => id.to_owned(),
         };
         job.wait_for(self.repository.fetch_first(id)).await;
@@ -288,7 +290,7 @@ impl RestoreChecker {
             self.users.check_upload(users, choice).await?
         };
         let (contents, database) = spawn_thread(move || {
-            let counts = database.as_ref().map(etcd_keys::looks::counts);
+            let counts = database.as_ref().map(etcd_keys::key_listing::counts);
             Ok((counts.transpose()?, database))
         })
         .await?;
@@ -388,7 +390,7 @@ impl RestoreChecker {
                 why,
             });
         }
-        if let Some((newer, defect)) = Latest::obstacle(&skipped) {
+        if let Some((newer, defect)) = Latest::newest_repairable(&skipped) {
             let why = format!(
                 "{defect}. To restore older data, type `restore {}`",
                 manifest.id

@@ -39,7 +39,9 @@ impl Retention {
     }
 
     fn state(&self) -> MappedMutexGuard<'_, RetentionState> {
-        self.repository.env.part(|state| &mut state.retention)
+        self.repository
+            .env
+            .lock_state_part(|state| &mut state.retention)
     }
 
     fn decide(&self, request: DeleteRequest) -> Decision {
@@ -64,7 +66,7 @@ impl Retention {
 
     /// Starts the second retention run after [`Self::delete_displaced_by`], once the new backup has
     /// been verified and if the run would delete anything.
-    pub(crate) fn follow_verification(self: &Arc<Self>) {
+    pub(crate) fn run_after_verification(self: &Arc<Self>) {
         let Some(id) = self.state().awaited_backup.clone() else {
             return;
         };
@@ -123,7 +125,7 @@ impl Retention {
         let config = self.repository.config();
         let store = &self.repository.store().await?;
         job.wait_for(self.repository.list()).await?;
-        self.repository.know_segments().await?;
+        self.repository.list_segments_if_stale().await?;
         let catalog = self.repository.catalog();
         let decision = self.decide_expired(trigger);
         if has_left_store() {
@@ -157,7 +159,7 @@ impl Retention {
         let mut unfinished_uploads = self.repository.take_unfinished_uploads();
         unfinished_uploads.retain(|upload| catalog.manages(upload.cluster_id()));
         for deleted in store
-            .delete_halves(
+            .delete_unfinished_uploads(
                 &unfinished_uploads,
                 self.repository.env.now_ms(),
                 &mut unfinished_uploads_seen_at,

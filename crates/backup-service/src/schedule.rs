@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use etcd_api::What;
 use etcd_backup::catalog::{Catalog, Trigger};
-use etcd_backup::timeline::Due;
+use etcd_backup::timeline::FullBackupReason;
 use tokio::time::timeout;
 use tracing::warn;
 
 use crate::attempt_counter::AttemptCounter;
-use crate::decision::{Requests, Take, TakeRequests};
+use crate::decision::{BackupTrigger, Requests, TakeRequests};
 use crate::full::{BackupRequest, FullBackups};
 use crate::recorder::{Recorder, describe_due};
 use crate::repository::Repository;
@@ -95,7 +95,7 @@ impl BackupSchedule {
     }
 
     fn state(&self) -> MappedMutexGuard<'_, ScheduleState> {
-        self.env.part(|state| &mut state.schedule)
+        self.env.lock_state_part(|state| &mut state.schedule)
     }
 
     pub(crate) fn timetable(&self) -> Timetable {
@@ -146,14 +146,14 @@ impl BackupSchedule {
         });
         // A start fails if an operator's request was quicker. The next decision knows of that.
         match decision.take {
-            Some(Take::Scheduled) => self.start_scheduled(),
-            Some(Take::ForContinuous(due)) => self.start_for_continuous(due),
+            Some(BackupTrigger::Scheduled) => self.start_scheduled(),
+            Some(BackupTrigger::ForContinuous(due)) => self.start_for_continuous(due),
             None => {}
         }
         if let Some(manifest) = &decision.verify {
             let _ = self.verifier.verify(manifest);
         }
-        self.full.retention.follow_verification();
+        self.full.retention.run_after_verification();
         if decision.is_continuous_settled {
             self.state().continuous_attempts = AttemptCounter::default();
         }
@@ -232,7 +232,7 @@ impl BackupSchedule {
         self.full.submit(request)?.result().await.map(drop)
     }
 
-    fn start_for_continuous(&self, due: Due) {
+    fn start_for_continuous(&self, due: FullBackupReason) {
         let request = BackupRequest {
             trigger: Trigger::Schedule,
             ..BackupRequest::regular("the continuous backup")
@@ -257,7 +257,7 @@ impl BackupSchedule {
             if let Err(error) = self.refresh().await {
                 warn!(%error, "cannot list the backups");
             }
-            self.snapshots.expire_derived().await;
+            self.snapshots.expire_snapshot_cache().await;
             let _ = timeout(REFRESH_INTERVAL, config.changed()).await;
         }
     }
@@ -290,7 +290,7 @@ impl BackupSchedule {
             }
         }
         jobs.run(JobKind::Listing, &Job::default(), |_| {
-            repository.know_segments()
+            repository.list_segments_if_stale()
         })
         .await?
     }

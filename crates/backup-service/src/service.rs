@@ -208,7 +208,7 @@ impl BackupService {
     /// Returns the service's whole current status.
     pub fn facts(&self) -> BackupFacts {
         let (catalog, config) = (self.repository.catalog(), self.env.config());
-        self.full.settle_interrupted(&catalog);
+        self.full.report_interrupted_backup(&catalog);
         let sandbox_warning = self.repository.sandbox_warning(&catalog);
         let (recorder, recording_for) =
             (self.recorder.status(), self.recorder.enabled_for());
@@ -293,7 +293,7 @@ impl BackupService {
     pub async fn reconfigure(&self, options: &BackupOptions, given: &GivenOptions) {
         let _guard = self.reconfiguring.lock().await;
         let old = self.env.config();
-        if old.is_from(options, given) {
+        if old.matches_options(options, given) {
             return;
         }
         if old.options.store != options.store {

@@ -20,7 +20,7 @@ use etcd_backup::catalog::{Defect, RecoveryPoint};
 use etcd_backup::{Manifest, Store, StoreError};
 use etcd_keys::changes::ChangeLog;
 use etcd_keys::rewriting::Rewritten;
-use etcd_keys::{Database, Wanted, rewriting};
+use etcd_keys::{Database, ReadFilter, rewriting};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
@@ -108,7 +108,7 @@ impl Snapshots {
         let mut attempts = 1..ATTEMPTS;
         loop {
             let resolved = self.resolve_listed(id).await?;
-            let has_alternatives = backup_id::is_moment(&resolved.manifest.id);
+            let has_alternatives = backup_id::is_recovery_point(&resolved.manifest.id);
             match Box::pin(self.derive(resolved, job.clone())).await {
                 Err(BackupError::DamagedSegment { .. } | BackupError::Damaged { .. })
                     if has_alternatives && attempts.next().is_some() => {}
@@ -149,7 +149,7 @@ impl Snapshots {
     /// Deletes the snapshot cache when none of its entries has been used recently, including files
     /// that an earlier scheduler has left. Also deletes the saved users that no restore needs any
     /// more.
-    pub(crate) async fn expire_derived(&self) {
+    pub(crate) async fn expire_snapshot_cache(&self) {
         self.expire_saved_users().await;
         let Ok(_guard) = self.derived.building.try_lock() else {
             return;
@@ -177,7 +177,7 @@ impl Snapshots {
         let (runtime, base) = (Handle::current(), &inputs.point.base);
         self.check_cache_space(base.database_bytes)?;
         let store = runtime.block_on(self.repository.store())?;
-        let changes = if backup_id::is_moment(&unbuilt.id) {
+        let changes = if backup_id::is_recovery_point(&unbuilt.id) {
             Some(runtime.block_on(self.changes(&store, base, &inputs.point, job))?)
         } else {
             None
@@ -271,11 +271,11 @@ impl Snapshots {
     pub(crate) async fn keys_of(
         self: &Arc<Self>,
         id: &str,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        let _guard = self.keys.turn(job).await;
-        job.set_step(match backup_id::is_moment(id) {
+        let _guard = self.keys.acquire_read_lock(job).await;
+        job.set_step(match backup_id::is_recovery_point(id) {
             true => format!("building {id} from a full backup and segments"),
             false => format!("waiting for the store to send backup {id}"),
         });

@@ -19,7 +19,7 @@ use etcd_api::backups::{Backup, VerifiedMoment};
 use etcd_api::keys::PartialRestore;
 use etcd_backup::Manifest;
 use etcd_backup::catalog::{KeyId, TimelineInfo, Warning};
-use etcd_backup::store::Half;
+use etcd_backup::store::UnfinishedUpload;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -47,7 +47,7 @@ pub(crate) struct State {
     pub(crate) last_listing: Option<LastListing>,
     pub(crate) segments_listed_at: Option<Instant>,
     /// The unfinished uploads that the last listing found: temporary archives without a manifest.
-    pub(crate) unfinished_uploads: Vec<Half>,
+    pub(crate) unfinished_uploads: Vec<UnfinishedUpload>,
     pub(crate) expected: ExpectedBackups,
     /// The URLs of the former stores in which this scheduler has left a forwarding note that points
     /// to the next store.

@@ -1,7 +1,6 @@
 //! Tests of the whole backup service on paused tokio time, with a real etcd and a real store. The
 //! tests themselves play the Mesos task that verifies backups.
 
-mod conveniences;
 mod default_schedule;
 mod encryption;
 #[path = "../tests/fixtures/etcd_process.rs"]
@@ -14,6 +13,7 @@ mod prefix_restore;
 mod sample_tests;
 pub(crate) mod samples;
 mod sandboxes;
+mod service_helpers;
 pub(crate) mod stand_ins;
 mod store_faults;
 mod weeks;

@@ -9,7 +9,7 @@ use etcd_api::backups::{Backup, VerifiedMoment};
 
 use etcd_backup::Manifest;
 use etcd_backup::catalog::{Trigger, View};
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 
 use etcd_launch::verification::{DataSeen, Verified};
 
@@ -67,7 +67,7 @@ impl Verifier {
     }
 
     fn state(&self) -> MappedMutexGuard<'_, VerificationState> {
-        self.env.part(|state| &mut state.verification)
+        self.env.lock_state_part(|state| &mut state.verification)
     }
 
     /// Starts to verify the backup with this ID in the background, and returns its description.
@@ -148,7 +148,7 @@ impl Verifier {
                 .await
                 .flatten();
             if let Err(why) = outcome.unwrap_or_else(|error| Err(error.to_string())) {
-                this.repository.note_unverified(&id, &why);
+                this.repository.record_inconclusive_verification(&id, &why);
                 failures.add();
                 this.state().retry = Some((id, failures));
             }
@@ -246,7 +246,9 @@ impl Verifier {
             }
             Err(error) => return Err(error.to_string()),
         };
-        self.repository.note_verified(manifest, error).await;
+        self.repository
+            .record_verification_result(manifest, error)
+            .await;
         Ok(())
     }
 }
@@ -311,8 +313,8 @@ impl Verifier {
         cluster_id: &str,
         job: Job,
     ) -> Result<(i64, Option<String>), KeyspaceError> {
-        let wanted = Wanted::default();
-        let (live, _) = self.keys.keys_now(&wanted, &job).await?;
+        let wanted = ReadFilter::default();
+        let (live, _) = self.keys.read_current_keys(&wanted, &job).await?;
         let revision = live.revision.max(1);
         let (expected, leases) =
             spawn_thread(move || Ok((live.digest(live.revision)?, live.leases))).await?;

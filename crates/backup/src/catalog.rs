@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use ancestry::{Cluster, Origin, TimelineInfo};
-pub use coverage::{Cost, utc};
+pub use coverage::{LostCoverage, utc};
 pub use resolution::{Latest, Located, ResolveError};
 pub use types::{
     BackupId, BackupKind, Defect, Entry, KeyId, Location, RecoveryPoint, Target,

@@ -53,5 +53,5 @@ pub use doubt::Doubt;
 pub use encryption::generate_key;
 pub use manifest::{Content, Manifest};
 pub use retention::Keep;
-pub use store::{Known, Store, StoreError};
+pub use store::{ManifestCache, Store, StoreError};
 pub use writing::Writing;

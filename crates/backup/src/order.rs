@@ -7,7 +7,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 10 * 60 * 1000;
 
 /// Whether `at_ms` lies so far in the future that the clock that recorded it must have been ahead.
 #[must_use]
-pub fn is_ahead(at_ms: u64, now_ms: u64) -> bool {
+pub fn is_future_dated(at_ms: u64, now_ms: u64) -> bool {
     at_ms > now_ms.saturating_add(MAX_CLOCK_SKEW_MS)
 }
 
@@ -16,7 +16,7 @@ pub fn is_ahead(at_ms: u64, now_ms: u64) -> bool {
 /// the same or a higher revision.
 pub fn sort(manifests: &mut Vec<Manifest>, now_ms: u64) {
     manifests.sort_by(|one, other| one.id.cmp(&other.id));
-    let is_ahead = |it: &mut Manifest| is_ahead(it.begun_at_ms, now_ms);
+    let is_ahead = |it: &mut Manifest| is_future_dated(it.begun_at_ms, now_ms);
     let mut ahead: Vec<Manifest> = manifests.extract_if(.., is_ahead).collect();
     ahead.sort_by_key(|it| it.revision);
     let mut rest = std::mem::take(manifests).into_iter().peekable();

@@ -29,7 +29,6 @@ use crate::{Writing, connecting, rclone};
 mod copying;
 mod folders;
 mod forwarding;
-mod halves;
 mod listing;
 mod pins;
 mod placeholders;
@@ -37,13 +36,14 @@ mod saved_users;
 mod segments;
 mod state_copies;
 mod trial;
+mod unfinished_uploads;
 
 pub(crate) use folders::Folders;
-pub use halves::Half;
-pub use listing::{Known, Listed, SILENT_FOR};
+pub use listing::{ManifestCache, STORE_RESPONSE_TIMEOUT, StoreListing};
 pub use pins::PinFile;
 pub use segments::{PackedSegment, Segment};
 pub use state_copies::StateCopyId;
+pub use unfinished_uploads::UnfinishedUpload;
 
 /// The archive of a backup.
 pub const ARCHIVE: &str = "etcd_snapshot.tar.gz";
@@ -101,7 +101,7 @@ pub struct Store {
     folders: Folders,
     service: Path,
     keys: Vec<Key>,
-    known: Arc<Known>,
+    known: Arc<ManifestCache>,
     /// Where the backups were before. Nothing new is written there.
     earlier: Vec<Store>,
     /// Holds snapshots that were built from backups. It is never listed.
@@ -200,7 +200,7 @@ impl Store {
 
     /// The same store, with what was read of it before.
     #[must_use]
-    pub fn knowing(self, known: &Arc<Known>) -> Self {
+    pub fn knowing(self, known: &Arc<ManifestCache>) -> Self {
         let known = Arc::clone(known);
         Store { known, ..self }
     }
@@ -420,8 +420,10 @@ impl Store {
         let folder = self.folder_of(manifest);
         (store.fence)()?;
         let put = put_manifest(&*store.store, &folder, manifest);
-        store.answer(SILENT_FOR, put).await?;
-        store.note(&folder.join(MANIFEST), Some(manifest));
+        store
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, put)
+            .await?;
+        store.update_cache(&folder.join(MANIFEST), Some(manifest));
         Ok(())
     }
 
@@ -433,8 +435,11 @@ impl Store {
     pub async fn try_writing(&self) -> Result<(), StoreError> {
         (self.fence)()?;
         let path = self.service.clone().join("write-test");
-        self.answer(SILENT_FOR, self.store.put(&path, "test".into()))
-            .await?;
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
+            self.store.put(&path, "test".into()),
+        )
+        .await?;
         // Some stores allow no deletion.
         let _ = self.remove(path).await;
         Ok(())
@@ -467,7 +472,7 @@ impl Store {
             self.delete_pin(manifest, file).await?;
         }
         store.remove(manifest_file.clone()).await?;
-        store.note(&manifest_file, None);
+        store.update_cache(&manifest_file, None);
         store.folders.remove(&self.folder_of(manifest)).await;
         Ok(())
     }
@@ -481,7 +486,8 @@ impl Store {
                 deleted => deleted,
             }
         };
-        self.answer(SILENT_FOR, deleting).await
+        self.with_response_timeout(STORE_RESPONSE_TIMEOUT, deleting)
+            .await
     }
 }
 

@@ -48,7 +48,7 @@ pub struct Gap {
 
 /// Why a full backup is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub enum FullBackupReason {
     /// No full backup is connected by segments to the changes that are being recorded now.
     Uncovered,
     /// Users or roles have changed. A watch does not report those changes, so only a full backup
@@ -65,7 +65,7 @@ pub enum Due {
 
 /// The files of a timeline that retention must keep.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Needed<'a> {
+pub struct RetainedFiles<'a> {
     /// The IDs of the full backups to keep.
     pub backups: Vec<&'a str>,
     /// Segments that end after this revision must be kept.
@@ -210,33 +210,33 @@ impl<'a> Timeline<'a> {
     /// Returns why the continuous backup needs a new full backup, or `None` if it needs none or is
     /// not watching the cluster. `auth` is the last known state of the cluster's users and roles.
     #[must_use]
-    pub fn due(&self, auth: Option<Auth>, now_ms: u64) -> Option<Due> {
+    pub fn due(&self, auth: Option<Auth>, now_ms: u64) -> Option<FullBackupReason> {
         let head = self.head?;
         let is_head_covered = self
             .ranges()
             .pop()
             .is_some_and(|range| range.last >= head.revision);
         if !is_head_covered {
-            return Some(Due::Uncovered);
+            return Some(FullBackupReason::Uncovered);
         }
         let Some(newest) = self.bases.last() else {
-            return Some(Due::Uncovered);
+            return Some(FullBackupReason::Uncovered);
         };
         let Some(saved) = newest.auth else {
-            return Some(Due::Uncovered);
+            return Some(FullBackupReason::Uncovered);
         };
         // `auth` may be older than the backup, so a lower auth revision does not count as a change.
         if auth.is_some_and(|it| it != saved && it.revision >= saved.revision) {
-            return Some(Due::AuthChanged);
+            return Some(FullBackupReason::AuthChanged);
         }
         let is_old = now_ms.saturating_sub(newest.begun_at_ms) >= FULL_BACKUP_INTERVAL_MS;
-        (is_old && head.revision > newest.revision).then_some(Due::Old)
+        (is_old && head.revision > newest.revision).then_some(FullBackupReason::Old)
     }
 
     /// Returns the files that are needed to restore every recovery point since `since_ms`, and also
     /// the newest recovery point, however old it is.
     #[must_use]
-    pub fn needed(&self, since_ms: u64) -> Needed<'a> {
+    pub fn needed(&self, since_ms: u64) -> RetainedFiles<'a> {
         let ranges = self.ranges();
         let newest = ranges.last().copied();
         let kept = |it: &&Range| it.until_ms >= since_ms || Some(**it) == newest;
@@ -248,7 +248,7 @@ impl<'a> Timeline<'a> {
         // may still be copied into the store.
         let expired = self.segments.iter().take_while(|it| it.until_ms < since_ms);
         let expired = expired.map(|it| it.last).max().unwrap_or_default();
-        Needed {
+        RetainedFiles {
             backups: backups.map(|it| it.id.as_str()).collect(),
             after: oldest.map_or(expired, |it| it.revision.min(expired)),
         }

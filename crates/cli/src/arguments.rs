@@ -1,7 +1,7 @@
 //! The options of all commands, and parsers of values that several commands take.
 
 pub(crate) mod flags;
-pub(crate) mod moment;
+pub(crate) mod recovery_point;
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Common;
 use crate::client::address::{Address, Secret, Through, Trust};
-use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
+use crate::client::marathon::{Deployment, DeploymentWatch, MARATHON_RELAUNCH_TIMEOUT};
 use crate::client::refusal::Answered;
 use crate::client::request::Request;
 use crate::failure::Failure;
@@ -239,7 +239,7 @@ impl Client {
             };
             let within = match self.ask_marathon_about(&mut failure, &mut watch).await {
                 None => usual,
-                Some(Deployment::Down { .. }) => RELAUNCHED_WITHIN,
+                Some(Deployment::Down { .. }) => MARATHON_RELAUNCH_TIMEOUT,
                 Some(_) => DEPLOYED_WITHIN,
             };
             let within = within.min(self.retry_within);

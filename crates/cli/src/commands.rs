@@ -55,7 +55,7 @@ use etcd_api::requests::agents::ListVolumes;
 use etcd_api::requests::keys::GetUsage;
 use etcd_api::requests::service::{GetDoctorReport, GetStatus};
 
-pub(crate) use self::context::{Context, variable};
+pub(crate) use self::context::{Context, non_empty_env_var};
 use self::grammar::{completion, grammar};
 use self::output_file::interruptible;
 use self::snapshot::cannot_write;

@@ -8,7 +8,7 @@ mod called_as;
 mod client;
 mod commands;
 mod failure;
-mod foreign;
+mod other_tools;
 mod output;
 #[cfg(test)]
 #[path = "../tests/fixtures/samples.rs"]
@@ -21,8 +21,8 @@ use console::Term;
 
 use crate::called_as::Call;
 use crate::commands::grammar::help::EXAMPLE_PREFIX;
-use crate::commands::grammar::{guesses, understand};
-use crate::commands::{Context, variable};
+use crate::commands::grammar::{parse_command_line, suggestions};
+use crate::commands::{Context, non_empty_env_var};
 use crate::failure::{Failure, exit};
 use crate::output::{Output, one_line, wrap};
 
@@ -35,12 +35,14 @@ async fn main() -> ExitCode {
     // Fails only if it is installed already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let call = Call::new(std::env::args_os());
-    let mut output =
-        Output::standard(variable("NO_COLOR").as_deref(), variable("TERM").as_deref());
+    let mut output = Output::standard(
+        non_empty_env_var("NO_COLOR").as_deref(),
+        non_empty_env_var("TERM").as_deref(),
+    );
     if let Some(description) = call.self_description() {
         return ended(&call, false, output.print(description));
     }
-    let (common, command) = match understand(&call) {
+    let (common, command) = match parse_command_line(&call) {
         Ok(typed) => typed,
         Err(error) => return not_understood(&call, &error, &output),
     };
@@ -86,7 +88,7 @@ fn not_understood(call: &Call, error: &clap::Error, output: &Output) -> ExitCode
     ];
     let typed = format!(" {} ", words.join(" "));
     let json = json.iter().any(|it| typed.contains(&format!(" {it} ")));
-    let text = guesses::explain(error, &words)
+    let text = suggestions::explain(error, &words)
         .unwrap_or_else(|| text.trim_end().trim_start_matches("error: ").to_owned());
     ended(call, json, Err(Failure::Usage(text)))
 }

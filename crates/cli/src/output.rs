@@ -3,9 +3,9 @@
 pub(crate) mod answer;
 pub(crate) mod candidates;
 pub(crate) mod json_layout;
-pub(crate) mod news;
 pub(crate) mod overview;
 pub(crate) mod phases;
+pub(crate) mod plan_changes;
 pub(crate) mod progress;
 pub(crate) mod table;
 pub(crate) mod terminal;

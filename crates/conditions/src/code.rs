@@ -139,7 +139,7 @@ macro_rules! codes {
 impl Code {
     /// The faults that make a health check fail even though all pods are healthy. This has applied
     /// since release 1.2.0.
-    pub const RISKS: [Code; 3] =
+    pub const HEALTH_CHECK_FAULTS: [Code; 3] =
         [Code::UnmanagedMember, Code::PeerLinkDown, Code::DataDeleted];
 
     /// The stable name in JSON and metrics.

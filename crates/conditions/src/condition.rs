@@ -277,7 +277,7 @@ impl Condition {
     }
 
     fn names_its_subject(&self) -> bool {
-        Code::RISKS.contains(&self.code) || self.code == Code::SlowDisk
+        Code::HEALTH_CHECK_FAULTS.contains(&self.code) || self.code == Code::SlowDisk
     }
 }
 

@@ -54,7 +54,7 @@ impl Access {
                 ));
                 return Ok(Some(Arc::new(system.map_err(|error| self.error(error))?)));
             }
-            Trust::File(path) => trust::in_certificates(&read_pem(path).await?),
+            Trust::File(path) => trust::verifier_from_pem(&read_pem(path).await?),
             Trust::Any => trust::verifier(&[], Verification::Skipped),
         };
         verifier.map(Some).map_err(|error| self.error(error))

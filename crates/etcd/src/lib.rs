@@ -23,11 +23,11 @@ pub mod data_dir;
 mod error;
 pub mod external;
 
+pub mod binary;
 pub mod identity;
 pub mod known_bugs;
 pub mod maintenance;
 pub mod member;
-pub mod program;
 pub mod snapshot;
 pub mod trust;
 mod users;

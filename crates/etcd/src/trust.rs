@@ -44,7 +44,7 @@ pub(crate) enum Verification {
 /// # Errors
 ///
 /// If the PEM data is invalid or has no usable certificate.
-pub fn in_certificates(pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
+pub fn verifier_from_pem(pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
     verifier(pem, Verification::Required)
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn verifier(
 /// Returns the rustls configuration for HTTP requests to a member, or `None` if the certificate and
 /// key files cannot be used.
 pub async fn client_config(files: &TlsFiles) -> Option<ClientConfig> {
-    let known = in_certificates(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
+    let known = verifier_from_pem(&tokio::fs::read(&files.ca).await.ok()?).ok()?;
     client_config_with(known, files.identity.as_ref()).await
 }
 

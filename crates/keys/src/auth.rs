@@ -155,7 +155,10 @@ impl AuthData {
     /// The names of all users, sorted.
     #[must_use]
     pub fn user_names(&self) -> Vec<String> {
-        self.users.keys().map(|name| text::written(name)).collect()
+        self.users
+            .keys()
+            .map(|name| text::escape_bytes(name))
+            .collect()
     }
 
     /// Whether there is no user but `root`.
@@ -188,7 +191,7 @@ impl AuthData {
             extra.push(ExtraAccess::Unauthenticated);
         }
         for (key, value) in &self.users {
-            let name = text::written(key);
+            let name = text::escape_bytes(key);
             let Some(now) = current.users.get(key) else {
                 extra.push(ExtraAccess::User(name));
                 continue;
@@ -205,7 +208,7 @@ impl AuthData {
             for role in user.roles.iter().filter(|role| !now.roles.contains(role)) {
                 extra.push(ExtraAccess::Role {
                     user: name.clone(),
-                    role: text::written(role.as_bytes()),
+                    role: text::escape_bytes(role.as_bytes()),
                 });
             }
         }
@@ -214,7 +217,7 @@ impl AuthData {
             let (role, now) = (StoredRole::decode(&value[..])?, StoredRole::decode(now)?);
             let is_granted = |wanted| now.permissions.iter().any(|it| it.covers(wanted));
             if !role.permissions.iter().all(is_granted) {
-                extra.push(ExtraAccess::Permission(text::written(key)));
+                extra.push(ExtraAccess::Permission(text::escape_bytes(key)));
             }
         }
         Ok(extra)

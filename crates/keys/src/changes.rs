@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::reading::StoredKey;
 use crate::report::KeyChange;
-use crate::{Scratch, Wanted, text};
+use crate::{ReadFilter, Scratch, text};
 
 /// The current version of the [`Batch`] format.
 pub const FORMAT: u32 = 1;
@@ -72,17 +72,18 @@ impl Change {
     }
 
     /// Returns this revision's puts and deletions of the keys that `wanted` selects.
-    pub fn of_keys(&self, wanted: &Wanted) -> impl Iterator<Item = KeyChange> {
+    pub fn of_keys(&self, wanted: &ReadFilter) -> impl Iterator<Item = KeyChange> {
         let records = self.records.iter();
         let records = records.filter_map(|it| StoredKey::decode(&it[..]).ok());
         let records = records.filter(|it| wanted.includes(&it.key));
         records.map(|it| KeyChange {
-            key: text::written(&it.key),
+            key: text::escape_bytes(&it.key),
             revision: self.revision,
             version: it.version,
             at_ms: self.seen_ms,
             after_ms: self.is_late.then_some(self.after_ms),
-            value: (wanted.values && it.version > 0).then(|| text::written(&it.value)),
+            value: (wanted.values && it.version > 0)
+                .then(|| text::escape_bytes(&it.value)),
         })
     }
 }

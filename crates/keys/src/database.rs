@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use crate::auth::AuthData;
 use crate::pages::{Bucket, Tree};
 use crate::report::User;
-use crate::scratch::Tape;
+use crate::scratch::SpillBuffer;
 use crate::sorting::{Sorted, Sorter};
 
 /// The parts of an etcd database that a reader has selected with `Wanted`. The keys are kept in
@@ -26,7 +26,7 @@ pub struct Database {
     pub auth: AuthData,
     pub(crate) tree: Tree,
     pub(crate) revisions: Sorter,
-    pub(crate) values: Option<Tape>,
+    pub(crate) values: Option<SpillBuffer>,
 }
 
 /// The state of a key after one put.
@@ -113,12 +113,12 @@ impl Revision {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Key {
     /// The key's current version, or `None` if it does not exist.
-    pub now: Option<Version>,
+    pub current: Option<Version>,
     /// The key's version at the earlier revision that the caller asked for, or `None` if it did not
     /// exist at that revision.
-    pub then: Option<Version>,
+    pub at_revision: Option<Version>,
     /// The revision of the last put or deletion. 0 if none is known.
-    pub changed: i64,
+    pub last_changed_revision: i64,
     /// The bytes that the key's old revisions take in the database.
     pub old_bytes: u64,
 }
@@ -159,7 +159,7 @@ impl Database {
     }
 
     /// Calls `each` for every key in order, including deleted keys whose history is not compacted
-    /// yet. `then` is the revision for [`Key::then`].
+    /// yet. `then` is the revision for [`Key::at_revision`].
     ///
     /// # Errors
     ///
@@ -168,7 +168,7 @@ impl Database {
         let mut rows = self.revisions.sorted()?;
         while let Some(name) = rows.key().map(<[u8]>::to_vec) {
             let key = self.read_key(&mut rows, &name, then)?;
-            if key.changed > 0 {
+            if key.last_changed_revision > 0 {
                 each(&name, key)?;
             }
         }
@@ -187,7 +187,7 @@ impl Database {
         }
         let mut hasher = DefaultHasher::new();
         self.keys(revision, &mut |name, key| {
-            if let Some(it) = key.then {
+            if let Some(it) = key.at_revision {
                 (
                     name,
                     it.create_revision,
@@ -204,8 +204,8 @@ impl Database {
     }
 
     /// Calls `each` for every key of either database, in order, with its current version in `self`
-    /// and its state in `other`. `then` is the revision for [`Key::then`] in `other`.
-    pub(crate) fn beside(
+    /// and its state in `other`. `then` is the revision for [`Key::at_revision`] in `other`.
+    pub(crate) fn zip_keys(
         &self,
         other: &Database,
         then: i64,
@@ -214,7 +214,7 @@ impl Database {
         let (mut own, mut others) = (self.revisions.sorted()?, other.revisions.sorted()?);
         while let Some(name) = own.key().into_iter().chain(others.key()).min() {
             let name = name.to_vec();
-            let here = self.read_key(&mut own, &name, 0)?.now;
+            let here = self.read_key(&mut own, &name, 0)?.current;
             each(&name, (here, other.read_key(&mut others, &name, then)?))?;
         }
         Ok(())
@@ -229,14 +229,14 @@ impl Database {
             if !matches!(self.tree.bucket(page), Bucket::Keys | Bucket::Root) {
                 continue;
             }
-            key.now = Some(version).filter(|it| it.version > 0);
-            key.changed = version.mod_revision;
+            key.current = Some(version).filter(|it| it.version > 0);
+            key.last_changed_revision = version.mod_revision;
             key.old_bytes += version.stored_bytes;
-            if key.changed <= then {
-                key.then = key.now;
+            if key.last_changed_revision <= then {
+                key.at_revision = key.current;
             }
         }
-        key.old_bytes -= key.now.map_or(0, |it| it.stored_bytes);
+        key.old_bytes -= key.current.map_or(0, |it| it.stored_bytes);
         Ok(key)
     }
 }

@@ -7,7 +7,7 @@
 //! | what has etcd written into them? | `reading.rs` |
 //! | which keys are there, in one database or in two? | `database.rs` |
 //! | how does memory stay small? | `sorting.rs`, `scratch.rs` |
-//! | what do `backup keys`, `get` and `diff` answer? | `looks.rs`, in the forms of `report.rs` |
+//! | what do `backup keys`, `get` and `diff` answer? | `key_listing.rs`, in the forms of `report.rs` |
 //! | which prefix fills the database? | `usage.rs` |
 //! | what does the restore of a prefix do with each key? | `restoring.rs` |
 //! | which access do its users and roles give? | `auth.rs` |
@@ -25,7 +25,7 @@ pub mod compaction;
 mod database;
 mod growth;
 pub mod history;
-pub mod looks;
+pub mod key_listing;
 pub mod migration;
 pub mod pages;
 pub mod positioned;
@@ -39,7 +39,7 @@ pub mod text;
 pub mod usage;
 
 pub use database::{Database, Key, Version};
-pub use reading::Wanted;
+pub use reading::ReadFilter;
 pub use scratch::Scratch;
 
 /// Why a database cannot be read.
@@ -63,7 +63,7 @@ pub enum KeysError {
     Checksum(u64),
     /// Reading the input failed after this number of bytes.
     #[error("after {0} bytes: {1}")]
-    BrokenOff(u64, std::io::Error),
+    ReadFailed(u64, std::io::Error),
     /// An I/O error in a temporary file, or in the callback that receives the results.
     #[error(transparent)]
     Io(#[from] std::io::Error),

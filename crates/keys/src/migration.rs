@@ -29,7 +29,7 @@ impl Findings {
     pub fn add(&mut self, name: impl AsRef<[u8]>) {
         self.count += 1;
         if self.names.len() < MAX_NAMES {
-            self.names.push(text::written(name.as_ref()));
+            self.names.push(text::escape_bytes(name.as_ref()));
         }
     }
 }
@@ -81,8 +81,8 @@ pub fn compare(
             key.lease,
         )
     };
-    copy.beside(source, revision, &mut |name, (copied, original)| {
-        match (&copied, &original.now, &original.then) {
+    copy.zip_keys(source, revision, &mut |name, (copied, original)| {
+        match (&copied, &original.current, &original.at_revision) {
             (Some(copied), Some(now), _)
                 if identity(copied) == identity(now) && copied.has_value_of(now) =>
             {
@@ -96,7 +96,7 @@ pub fn compare(
             // The lease has expired in the copy, where it restarted with its full TTL. It still
             // exists in the source, so a client must have renewed it there.
             (None, Some(key), _) if has_expired(key, copy) => result.late.add(name),
-            _ if original.changed > revision => result.late.add(name),
+            _ if original.last_changed_revision > revision => result.late.add(name),
             (None, None, _) => {}
             _ => result.different.add(name),
         }

@@ -16,7 +16,7 @@ use crate::auth::{AuthData, StoredUser};
 use crate::database::{Revision, Version};
 use crate::pages::{Bucket, Pages, Pair};
 use crate::report::User;
-use crate::scratch::Tape;
+use crate::scratch::SpillBuffer;
 use crate::sorting::Sorter;
 use crate::{Database, KeysError, Scratch};
 
@@ -31,7 +31,7 @@ static HASH: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Selects which keys to keep while reading a database, and how to read it.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct ReadFilter {
     /// Only keys with this prefix are kept.
     pub prefix: Vec<u8>,
     /// Further prefixes whose keys are kept too.
@@ -42,10 +42,10 @@ pub struct Wanted {
     pub values: bool,
     /// Whether the input stream verifies the snapshot's checksum itself, so that the reader can
     /// skip it.
-    pub is_checked: bool,
+    pub skips_checksum: bool,
 }
 
-impl Wanted {
+impl ReadFilter {
     pub(crate) fn includes(&self, key: &[u8]) -> bool {
         let rest = key.strip_prefix(&self.prefix[..]);
         rest.is_some_and(|rest| rest.is_empty() || !self.is_exact)
@@ -55,11 +55,11 @@ impl Wanted {
     /// Selects the single `key` with its value if one is given, and otherwise the keys with
     /// `prefix`. Both are escaped as described in [`crate::text`].
     pub fn of(prefix: &str, key: Option<&str>, values: bool) -> Self {
-        Wanted {
+        ReadFilter {
             prefix: crate::text::bytes(key.unwrap_or(prefix)),
             is_exact: key.is_some(),
             values: values || key.is_some(),
-            ..Wanted::default()
+            ..ReadFilter::default()
         }
     }
 }
@@ -106,11 +106,11 @@ pub(crate) fn revision(name: &[u8]) -> Option<(i64, i64, bool)> {
 
 /// The records collected from all pages, including free pages.
 struct PageRecords<'a> {
-    wanted: &'a Wanted,
+    wanted: &'a ReadFilter,
     revisions: Sorter,
-    values: Tape,
+    values: SpillBuffer,
     /// The entries of buckets other than `key`, and the newest revision on each page.
-    others: Tape,
+    others: SpillBuffer,
 }
 
 impl PageRecords<'_> {
@@ -171,24 +171,24 @@ impl Database {
     /// If the data is damaged or truncated, or there is no space for temporary files.
     pub fn read(
         data: &mut dyn Read,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         scratch: &Scratch,
     ) -> Result<Self, KeysError> {
         let mut notes = PageRecords {
             wanted,
             revisions: Sorter::new(scratch),
-            values: Tape::new(scratch),
-            others: Tape::new(scratch),
+            values: SpillBuffer::new(scratch),
+            others: SpillBuffer::new(scratch),
         };
         let (mut pages, mut sum, mut length) = (Pages::default(), Sha256::new(), 0);
         let mut piece = Vec::with_capacity(READ_CHUNK_BYTES);
         let checksum = loop {
             piece.clear();
             let read = data.take(READ_CHUNK_BYTES as u64).read_to_end(&mut piece);
-            read.map_err(|why| KeysError::BrokenOff(length + piece.len() as u64, why))?;
+            read.map_err(|why| KeysError::ReadFailed(length + piece.len() as u64, why))?;
             let (whole, rest) = piece.split_at(piece.len() - piece.len() % MIN_PAGE_SIZE);
             length += whole.len() as u64;
-            if !wanted.is_checked {
+            if !wanted.skips_checksum {
                 sum.update(whole);
             }
             pages.visit(whole, Some(&mut |pair| notes.note(pair)))?;
@@ -210,7 +210,9 @@ impl Database {
             values: wanted.values.then_some(notes.values),
         };
         database.load_live_records(&notes.others)?;
-        match wanted.is_checked || checksum.is_empty() || *checksum == sum.finalize()[..]
+        match wanted.skips_checksum
+            || checksum.is_empty()
+            || *checksum == sum.finalize()[..]
         {
             true => Ok(database),
             false => Err(KeysError::Checksum(length)),
@@ -219,7 +221,7 @@ impl Database {
 
     /// Loads the revision, leases and auth data from the collected records, ignoring records from
     /// free pages.
-    fn load_live_records(&mut self, others: &Tape) -> Result<(), KeysError> {
+    fn load_live_records(&mut self, others: &SpillBuffer) -> Result<(), KeysError> {
         let mut records = others.records(0..others.length());
         while let Some(([page, inside, newest, split], pair)) = records.next()? {
             let (key, value) = pair.split_at(split as usize);
@@ -247,7 +249,7 @@ impl Database {
                     let user = StoredUser::decode(value)
                         .map_err(|_| damaged("has a damaged user"))?;
                     self.users.push(User {
-                        name: crate::text::written(key),
+                        name: crate::text::escape_bytes(key),
                         roles: user.roles,
                     });
                     self.auth.users.insert(key.to_vec(), value.to_vec());

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::growth::Growth;
 use crate::report::{KeyRemark, NamedKeys, PrefixOrder, Tally};
-use crate::{Database, Key, Version, Wanted, text};
+use crate::{Database, Key, ReadFilter, Version, text};
 
 /// The maximum number of writes in one transaction. etcd accepts at least 128, and small
 /// transactions do not hold up other clients.
 const MAX_WRITES_PER_TXN: usize = 100;
 /// The maximum size of one transaction, unless a single key is larger.
-pub const BYTES_AT_ONCE: u64 = 256 << 10;
+pub const MAX_TXN_BYTES: u64 = 256 << 10;
 /// The size limit for one list of key names in a tally. The lists of all reasons together must fit
 /// into one entry of the state store.
 const NAMED_BYTES: usize = 24_000;
@@ -34,14 +34,14 @@ impl PrefixOrder {
     }
 
     /// Returns the filter for the keys that this restore has to read.
-    pub fn wanted(&self, values: bool) -> Wanted {
-        Wanted {
+    pub fn wanted(&self, values: bool) -> ReadFilter {
+        ReadFilter {
             more_prefixes: self
                 .more_prefixes
                 .iter()
                 .map(|it| text::bytes(it))
                 .collect(),
-            ..Wanted::of(&self.prefix, None, values)
+            ..ReadFilter::of(&self.prefix, None, values)
         }
     }
 }
@@ -125,7 +125,7 @@ impl Tally {
             });
         let named = &mut lists[at];
         if named.count == named.keys.len() as u64 {
-            named.keys.push(text::written(key));
+            named.keys.push(text::escape_bytes(key));
             // In JSON, each name takes three more bytes: two quotes and a comma.
             if named.keys.iter().map(|it| it.len() + 3).sum::<usize>() > limit {
                 named.keys.pop();
@@ -227,18 +227,18 @@ impl Restore<'_> {
         let mut next_position = 0;
         let preview = self.order.revision;
         self.backup
-            .beside(self.cluster, preview, &mut |name, (saved, mut key)| {
+            .zip_keys(self.cluster, preview, &mut |name, (saved, mut key)| {
                 let position = next_position;
                 next_position += u64::from(saved.is_some());
                 if let Some(recorded) = self.deletions
-                    && key.now.is_none()
-                    && key.changed <= recorded.revision
+                    && key.current.is_none()
+                    && key.last_changed_revision <= recorded.revision
                 {
                     if saved.is_none() {
                         return Ok(());
                     }
                     if recorded.contains(position) {
-                        key.changed = recorded.revision;
+                        key.last_changed_revision = recorded.revision;
                     }
                 }
                 visit(ComparedKey {
@@ -268,12 +268,12 @@ impl Restore<'_> {
         };
         self.each_key(&mut |compared| {
             let key = compared.key;
-            if key.now.is_some() || key.changed <= self.order.revision {
+            if key.current.is_some() || key.last_changed_revision <= self.order.revision {
                 return Ok(());
             }
             if compared.saved.is_some() {
                 deletions.push(compared.position);
-            } else if self.order.delete_new && key.then.is_some() {
+            } else if self.order.delete_new && key.at_revision.is_some() {
                 deletions.new_keys += 1;
             }
             Ok(())
@@ -293,7 +293,7 @@ impl Restore<'_> {
         } = compared;
         let order = self.order;
         if saved.is_none() && !order.delete_new {
-            tally.kept += u64::from(key.now.is_some());
+            tally.kept += u64::from(key.current.is_some());
             return None;
         }
         let has_lease_expired = saved
@@ -307,25 +307,29 @@ impl Restore<'_> {
             (saved, it) => saved == it,
         };
         let mut change = Change {
-            from: key.then,
+            from: key.at_revision,
             to: saved,
             drops_lease: has_lease_expired,
         };
-        if matches_backup(key.now) && matches_backup(key.then) {
+        if matches_backup(key.current) && matches_backup(key.at_revision) {
             tally.same += u64::from(saved.is_some());
-        } else if matches_backup(key.now) {
+        } else if matches_backup(key.current) {
             // An earlier pass has already written this key.
-            change.drops_lease &= key.now.is_some_and(|it| it.lease == 0);
+            change.drops_lease &= key.current.is_some_and(|it| it.lease == 0);
             // A compaction removes the overwritten version, but `create_revision` still shows that
             // the key existed at the preview.
-            let existing = key.now.filter(|it| it.create_revision <= order.revision);
-            change.from = key.then.or(existing.map(|it| Version { lease: 0, ..it }));
+            let existing = key
+                .current
+                .filter(|it| it.create_revision <= order.revision);
+            change.from = key
+                .at_revision
+                .or(existing.map(|it| Version { lease: 0, ..it }));
             tally.count(name, &change);
-        } else if key.changed > order.revision {
+        } else if key.last_changed_revision > order.revision {
             tally.add_remark(name, KeyRemark::Changed);
         } else if change.takes_from_lease() && !order.overwrite_leased {
             tally.add_remark(name, KeyRemark::HeldByOtherLease);
-        } else if order.only_missing && key.now.is_some() {
+        } else if order.only_missing && key.current.is_some() {
             tally.add_remark(name, KeyRemark::Exists);
         } else if has_lease_expired && !order.drop_ended_leases {
             tally.add_remark(name, KeyRemark::LeaseEnded);
@@ -333,7 +337,7 @@ impl Restore<'_> {
             // The key may be a lock that its owner has released. If it were restored, the owner
             // would keep the lease alive and never release the lock again.
             tally.add_remark(name, KeyRemark::LeaseSkipped);
-        } else if key.now.is_none() && self.has_hidden_deletions() {
+        } else if key.current.is_none() && self.has_hidden_deletions() {
             tally.add_remark(name, KeyRemark::Compacted);
         } else {
             return Some(change);
@@ -353,8 +357,8 @@ impl Restore<'_> {
             .map(|it| (it, text::bytes(it)))
             .collect();
         self.backup
-            .beside(self.cluster, 0, &mut |name, (saved, key)| {
-                if saved.or(key.now).is_some() {
+            .zip_keys(self.cluster, 0, &mut |name, (saved, key)| {
+                if saved.or(key.current).is_some() {
                     unmatched.retain(|(_, prefix)| !name.starts_with(prefix));
                 }
                 Ok(())
@@ -386,7 +390,7 @@ impl Restore<'_> {
     /// # Errors
     ///
     /// Any I/O error of `transact`. A retry needs a new snapshot of the cluster.
-    pub fn carry_out(
+    pub fn write_to_cluster(
         &self,
         transact: Transact<'_>,
         progress: &mut dyn FnMut(&Tally),
@@ -397,7 +401,7 @@ impl Restore<'_> {
                 return Ok(());
             };
             bytes += change.bytes();
-            if batch.len() == MAX_WRITES_PER_TXN || bytes > BYTES_AT_ONCE {
+            if batch.len() == MAX_WRITES_PER_TXN || bytes > MAX_TXN_BYTES {
                 self.write(&mut std::mem::take(&mut batch), transact, &mut tally)?;
                 progress(&tally);
                 bytes = change.bytes();

@@ -15,7 +15,7 @@ const SPILL_THRESHOLD_BYTES: usize = 256 << 10;
 pub struct Scratch {
     pub directory: PathBuf,
     /// Writing fails once the disk has fewer free bytes than this.
-    pub stays_free: u64,
+    pub min_free_bytes: u64,
 }
 
 impl Scratch {
@@ -31,16 +31,16 @@ impl Scratch {
 
 /// An append-only buffer with random read access. It stays in memory while it is small, and then
 /// spills to a temporary file.
-pub(crate) struct Tape {
+pub(crate) struct SpillBuffer {
     scratch: Scratch,
     file: Option<File>,
     in_file: u64,
     rest: Vec<u8>,
 }
 
-impl Tape {
+impl SpillBuffer {
     pub(crate) fn new(scratch: &Scratch) -> Self {
-        Tape {
+        SpillBuffer {
             scratch: scratch.clone(),
             file: None,
             in_file: 0,
@@ -73,9 +73,9 @@ impl Tape {
         #[cfg(unix)]
         if rustix::fs::fstatvfs(&*file)
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?
-            < self.scratch.stays_free
+            < self.scratch.min_free_bytes
         {
-            let limit = self.scratch.stays_free >> 20;
+            let limit = self.scratch.min_free_bytes >> 20;
             return Err(io::Error::other(format!(
                 "less than {limit} MB are free. Free up disk space, or name a longer prefix"
             )));
@@ -103,9 +103,9 @@ impl Tape {
     }
 }
 
-/// A reader for a byte range of a [`Tape`].
+/// A reader for a byte range of a [`SpillBuffer`].
 pub(crate) struct RangeReader<'a> {
-    tape: &'a Tape,
+    tape: &'a SpillBuffer,
     range: Range<u64>,
 }
 
@@ -123,7 +123,7 @@ impl Read for RangeReader<'_> {
     }
 }
 
-/// Reads what [`Tape::record`] wrote.
+/// Reads what [`SpillBuffer::record`] wrote.
 pub(crate) struct Records<'a>(BufReader<RangeReader<'a>>);
 
 impl Records<'_> {

@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use std::io;
 use std::ops::Range;
 
-use crate::scratch::{Records, Scratch, Tape};
+use crate::scratch::{Records, Scratch, SpillBuffer};
 
 const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 2 << 20 };
 
@@ -14,7 +14,7 @@ const RUN_BYTES: usize = if cfg!(test) { 2000 } else { 2 << 20 };
 pub(crate) type Row = (Vec<u8>, [i64; 10]);
 
 pub(crate) struct Sorter {
-    tape: Tape,
+    tape: SpillBuffer,
     runs: Vec<Range<u64>>,
     rows: Vec<Row>,
     bytes: usize,
@@ -23,7 +23,7 @@ pub(crate) struct Sorter {
 impl Sorter {
     pub(crate) fn new(scratch: &Scratch) -> Self {
         Sorter {
-            tape: Tape::new(scratch),
+            tape: SpillBuffer::new(scratch),
             runs: Vec::new(),
             rows: Vec::new(),
             bytes: 0,

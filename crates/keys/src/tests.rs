@@ -8,7 +8,7 @@ use crate::pages::sample::{PAGE, with_leaves};
 use crate::reading::StoredKey;
 use crate::report::{KeyLine, PrefixOrder};
 use crate::restoring::Restore;
-use crate::{Database, KeysError, Scratch, Wanted, looks, text, usage};
+use crate::{Database, KeysError, ReadFilter, Scratch, key_listing, text, usage};
 
 /// Builds a database file with one leaf page for each put. Each put is a key and the length of its
 /// value; length 0 deletes the key.
@@ -33,10 +33,10 @@ fn read_with(
     prefix: &str,
     stays_free: u64,
 ) -> Result<Database, KeysError> {
-    let wanted = Wanted {
+    let wanted = ReadFilter {
         prefix: prefix.into(),
         values: true,
-        ..Wanted::default()
+        ..ReadFilter::default()
     };
     let directory = std::env::temp_dir();
     Database::read(
@@ -44,7 +44,7 @@ fn read_with(
         &wanted,
         &Scratch {
             directory,
-            stays_free,
+            min_free_bytes: stays_free,
         },
     )
 }
@@ -58,7 +58,7 @@ fn names(file: &[u8]) -> Result<String, String> {
         }
         Ok(())
     };
-    looks::keys(&database, u64::MAX, &mut on_line).unwrap();
+    key_listing::keys(&database, u64::MAX, &mut on_line).unwrap();
     Ok(names.join(" "))
 }
 
@@ -170,7 +170,7 @@ fn text_loses_nothing() {
         (b"\x1b[2J\n\xff\xc2\x9b", r"\x1b[2J\x0a\xff\xc2\x9b"),
         (b"\\x41\\\0", r"\x5cx41\\x00"),
     ] {
-        assert_eq!(text::written(bytes), written);
+        assert_eq!(text::escape_bytes(bytes), written);
         assert_eq!(text::bytes(written), bytes);
     }
 }
@@ -211,7 +211,7 @@ fn a_prefix_that_matches_nothing_is_found() {
     };
     let scratch = Scratch {
         directory: std::env::temp_dir(),
-        stays_free: 0,
+        min_free_bytes: 0,
     };
     let read = |history| {
         Database::read(&mut &file(history)[..], &order.wanted(false), &scratch).unwrap()

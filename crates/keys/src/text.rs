@@ -3,7 +3,7 @@
 
 /// Converts bytes to text. Control characters, invalid UTF-8 and a backslash before an `x` are
 /// escaped as `\xNN`.
-pub fn written(bytes: &[u8]) -> String {
+pub fn escape_bytes(bytes: &[u8]) -> String {
     fn escape(text: &mut String, bytes: &[u8]) {
         for byte in bytes {
             text.push_str("\\x");
@@ -34,7 +34,7 @@ fn is_bidi_control(letter: char) -> bool {
     matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Converts text with `\xNN` escapes back to bytes. This is the inverse of [`written`].
+/// Converts text with `\xNN` escapes back to bytes. This is the inverse of [`escape_bytes`].
 pub fn bytes(text: &str) -> Vec<u8> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let (mut bytes, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn a_key_cannot_reverse_the_text_around_it() {
         let (key, text) = ("a\u{202e}ü".as_bytes(), r"a\xe2\x80\xaeü");
-        assert_eq!(super::written(key), text);
+        assert_eq!(super::escape_bytes(key), text);
         assert_eq!(super::bytes(text), key);
     }
 }

@@ -55,7 +55,7 @@ impl Usage {
     fn rank(&mut self, (prefix, mut sum): (Vec<u8>, PrefixUsage)) {
         self.total.add(&sum);
         if sum.prefix.is_empty() || prefix.ends_with(b"/") {
-            sum.prefix = text::written(&prefix);
+            sum.prefix = text::escape_bytes(&prefix);
         }
         let order = (Reverse(sum.all_bytes()), &sum.prefix);
         let index = self
@@ -82,7 +82,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
         free_bytes: database.file_bytes.saturating_sub(database.live_bytes()),
         ..Usage::default()
     };
-    usage.total.prefix = text::written(prefix);
+    usage.total.prefix = text::escape_bytes(prefix);
     // Keys are visited in order, so only the prefixes of the current key can still grow.
     let mut open: Vec<(Vec<u8>, PrefixUsage)> = Vec::new();
     database.keys(0, &mut |name, key| {
@@ -90,8 +90,8 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
             .for_each(|it| usage.rank(it));
         let own = prefix_of(name, prefix.len(), depth);
         let key_usage = PrefixUsage {
-            keys: key.now.is_some().into(),
-            bytes: key.now.map_or(0, |it| it.stored_bytes),
+            keys: key.current.is_some().into(),
+            bytes: key.current.map_or(0, |it| it.stored_bytes),
             old_bytes: key.old_bytes,
             ..PrefixUsage::default()
         };
@@ -104,7 +104,7 @@ pub fn of(database: &Database, prefix: &[u8], depth: u8) -> io::Result<Usage> {
             None => open.push((
                 own.to_vec(),
                 PrefixUsage {
-                    prefix: text::written(name),
+                    prefix: text::escape_bytes(name),
                     ..key_usage
                 },
             )),

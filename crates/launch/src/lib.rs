@@ -17,12 +17,12 @@
 //! * [`ids`] has the names of all these things.
 
 pub mod certificates;
+mod executable_file;
 pub mod fault;
 pub mod guard;
 pub mod health;
 pub mod ids;
 mod private_file;
-mod program_file;
 pub mod report;
 pub mod reuse;
 pub mod room;
@@ -35,12 +35,12 @@ pub mod verification;
 pub mod version;
 pub mod volume_jobs;
 
+pub use executable_file::write_executable;
 pub use guard::Guard;
 pub use ids::{
     ClusterId, ClusterToken, MemberId, PodGeneration, PodIndex, Sha256, SlotName,
 };
 pub use private_file::write_private;
-pub use program_file::write_program;
 pub use report::{Phase, Refusal, Report};
 pub use room::{EtcdSigns, ExecutorMessage, OpenFiles, RoomReport};
 pub use spec::{

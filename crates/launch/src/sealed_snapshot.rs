@@ -101,8 +101,8 @@ impl SchedulerKey {
 
     /// Returns the decryptor for the body of an upload.
     #[must_use]
-    pub fn open_upload(&self, request: &SnapshotRequest) -> Opening {
-        Opening::new(&request.path, &self.secret)
+    pub fn open_upload(&self, request: &SnapshotRequest) -> SnapshotDecryptor {
+        SnapshotDecryptor::new(&request.path, &self.secret)
     }
 
     /// Decrypts a request from the last two segments of its URL. Returns `None` if the request was
@@ -144,12 +144,12 @@ impl SnapshotRequest {
     /// # Errors
     ///
     /// If the request's public key is invalid.
-    pub fn answer(&self) -> Result<(Vec<u8>, Sealing), SealError> {
+    pub fn answer(&self) -> Result<(Vec<u8>, SnapshotEncryptor), SealError> {
         // The path is the HPKE info, so only a party that knows the secret path can read or forge
         // the response.
         let sealer = HPKE.setup_sealer(self.path.as_bytes(), &self.recipient_key);
         let (EncapsulatedSecret(encapsulated), sealer) = sealer?;
-        Ok((encapsulated, Sealing(sealer)))
+        Ok((encapsulated, SnapshotEncryptor(sealer)))
     }
 
     /// Returns the value of [`PROOF_HEADER`], with which the scheduler asserts that it has already
@@ -189,7 +189,7 @@ impl StreamKey {
     /// # Errors
     ///
     /// If the system's random number generator fails.
-    pub fn generate(path: &str) -> Result<(Self, Vec<u8>, Sealing), SealError> {
+    pub fn generate(path: &str) -> Result<(Self, Vec<u8>, SnapshotEncryptor), SealError> {
         let (recipient_key, secret) = HPKE.generate_key_pair()?;
         let path = path.to_owned();
         let (encapsulated, sealing) = SnapshotRequest {
@@ -213,9 +213,9 @@ impl StreamKey {
 
 /// Encrypts a snapshot chunk by chunk.
 #[derive(Debug)]
-pub struct Sealing(Box<dyn HpkeSealer>);
+pub struct SnapshotEncryptor(Box<dyn HpkeSealer>);
 
-impl Sealing {
+impl SnapshotEncryptor {
     /// Starts an encrypted upload. Returns the URL to send it to, the first bytes of its body, and
     /// the encryptor for the rest. Returns `None` if `url` contains no scheduler key.
     ///
@@ -224,7 +224,7 @@ impl Sealing {
     /// If the scheduler's key is invalid.
     pub fn upload(url: &str) -> Result<Option<(String, Vec<u8>, Self)>, SealError> {
         let (Some((recipient_key, _, path)), Some((hidden, _))) =
-            (split_url(url), Opening::ask(url)?)
+            (split_url(url), SnapshotDecryptor::prepare_download(url)?)
         else {
             return Ok(None);
         };
@@ -296,7 +296,7 @@ impl ExecutorKey {
 }
 
 /// Decrypts a snapshot incrementally, as it is received.
-pub struct Opening {
+pub struct SnapshotDecryptor {
     path: String,
     secret: HpkePrivateKey,
     /// `None` until the encapsulated secret at the start of the stream has been received.
@@ -306,15 +306,15 @@ pub struct Opening {
     has_end_marker: bool,
 }
 
-impl fmt::Debug for Opening {
+impl fmt::Debug for SnapshotDecryptor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Opening")
     }
 }
 
-impl Opening {
+impl SnapshotDecryptor {
     fn new(path: &str, secret: &HpkePrivateKey) -> Self {
-        Opening {
+        SnapshotDecryptor {
             path: path.to_owned(),
             secret: secret.secret_bytes().to_vec().into(),
             opener: None,
@@ -329,16 +329,16 @@ impl Opening {
     /// # Errors
     ///
     /// If the scheduler's key is invalid.
-    pub fn ask(url: &str) -> Result<Option<(String, Self)>, SealError> {
-        Opening::ask_as(url, &ExecutorKey::new()?)
+    pub fn prepare_download(url: &str) -> Result<Option<(String, Self)>, SealError> {
+        SnapshotDecryptor::prepare_download_with(url, &ExecutorKey::new()?)
     }
 
-    /// Like [`Self::ask`], but uses the key that the executor has announced to the scheduler.
+    /// Like [`Self::prepare_download`], but uses the key that the executor has announced to the scheduler.
     ///
     /// # Errors
     ///
     /// If the scheduler's key is invalid.
-    pub fn ask_as(
+    pub fn prepare_download_with(
         url: &str,
         key: &ExecutorKey,
     ) -> Result<Option<(String, Self)>, SealError> {
@@ -349,7 +349,7 @@ impl Opening {
         let (EncapsulatedSecret(encapsulated), hidden) =
             HPKE.seal(REQUEST, &[], &request, &public)?;
         let (encapsulated, hidden) = (hex::encode(encapsulated), hex::encode(hidden));
-        let opening = Opening::new(path, &key.secret);
+        let opening = SnapshotDecryptor::new(path, &key.secret);
         Ok(Some((format!("{before}/{encapsulated}/{hidden}"), opening)))
     }
 
@@ -360,7 +360,7 @@ impl Opening {
     /// If the stream key was not encrypted for this request.
     pub fn with_stream_key(self, sealed: &[u8]) -> Result<Self, SealError> {
         let secret = self.open_header(sealed)?.into();
-        Ok(Opening::new(&self.path, &secret))
+        Ok(SnapshotDecryptor::new(&self.path, &secret))
     }
 
     /// Whether `sealed` is a valid value of [`PROOF_HEADER`] for this request. Call this before
@@ -372,7 +372,7 @@ impl Opening {
 
     fn open_header(&self, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
         let sealed = hex::decode(sealed).map_err(|_| SealError::Damaged)?;
-        Opening::new(&self.path, &self.secret).open(&sealed)
+        SnapshotDecryptor::new(&self.path, &self.secret).open(&sealed)
     }
 
     /// Takes the next received bytes, and returns the plaintext of all chunks that are now
@@ -451,9 +451,9 @@ mod tests {
     const PATH: &str = "5f0c/etcd_snapshot.db";
 
     /// Returns the URL that an executor sends on the wire, and its decryptor for the response.
-    fn ask(key: &SchedulerKey) -> (String, Opening) {
+    fn ask(key: &SchedulerKey) -> (String, SnapshotDecryptor) {
         let url = key.add_to(&format!("{BASE}/{PATH}"));
-        Opening::ask(&url).unwrap().unwrap()
+        SnapshotDecryptor::prepare_download(&url).unwrap().unwrap()
     }
 
     fn read(key: &SchedulerKey, url: &str) -> Option<SnapshotRequest> {
@@ -472,7 +472,7 @@ mod tests {
     }
 
     fn open(
-        mut opening: Opening,
+        mut opening: SnapshotDecryptor,
         sent: &[u8],
         at_once: usize,
     ) -> Result<Vec<u8>, SealError> {
@@ -495,12 +495,14 @@ mod tests {
         assert_eq!(key.remove_from(&base), BASE);
         // Earlier schedulers add no key, and an operator's URL can contain a user name.
         for url in ["http://x:1/artifacts/a/b", "http://me@x:1/artifacts/a/b"] {
-            assert!(Opening::ask(url).unwrap().is_none());
+            assert!(SnapshotDecryptor::prepare_download(url).unwrap().is_none());
             assert_eq!(key.remove_from(url), url);
         }
-        let (url, _) = Opening::ask(&key.add_to("http://me@x:1/artifacts/a/b"))
-            .unwrap()
-            .unwrap();
+        let (url, _) = SnapshotDecryptor::prepare_download(
+            &key.add_to("http://me@x:1/artifacts/a/b"),
+        )
+        .unwrap()
+        .unwrap();
         assert!(url.starts_with("http://me@x:1/artifacts/"), "{url}");
     }
 

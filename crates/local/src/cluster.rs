@@ -198,7 +198,10 @@ impl LocalCluster {
             network.add_host(host, &root)?;
             within = network.enter(host);
             let name_server = network.ip(MASTER_HOST);
-            within.extend(names::asked_by(name_server, &root.join("resolv.conf"))?);
+            within.extend(names::resolver_command_prefix(
+                name_server,
+                &root.join("resolv.conf"),
+            )?);
         }
 
         let hosts_of_masters = match &options.zookeeper {

@@ -33,7 +33,8 @@ pub(crate) fn run(
         .stdout(out)
         .stderr(err);
     if let Err(why) = spawn_and_wait(&mut command, limit) {
-        let (command, last) = (shown(&command), last_lines(log, LINES_SHOWN));
+        let (command, last) =
+            (format_command_line(&command), last_lines(log, LINES_SHOWN));
         bail!("cannot {doing}: {command}: {why:#}\n{last}");
     }
     let output = fs::read(log).or_cannot("read", log)?;
@@ -60,7 +61,7 @@ fn spawn_and_wait(command: &mut Command, limit: Duration) -> Result<()> {
 }
 
 /// Creates an empty Python virtual environment.
-pub(crate) fn make_environment(environment: &Path, log: &Path) -> Result<()> {
+pub(crate) fn create_venv(environment: &Path, log: &Path) -> Result<()> {
     let mut command = Command::new("python3");
     command.args(["-m", "venv"]).arg(environment);
     let doing = "create a Python environment";
@@ -68,7 +69,7 @@ pub(crate) fn make_environment(environment: &Path, log: &Path) -> Result<()> {
 }
 
 /// Formats the command line for messages.
-pub(crate) fn shown(command: &Command) -> String {
+pub(crate) fn format_command_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
     words.join(" ")

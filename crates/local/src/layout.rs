@@ -285,7 +285,7 @@ impl Layout {
     pub(crate) fn with_names(&self) -> Result<Vec<OsString>> {
         let server = self.name_server();
         server.map_or(Ok(Vec::new()), |server| {
-            names::asked_by(server, &self.root.join("resolv.conf"))
+            names::resolver_command_prefix(server, &self.root.join("resolv.conf"))
         })
     }
 

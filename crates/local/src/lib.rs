@@ -41,7 +41,7 @@ pub mod vip;
 pub mod waiting;
 
 pub use cache::cache_directory;
-pub use etcd_launch::write_program;
+pub use etcd_launch::write_executable;
 pub use rustix::process::Signal;
 
 /// A process that another test starts holds the files of this one until its program begins.

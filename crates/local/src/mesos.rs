@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use agent::{Agent, AgentConfig, DEFAULT_RESOURCES};
-pub(crate) use isolation::PLUGINS;
+pub(crate) use isolation::CNI_PLUGIN_DIRECTORY;
 pub use isolation::{Isolation, SchedulerCgroup};
 pub use master::{Master, MasterConfig, Registry};
 pub use operator::RegisteredAgent;

@@ -155,7 +155,7 @@ fn answer(message: &[u8], zone: &mut Zone) -> Option<Vec<u8>> {
 
 /// Returns the command prefix that makes a command use only this name server. Writes `file`, which
 /// is mounted over the command's `/etc/resolv.conf`.
-pub fn asked_by(server: Ipv4Addr, file: &Path) -> Result<Vec<OsString>> {
+pub fn resolver_command_prefix(server: Ipv4Addr, file: &Path) -> Result<Vec<OsString>> {
     fs::write(file, format!("nameserver {server}\n")).or_cannot("write", file)?;
     let script = r#"mount --bind "$0" /etc/resolv.conf && exec "$@""#;
     let words = ["unshare", "--mount", "sh", "-c", script].map(OsString::from);

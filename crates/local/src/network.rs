@@ -107,7 +107,7 @@ impl HostNetwork {
 
     /// Returns a host's configuration for the CNI `bridge` plugin, which gives each container an
     /// address from the host's range.
-    pub(crate) fn for_containers(self, host: Ipv4Addr, ipam_directory: &Path) -> Value {
+    pub(crate) fn cni_config(self, host: Ipv4Addr, ipam_directory: &Path) -> Value {
         let first = first_container(host.octets()[3]);
         let subnet =
             Ipv4Addr::new(CONTAINER_PREFIX[0], CONTAINER_PREFIX[1], self.0, first);
@@ -135,7 +135,7 @@ impl HostNetwork {
     }
 
     /// Removes the blackhole route that [`Self::cut`] added.
-    pub fn mend(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
+    pub fn remove_cut(self, host: Ipv4Addr, to: Ipv4Addr, scratch: &Path) -> Result<()> {
         let script = format!("ip -n $net-$host route delete blackhole {to}/32");
         self.run(&script, host.octets()[3], scratch)
     }
@@ -218,7 +218,7 @@ mod tests {
     fn containers_of_two_hosts_never_have_one_address() {
         let network = HostNetwork(7);
         let subnet = |host| {
-            let conf = network.for_containers(network.ip(host), Path::new("/kept"));
+            let conf = network.cni_config(network.ip(host), Path::new("/kept"));
             conf["ipam"]["subnet"].as_str().unwrap().to_owned()
         };
         assert_eq!(subnet(2), "198.19.7.0/28");

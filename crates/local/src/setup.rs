@@ -10,7 +10,7 @@ pub mod debian;
 pub mod etcd;
 pub mod machine;
 pub mod original_etcd;
-pub(crate) mod own_programs;
+pub(crate) mod own_binaries;
 pub mod prometheus;
 pub mod python;
 pub mod zookeeper;

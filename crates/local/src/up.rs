@@ -136,7 +136,7 @@ pub fn up(arguments: &UpArguments) -> Result<()> {
     let helper = HelperProgram::find()?;
     let beside = helper.path().parent();
     let beside = beside.context("etcd-local has no directory")?;
-    let programs = setup::own_programs::ensure(beside, &cache, &say)?;
+    let programs = setup::own_binaries::ensure(beside, &cache, &say)?;
     let package = install::build(&layout, &programs, &releases, &cache)?;
     let wanted = install::Wanted::new(&layout, package, options)?;
     on_runtime(async {

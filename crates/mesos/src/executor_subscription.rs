@@ -174,7 +174,7 @@ impl ExecutorSubscription {
 
     /// Something has come from the connection of an attempt.
     pub(crate) fn handle_input(&mut self, now: Instant, attempt: Attempt, input: Input) {
-        if !self.link.hears(attempt) {
+        if !self.link.is_current_attempt(attempt) {
             return;
         }
         match input {
@@ -226,7 +226,7 @@ impl ExecutorSubscription {
         let Sending::UnderWay { uuid } = &self.sending else {
             return;
         };
-        if !self.link.hears(attempt) {
+        if !self.link.is_current_attempt(attempt) {
             return;
         }
         // The acknowledgement may come before this result.

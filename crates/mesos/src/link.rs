@@ -62,7 +62,7 @@ impl Link {
 
     /// Whether `attempt` is the current attempt and is still open, so that its inputs are
     /// processed.
-    pub(crate) fn hears(&self, attempt: Attempt) -> bool {
+    pub(crate) fn is_current_attempt(&self, attempt: Attempt) -> bool {
         self.is_open && self.attempt == attempt
     }
 

@@ -152,7 +152,7 @@ impl Subscription {
 
     /// Something has come from the connection of an attempt.
     pub(crate) fn handle_input(&mut self, now: Instant, attempt: Attempt, input: Input) {
-        if !self.link.hears(attempt) {
+        if !self.link.is_current_attempt(attempt) {
             return;
         }
         match input {

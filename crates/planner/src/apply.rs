@@ -10,7 +10,7 @@ use crate::changes::{
     defragment, replacement, restore, shutdown, uninstall, verification,
 };
 use crate::commands::client_impact;
-use crate::commands::operations::in_the_way;
+use crate::commands::operations::blocking;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::effect::{Effect, EffectId, InFlight, Outcome};
@@ -19,8 +19,8 @@ use crate::model::observed::{MesosLink, OfferStream, RoomSeen, Session};
 use crate::model::offer::{Offer, ReservationId};
 use crate::model::state::{Resize, ResizeStage};
 use crate::model::time::Timestamp;
-use crate::places::{amounts, giving_back, proof_requests, spare_copy};
-use crate::turn::decision::Decision;
+use crate::placement::{amounts, giving_back, proof_requests, spare_copy};
+use crate::reconcile::decision::Decision;
 
 mod commands;
 mod deadlines;
@@ -69,7 +69,7 @@ impl Model {
                     .iter()
                     .any(|agent| known.is_none_or(|known| !known.contains_key(&agent.id)))
                 {
-                    self.inventory.grown_at = now;
+                    self.inventory.last_discovery_at = now;
                 }
                 let agents = agents.into_iter().map(|facts| (facts.id.clone(), facts));
                 self.observed.agents = Some(agents.collect());
@@ -103,14 +103,14 @@ impl Model {
                 export::record_result(self, &secret, result)
             }
             Event::CertificatesSeen { pod, seen } => {
-                self.see(pod, |it| it.certificates = Some(seen));
+                self.update_seen(pod, |it| it.certificates = Some(seen));
             }
             Event::CannotSign(why) => self.observed.cannot_sign = why,
             Event::RootPasswordRead => {
                 self.observed.authentication.root_password_is_new = true
             }
             Event::CertificatesAnswered { pod, refused } => {
-                self.see(pod, |seen| seen.certificates_refused = refused);
+                self.update_seen(pod, |seen| seen.certificates_refused = refused);
             }
             Event::EffectDone { id, outcome } => self.apply_outcome(id, outcome, now),
             Event::SnapshotTaken(mut taken) => {
@@ -194,7 +194,7 @@ impl Model {
     }
 
     fn take_offers(&mut self, offers: Vec<Offer>) {
-        adoption::complete_places(&mut self.state, &offers);
+        adoption::complete_placements_from_offers(&mut self.state, &offers);
         self.follow_agents(&offers, self.clock);
         self.note_room(&offers);
         let offers = offers.into_iter().map(|offer| (offer.id.clone(), offer));
@@ -212,7 +212,7 @@ impl Model {
         }
         let now = self.clock;
         crate::health::links::note_losses(self, pod, &report);
-        self.see(pod, |seen| seen.health = Some((now, report)));
+        self.update_seen(pod, |seen| seen.health = Some((now, report)));
     }
 
     /// Records what the agents of places have free, since offers are held only for a
@@ -281,7 +281,7 @@ impl Model {
         retries::record_outcome(self, &in_flight.effect, &outcome);
         defragment::note_outcome(&mut self.state, &in_flight.effect, &outcome, now);
         if let Effect::BackUpBeforeStop { since } = in_flight.effect {
-            let is_other_running = in_the_way::of_shutdown(&self.state).is_some();
+            let is_other_running = blocking::of_shutdown(&self.state).is_some();
             shutdown::record_backup(self, since, &outcome, is_other_running);
         }
         let Outcome::Failed { why } = outcome else {
@@ -435,11 +435,15 @@ impl Model {
                 self.observed.membership_asked = Some(now)
             }
             Effect::MoveLeader { from, .. } => {
-                self.see(*from, |it| it.leader_move = Some(now));
+                self.update_seen(*from, |it| it.leader_transfer_requested_at = Some(now));
                 self.observed.leader_moved_at = Some(now);
             }
-            Effect::Drain { pod, .. } => self.see(*pod, |seen| seen.drained = Some(now)),
-            Effect::EndDrain { pod, .. } => self.see(*pod, |seen| seen.drained = None),
+            Effect::Drain { pod, .. } => {
+                self.update_seen(*pod, |seen| seen.drained = Some(now))
+            }
+            Effect::EndDrain { pod, .. } => {
+                self.update_seen(*pod, |seen| seen.drained = None)
+            }
             Effect::RunTrial { pod, id, .. } => {
                 trial::note_asked(self, *pod, id, now);
             }
@@ -449,10 +453,10 @@ impl Model {
                 .running(*pod)
                 .is_some_and(|launch| launch.executor_id == *executor_id) =>
             {
-                self.see(*pod, |it| it.volume_asked = Some(now))
+                self.update_seen(*pod, |it| it.jobs_requested_at = Some(now))
             }
             Effect::RenewCertificates { pod, .. } => {
-                self.see(*pod, |it| it.renewal_asked = Some(now));
+                self.update_seen(*pod, |it| it.renewal_asked = Some(now));
             }
             _ => {}
         }

@@ -8,7 +8,6 @@ pub(crate) mod decommission;
 pub mod defragment;
 pub(crate) mod deploy;
 pub(crate) mod downgrade;
-pub(crate) mod left_undone;
 pub(crate) mod lifecycle;
 pub mod pause;
 pub mod planned_maintenance;
@@ -21,6 +20,7 @@ pub mod rollout;
 pub(crate) mod rotate_ca;
 pub mod shutdown;
 pub(crate) mod switch_tls;
+pub(crate) mod undone_steps;
 pub(crate) mod uninstall;
 pub(crate) mod update;
 pub(crate) mod upgrade;
@@ -34,20 +34,20 @@ use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::PersistedState;
 use crate::procedure::Procedure;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// The procedure behind a plan.
 pub(crate) fn of(plan: PlanName) -> &'static dyn Procedure {
     match plan {
-        PlanName::Deploy => &deploy::Plan,
+        PlanName::Deploy => &deploy::DeployPlan,
         PlanName::Recovery => &deploy::Recovery,
-        PlanName::Update => &update::Plan,
-        PlanName::RollingRestart => &rolling_restart::Plan,
-        PlanName::Decommission => &decommission::Plan,
-        PlanName::Maintenance => &defragment::Plan,
-        PlanName::SwitchTls => &switch_tls::Plan,
-        PlanName::RotateCa => &rotate_ca::Plan,
-        PlanName::Restore => &restore::Plan,
+        PlanName::Update => &update::UpdatePlan,
+        PlanName::RollingRestart => &rolling_restart::RollingRestartPlan,
+        PlanName::Decommission => &decommission::DecommissionPlan,
+        PlanName::Maintenance => &defragment::MaintenancePlan,
+        PlanName::SwitchTls => &switch_tls::SwitchTlsPlan,
+        PlanName::RotateCa => &rotate_ca::RotateCaPlan,
+        PlanName::Restore => &restore::RestorePlan,
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn is_done(
         return true;
     };
     let stops = rolling::is_stopping(pod);
-    let is_left = of(plan).is_left(model, state, index);
+    let is_left = of(plan).has_work_left(model, state, index);
     let is_left = is_left.unwrap_or_else(|| stops || is_due(model, state, plan, index));
     !is_left || state.overrides().is_forced(plan, index) && !stops
 }

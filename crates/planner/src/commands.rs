@@ -2,6 +2,6 @@
 
 pub(crate) mod client_impact;
 pub(crate) mod finished;
-pub mod judging;
 pub mod operations;
 pub mod plan_commands;
+pub mod validation;

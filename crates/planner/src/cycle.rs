@@ -7,11 +7,11 @@ use crate::model::Model;
 use crate::model::effect::{Effect, EffectId};
 use crate::model::time::Turn;
 use crate::plan::plan;
-use crate::turn::decision::Decision;
+use crate::reconcile::decision::Decision;
 
 /// The environment that performs the side effects of a planner pass: the scheduler's event loop, or
 /// the deterministic simulation. If any step returns an error, the remaining steps are skipped.
-pub trait Shell {
+pub trait CycleRuntime {
     /// The error with which a step aborts the current iteration.
     type Stop;
 
@@ -50,7 +50,10 @@ pub trait Shell {
 /// # Errors
 ///
 /// Returns the error of the step that aborted the iteration.
-pub async fn carry_out<S: Shell>(shell: &mut S, turn: &Turn) -> Result<(), S::Stop> {
+pub async fn run_cycle<S: CycleRuntime>(
+    shell: &mut S,
+    turn: &Turn,
+) -> Result<(), S::Stop> {
     let decision = plan(shell.model(), turn);
     shell.store(&decision).await?;
     shell.acknowledge()?;

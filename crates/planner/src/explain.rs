@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use etcd_launch::{OpenFiles, Phase, SlotName};
 
 use crate::changes::{corruption, pause};
-use crate::floor::plan_order;
 use crate::health::readings::Readings;
 use crate::health::{
     alarms, member_list, other_clusters, planned, quorum_loss, risks, serving,
@@ -13,12 +12,13 @@ use crate::health::{
 use crate::members::launch_config;
 use crate::model::assessment::Assessment;
 use crate::model::finding::{ProbeResult, Reason};
-use crate::model::member_status::{MemberStatus, Operation, Symptom};
+use crate::model::member_status::{MemberStatus, PlannedWork, Symptom};
 use crate::model::observed::{TaskSeen, TaskState};
 use crate::model::offer::Hostname;
 use crate::model::state::{Membership, PlacementStage, Slot};
-use crate::places::placing;
-use crate::turn::draft::Draft;
+use crate::placement::placing;
+use crate::quorum_guard::plan_order;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, LaunchStep, ServiceFault, WaitingReason};
 
 /// etcd accepts no client any more when it has so many files less than its limit. It opens some for a
@@ -36,7 +36,7 @@ pub(crate) fn explain(draft: &mut Draft<'_>) {
     if draft.state.is_stopped() {
         return;
     }
-    if let Some((pod, _)) = launch_config::failed(draft.model, &draft.state)
+    if let Some((pod, _)) = launch_config::failed_update_pod(draft.model, &draft.state)
         && draft.status(pod).is_serving()
         && let Some(failure) = draft.slot(pod).update_failure().cloned()
     {
@@ -68,7 +68,7 @@ fn service_fault(model: &Assessment<'_>) -> Option<WaitingReason> {
     } else if !alarms::full_members(model).is_empty() {
         ServiceFault::DatabaseFull
     } else {
-        risks::first(model)?
+        risks::most_urgent_fault(model)?
     };
     Some(WaitingReason::Fault(fault))
 }
@@ -186,7 +186,7 @@ fn reason_of_task(
                     if matches!(
                         draft.status(index),
                         MemberStatus::OutOfService {
-                            operation: Operation::Start
+                            operation: PlannedWork::Start
                         }
                     ) =>
                 {
@@ -224,7 +224,7 @@ fn wait_for_initial_members(draft: &Draft<'_>) -> Option<LaunchStep> {
 
 /// Why a member is not healthy although its etcd has answered before.
 fn not_healthy(draft: &Draft<'_>, index: SlotName) -> WaitingReason {
-    let told = draft.model.seen(index).disk_room;
+    let told = draft.model.seen(index).disk_space_report;
     let files = told.and_then(|told| told.etcd?.open_files);
     let is_full = |files: &OpenFiles| files.used + FILES_IN_RESERVE >= files.limit;
     if let Some(files) = files.filter(is_full) {

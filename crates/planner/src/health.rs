@@ -23,5 +23,5 @@ pub mod serving;
 pub mod tolerance;
 mod witness_table;
 
-pub(crate) use assessment::KILL_AGAIN_AFTER;
+pub(crate) use assessment::KILL_RETRY_INTERVAL;
 pub use assessment::assess;

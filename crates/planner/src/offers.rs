@@ -12,8 +12,8 @@ use crate::model::effect::Effect;
 use crate::model::observed::OfferStream;
 use crate::model::offer::OfferId;
 use crate::model::retries::Call;
-use crate::places::{giving_back, placing, reserving, surplus};
-use crate::turn::draft::Draft;
+use crate::placement::{giving_back, placing, reserving, surplus};
+use crate::reconcile::draft::Draft;
 
 /// How long Mesos must not offer declined resources again while other resources are
 /// needed. The SDK uses the same value.
@@ -153,7 +153,7 @@ fn appetite_of_pod(draft: &Draft<'_>, index: SlotName) -> Appetite {
     if draft.accepts.contains_key(&index) || draft.accept_in_flight(index) {
         Appetite::Soon
     } else if placing::wants_place(draft, index)
-        || reserving::looks_for_room(draft, index)
+        || reserving::needs_capacity_offers(draft, index)
     {
         Appetite::AnyAgent
     } else if launching::is_to_be_launched(draft, index) {
@@ -164,7 +164,7 @@ fn appetite_of_pod(draft: &Draft<'_>, index: SlotName) -> Appetite {
         }
     } else if will_want_offers(draft, index) {
         Appetite::Soon
-    } else if surplus::looks_for_surplus(draft, index)
+    } else if surplus::needs_surplus_offers(draft, index)
         || reconciling::is_out_of_sight(draft, index)
     {
         Appetite::EmptyPlaces
@@ -177,5 +177,5 @@ fn appetite_of_pod(draft: &Draft<'_>, index: SlotName) -> Appetite {
 /// stopped.
 fn will_want_offers(draft: &Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    !slot.runs() || slot.is_told_to_stop()
+    !slot.runs() || slot.is_stop_requested()
 }

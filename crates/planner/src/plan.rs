@@ -11,7 +11,6 @@ use crate::changes::{
     verification,
 };
 use crate::commands::{finished, operations};
-use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, history, newer_members};
 use crate::members::{
     by_hand, ended_launches, joining, launching, own_places, reconciling,
@@ -20,9 +19,10 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::observed::MesosLink;
 use crate::model::time::Turn;
-use crate::places::{giving_back, placing, reserving, surplus};
-use crate::turn::decision::Decision;
-use crate::turn::draft::Draft;
+use crate::placement::{giving_back, placing, reserving, surplus};
+use crate::quorum_guard::{draining, stopping};
+use crate::reconcile::decision::Decision;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{ServiceFault, WaitingReason};
 use crate::{explain, offers};
 
@@ -124,8 +124,8 @@ fn update_state(draft: &mut Draft<'_>) {
     // given up.
     bootstrap::observe_quorum(draft);
     own_places::look_for_own_places(draft);
-    reserving::look_for_reserved(draft);
-    ended_launches::settle(draft);
+    reserving::check_reservation_requests(draft);
+    ended_launches::handle_ended_launches(draft);
     bootstrap::review_attempt(draft);
     ended_launches::note_healthy_pods(draft);
     finished::forget_completed(draft);
@@ -135,7 +135,7 @@ fn update_state(draft: &mut Draft<'_>) {
 /// Before any offer is taken for a member, which may need what is released here.
 fn release_resources(draft: &mut Draft<'_>) {
     giving_back::give_back_places(draft);
-    surplus::give_back_surplus(draft);
+    surplus::release_surplus(draft);
 }
 
 /// Before any work on single members, since it decides whether their cluster stays.

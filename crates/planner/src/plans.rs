@@ -11,7 +11,7 @@ pub use etcd_config::DeployStrategy as Strategy;
 use etcd_launch::SlotName;
 
 use crate::changes::progress::{self, needs_recovery};
-use crate::changes::{self, left_undone};
+use crate::changes::{self, undone_steps};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -233,7 +233,7 @@ pub(crate) fn plan(
     let interrupted =
         interruption(model, &PlanPart::plan(name)).or_else(|| not_started(model, name));
     let status = Status::of_parts(&statuses, strategy.is_serial(), interrupted.is_some());
-    let preparing = procedure.preparing(model);
+    let preparing = procedure.activity_outside_steps(model);
     let status = match interrupted {
         Some(_) if name == PlanName::Recovery => Status::Waiting,
         None if name == PlanName::Update
@@ -253,7 +253,7 @@ pub(crate) fn plan(
             .or(preparing),
         phases,
         errors: procedure.errors(model),
-        left_undone: left_undone::by(model, name),
+        left_undone: undone_steps::undone_step_messages(model, name),
     }
 }
 
@@ -280,7 +280,7 @@ fn agents(model: &Assessment<'_>, plan: PlanName, steps: Vec<StepView>) -> Phase
     let procedure = changes::of(plan);
     let held = interruption(model, &PlanPart::phase(plan, name.clone()))
         .or_else(|| not_started(model, plan))
-        .or_else(|| procedure.awaits(model, &model.state));
+        .or_else(|| procedure.awaited_approval(model, &model.state));
     phase(name, procedure.strategy(&model.target), steps, held)
 }
 

@@ -9,7 +9,7 @@ use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal};
 use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::{LaunchConfig, Target};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// A procedure that operators see as a plan. The default methods give the behaviour that most plans
@@ -29,7 +29,7 @@ pub(crate) trait Procedure {
 
     /// Whether the procedure still has work to do on the pod. `None` if that depends only on
     /// whether the pod has been restarted.
-    fn is_left(
+    fn has_work_left(
         &self,
         _: &Assessment<'_>,
         _: &PersistedState,
@@ -53,22 +53,26 @@ pub(crate) trait Procedure {
 
     /// Runs the last step before a pod's restart, and decides whether the pod restarts, moves or
     /// waits.
-    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> PodAction {
         let launch_config =
             self.launch_config(draft.model, &draft.state, draft.slot(index));
-        Next::Restart(launch_config.map(Box::new))
+        PodAction::Restart(launch_config.map(Box::new))
     }
 
     // What waits for an operator.
 
     /// Returns why the pod may not be restarted until an operator has acted, if anything holds it
     /// back.
-    fn held_back(&self, _: &Draft<'_>, _: SlotName) -> Option<WaitingReason> {
+    fn operator_hold(&self, _: &Draft<'_>, _: SlotName) -> Option<WaitingReason> {
         None
     }
 
     /// Returns the approval that the plan is waiting for from an operator, if any.
-    fn awaits(&self, _: &Assessment<'_>, _: &PersistedState) -> Option<WaitingReason> {
+    fn awaited_approval(
+        &self,
+        _: &Assessment<'_>,
+        _: &PersistedState,
+    ) -> Option<WaitingReason> {
         None
     }
 
@@ -79,19 +83,23 @@ pub(crate) trait Procedure {
 
     /// Whether the plan must be applied to every member, because the other members could not
     /// connect to a skipped one. The steps of such a plan cannot be forced to complete.
-    fn needs_all(&self) -> bool {
+    fn requires_all_members(&self) -> bool {
         false
     }
 
     /// Validates a plan command that has a special meaning for this plan. Returns `None` for
     /// commands that follow the general rules.
-    fn judge(&self, _: &Model, _: &PlanCommand) -> Option<Result<(), PlanRefusal>> {
+    fn validate_plan_command(
+        &self,
+        _: &Model,
+        _: &PlanCommand,
+    ) -> Option<Result<(), PlanRefusal>> {
         None
     }
 
     /// Executes a plan command that has a special meaning for this plan. Returns `false` for
     /// commands that follow the general rules.
-    fn carry_out(&self, _: &mut Model, _: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, _: &mut Model, _: &PlanCommand) -> bool {
         false
     }
 
@@ -111,7 +119,7 @@ pub(crate) trait Procedure {
     }
 
     /// Describes the work that the plan is doing before its first step or after its last, if any.
-    fn preparing(&self, _: &Model) -> Option<WaitingReason> {
+    fn activity_outside_steps(&self, _: &Model) -> Option<WaitingReason> {
         None
     }
 
@@ -122,7 +130,7 @@ pub(crate) trait Procedure {
 }
 
 /// What a procedure does with the pod that is next in its order.
-pub(crate) enum Next {
+pub(crate) enum PodAction {
     /// The pod is restarted, with the new launch configuration if one is given.
     Restart(Option<Box<LaunchConfig>>),
     /// The pod's member is replaced by a new member on a new volume.

@@ -32,8 +32,8 @@ pub use remedies::command_for;
 
 use self::health::Health;
 use self::input::Input;
-use crate::commands::judging::refused_advice;
-use crate::commands::operations::in_the_way;
+use crate::commands::operations::blocking;
+use crate::commands::validation::refused_pod_commands;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -42,7 +42,7 @@ use crate::waiting::WaitingReason;
 
 /// The status of the service, as the API, the CLI and the web UI show it.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct StatusReport {
     /// The worst impact of all conditions.
     pub verdict: Verdict,
     /// Every condition that holds, the most urgent first.
@@ -71,7 +71,7 @@ pub struct ServiceWait {
 /// Computes the status that operators see, from the model after a planner pass and the facts that
 /// only the scheduler knows.
 #[must_use]
-pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
+pub fn status(model: &Model, facts: &SchedulerFacts) -> StatusReport {
     let model = &assess(model);
     let waiting = with_operations(model, &facts.waiting);
     let plans = plans::plans(model, &waiting);
@@ -79,7 +79,7 @@ pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
     let found = checks::run(&input);
     let conditions = advice::complete(&input, explanations::apply(&input, &found));
     let waiting_pods = facts.waiting.keys();
-    Status {
+    StatusReport {
         verdict: Verdict::of(&conditions),
         service_wait: facts
             .service_waiting
@@ -87,7 +87,7 @@ pub fn status(model: &Model, facts: &SchedulerFacts) -> Status {
             .map(|reason| ServiceWait::of(reason, &conditions)),
         health: Health::of(model, facts.assessment_age),
         refused_commands: waiting_pods
-            .map(|pod| (*pod, refused_advice(model, *pod)))
+            .map(|pod| (*pod, refused_pod_commands(model, *pod)))
             .collect(),
         conditions,
         waiting,
@@ -101,7 +101,7 @@ fn with_operations(
 ) -> BTreeMap<SlotName, WaitingReason> {
     let mut named = waiting.clone();
     for (pod, reason) in &mut named {
-        if let Some(operation) = in_the_way::of_wait(model, *pod, reason) {
+        if let Some(operation) = blocking::of_wait(model, *pod, reason) {
             *reason = WaitingReason::BehindOperation {
                 reason: Box::new(reason.clone()),
                 operation: operation.to_string(),
@@ -111,7 +111,7 @@ fn with_operations(
     named
 }
 
-impl Status {
+impl StatusReport {
     pub fn faults_of(&self, pod: SlotName) -> impl Iterator<Item = &Condition> {
         let conditions = self.conditions.iter();
         conditions

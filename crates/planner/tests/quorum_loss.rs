@@ -23,7 +23,7 @@ use etcd_planner::model::offer::{
     AgentId, ExecutorId, Hostname, ReservationId, TaskId, VolumeId,
 };
 use etcd_planner::model::state::{
-    Cluster, Enrolled, IdLabel, Incarnation, Launch, Membership, Placement,
+    Cluster, EnrolledMember, IdLabel, Incarnation, Launch, Membership, Placement,
     PlacementStage, Slot, SlotFields,
 };
 use etcd_planner::status::{SchedulerFacts, status};
@@ -222,7 +222,7 @@ fn voter(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
     SlotFields {
-        membership: Membership::Voter(Enrolled {
+        membership: Membership::Voter(EnrolledMember {
             member_id: MemberId(index.into()),
             peer_url: format!("http://{address}:2380"),
             launched: true,

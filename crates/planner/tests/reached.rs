@@ -15,7 +15,7 @@ use agents::{T0, decide, offer, subscribed, target};
 use etcd_launch::{
     ClusterId, LaunchSpec, LogPosition, MemberId, Phase, Refusal, Report, SlotName,
 };
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::{MemberAnswer, TaskEnd};
@@ -204,7 +204,7 @@ fn relaunched(model: &mut Model, seconds: u64) -> Option<LaunchSpec> {
                 operations
                     .into_iter()
                     .find_map(|operation| match operation {
-                        Operation::Launch(order) => Some(order.spec),
+                        OfferOperation::Launch(order) => Some(order.spec),
                         _ => None,
                     })
             }

@@ -9,7 +9,8 @@ use anyhow::Context;
 use etcd_admin::SnapshotSum;
 use etcd_backup::unpacking::Unpacker;
 use etcd_launch::sealed_snapshot::{
-    ARCHIVE_TYPE, ExecutorKey, Opening, PROOF_HEADER, STREAM_KEY_HEADER, SealError,
+    ARCHIVE_TYPE, ExecutorKey, PROOF_HEADER, STREAM_KEY_HEADER, SealError,
+    SnapshotDecryptor,
 };
 use etcd_launch::status_labels::SNAPSHOT_KEY;
 use mesos_v1::v1;
@@ -106,7 +107,7 @@ pub(crate) async fn download(url: &str, into: &Path) -> anyhow::Result<()> {
 /// unpacked. Errors never have the URL, which can be secret.
 struct Download {
     response: reqwest::Response,
-    opening: Option<Opening>,
+    opening: Option<SnapshotDecryptor>,
     unpacker: Option<Unpacker>,
     /// Whether the scheduler vouches for the checksum of the snapshot in its archive.
     is_proven: bool,
@@ -115,10 +116,11 @@ struct Download {
 impl Download {
     async fn begin(url: &str) -> anyhow::Result<Self> {
         let client = client_for(url, Some(SILENT_AT_MOST))?;
-        let (url, mut opening) = match Opening::ask_as(url, KEY.as_ref()?)? {
-            Some((url, opening)) => (url, Some(opening)),
-            None => (url.to_owned(), None),
-        };
+        let (url, mut opening) =
+            match SnapshotDecryptor::prepare_download_with(url, KEY.as_ref()?)? {
+                Some((url, opening)) => (url, Some(opening)),
+                None => (url.to_owned(), None),
+            };
         let mut request = client.get(url);
         if opening.is_some() {
             request = request.header(ACCEPT, format!("{ARCHIVE_TYPE}, */*"));
@@ -185,7 +187,7 @@ impl Download {
                 file.write_all(part).await.with_path("write", into)?;
             }
         }
-        self.opening.map_or(Ok(()), Opening::finish)?;
+        self.opening.map_or(Ok(()), SnapshotDecryptor::finish)?;
         if let Some(mut unpacker) = self.unpacker {
             let last = unpacker.finish()?;
             look_at(&last);

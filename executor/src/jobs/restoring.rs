@@ -344,7 +344,7 @@ pub(crate) async fn finish(
     let exit = etcd.stop().await.exit;
     let contents = read_contents(former.join(volume::DATABASE)).await?;
     let applied = contents.map(|contents| contents.applied_index);
-    let version = etcd_admin::program::version_of(&programs.join("etcd")).await;
+    let version = etcd_admin::binary::version_of(&programs.join("etcd")).await;
     if has_whole_log(applied, end, version.ok().flatten(), etcd.process.status) {
         Ok(revision)
     } else {

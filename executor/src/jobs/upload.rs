@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Context;
-use etcd_launch::sealed_snapshot::Sealing;
+use etcd_launch::sealed_snapshot::SnapshotEncryptor;
 use futures_util::{StreamExt, stream};
 use tokio::fs::File;
 use tokio::io::AsyncReadExt;
@@ -24,7 +24,7 @@ pub(crate) async fn upload(
     progress: impl Fn(u64, u64) + Send + 'static,
 ) -> anyhow::Result<()> {
     let (url, begin, sealing) =
-        Sealing::upload(url)?.context("the scheduler has sent no key")?;
+        SnapshotEncryptor::upload(url)?.context("the scheduler has sent no key")?;
     let file = File::open(path).await.with_path("open", path)?;
     let metadata = file.metadata().await.with_path("stat", path)?;
     let (length, mut sent) = (metadata.len(), 0);

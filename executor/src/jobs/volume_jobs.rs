@@ -291,7 +291,7 @@ impl Worker<'_> {
                 if let Some(spec) = reader {
                     // Read the live directory before the set-aside ones, so that a copy which is
                     // being moved right now is never missed.
-                    let in_place = kept_data::in_place(&spec, &data)?;
+                    let in_place = kept_data::describe_current_data(&spec, &data)?;
                     let mut all = release_and_list(&data, &request)?;
                     all.extend(in_place.filter(|in_place| !all.contains(in_place)));
                     return Ok(Some(all));

@@ -9,7 +9,7 @@ fn parse_level_flag(argument: &str) -> Option<Level> {
     Level::parse(&argument.strip_prefix("--log-level=")?.to_ascii_lowercase())
 }
 
-pub(crate) fn is_for_etcd(argument: &str) -> bool {
+pub(crate) fn is_passed_to_etcd(argument: &str) -> bool {
     parse_level_flag(argument) <= Some(Level::Info)
 }
 

@@ -106,7 +106,7 @@ panic: failed to open database"#;
 
     #[tokio::test]
     async fn only_levels_above_info_are_applied_here() {
-        use crate::log::log_level::{is_for_etcd, minimum};
+        use crate::log::log_level::{is_passed_to_etcd, minimum};
         let log = "{\"level\":\"info\"}\n{\"level\":\"warn\"}\npanic: x\n";
         for (level, hidden) in [
             ("debug", 0),
@@ -117,7 +117,7 @@ panic: failed to open database"#;
             ("wrong", 0),
         ] {
             let argument = format!("--log-level={level}");
-            assert_eq!(is_for_etcd(&argument), hidden == 0);
+            assert_eq!(is_passed_to_etcd(&argument), hidden == 0);
             let tail = run(
                 log.as_bytes(),
                 Default::default(),

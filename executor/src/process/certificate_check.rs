@@ -68,7 +68,7 @@ pub(crate) fn validate_issuer(
     else {
         return Ok(());
     };
-    etcd_admin::trust::in_certificates(cas.as_bytes())?
+    etcd_admin::trust::verifier_from_pem(cas.as_bytes())?
         .verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now())
         .map(drop)
         .map_err(|error| format!("the certificate {certificate} cannot be verified with etcd.tls_ca_certificate ({error})"))

@@ -67,7 +67,7 @@ impl ContainerLimits {
     }
 
     /// Fills in the task's resources for each limit that the agent does not enforce.
-    pub(crate) fn or_of_task(self) -> Self {
+    pub(crate) fn or_task_resources(self) -> Self {
         let task_resources = TASK_RESOURCES.get().copied().unwrap_or_default();
         ContainerLimits {
             memory: self.memory.or(task_resources.memory),

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 use crate::log::entry::Entry;
 use crate::log::log_findings::LogFindings;
-use crate::log::log_level::{self, is_for_etcd};
+use crate::log::log_level::{self, is_passed_to_etcd};
 use crate::log::log_tail::LogTail;
 use crate::log::pipeline;
 use crate::process::container_limits::ContainerLimits;
@@ -161,7 +161,11 @@ pub(crate) fn command(program: &Path, arguments: &[String], directory: &Path) ->
         .arg(std::process::id().to_string())
         .arg("--")
         .arg(program)
-        .args(arguments.iter().filter(|argument| is_for_etcd(argument)))
+        .args(
+            arguments
+                .iter()
+                .filter(|argument| is_passed_to_etcd(argument)),
+        )
         .current_dir(directory)
         // For the `etcdctl` that restores before 3.5.
         .env("ETCDCTL_API", "3")
@@ -170,7 +174,10 @@ pub(crate) fn command(program: &Path, arguments: &[String], directory: &Path) ->
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     // An operator can set them for all executors of an agent.
-    for (name, value) in ContainerLimits::read().or_of_task().variables_for_go() {
+    for (name, value) in ContainerLimits::read()
+        .or_task_resources()
+        .variables_for_go()
+    {
         if std::env::var_os(name).is_none() {
             command.env(name, value);
         }

@@ -82,7 +82,7 @@ pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
 /// Waits until the container's memory is nearly exhausted, and enough has been written to the WAL
 /// that new Raft entries can be the cause. Other causes are ignored, since a restart of etcd would
 /// not remove them.
-pub(crate) async fn fills_the_memory(data: &Path) {
+pub(crate) async fn wait_until_log_fills_memory(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
@@ -100,7 +100,7 @@ pub(crate) async fn fills_the_memory(data: &Path) {
 
 /// Waits until the kernel would kill the container within seconds for lack of memory. The member
 /// must then restart etcd without waiting for its time slot.
-pub(crate) async fn no_time_is_left(data: &Path) {
+pub(crate) async fn wait_for_imminent_oom_kill(data: &Path) {
     let Some(memory) = ContainerLimits::read().memory else {
         return std::future::pending().await;
     };
@@ -217,7 +217,7 @@ impl KeptEntries {
 
     /// Waits until the WAL's entries have become so large that etcd should keep less than two
     /// thirds of the current number for slow followers.
-    pub(crate) async fn are_too_many(
+    pub(crate) async fn wait_until_too_many(
         self,
         data: &Path,
         version: Option<EtcdVersion>,
@@ -235,7 +235,7 @@ impl KeptEntries {
 
 /// Waits until this member's next time slot for a restart begins. The slots rotate by the wall
 /// clock among the `members`, and `index` is this member's position among them.
-pub(crate) async fn turn_of(index: usize, members: usize) {
+pub(crate) async fn wait_for_restart_slot(index: usize, members: usize) {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let members = u32::try_from(members.max(1)).unwrap_or(1);
     let index = u32::try_from(index).unwrap_or(0);

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_admin::program::checksum;
+use etcd_admin::binary::checksum;
 use etcd_launch::spec::bare_host;
 use etcd_launch::{EtcdVersion, LaunchSpec, Refusal, Sha256};
 use tokio::task::spawn_blocking;
@@ -39,7 +39,7 @@ pub(crate) async fn check_programs(
     let etcd = directory.join("etcd");
     check_program(&etcd, None)?;
     // An etcd with an unknown version gets no special flags.
-    let version = etcd_admin::program::version_of(&etcd).await;
+    let version = etcd_admin::binary::version_of(&etcd).await;
     version.map_err(|why| Refusal::ProgramNotExecutable {
         path: etcd.display().to_string(),
         why,

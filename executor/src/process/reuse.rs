@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use etcd_admin::program::checksum;
+use etcd_admin::binary::checksum;
 use etcd_launch::EtcdProgram;
 use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
 use tokio::sync::oneshot;

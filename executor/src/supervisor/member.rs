@@ -31,8 +31,8 @@ use crate::volume::directories::Directories;
 use crate::volume::{self, aside_removal, data_gate, files, kept_data, wal_reserve};
 
 mod error;
-mod fewer_entries;
 mod late_learner;
+mod memory_restart;
 mod volume_check;
 
 /// Delay between two checks of a starting etcd: whether it has a log, and whether it
@@ -172,7 +172,7 @@ async fn read_volume(
     reporter.report(match volume::read_guard(data)? {
         Some(guard) => volume::held(data, &guard)?,
         // Files without an owner fail the task, which gives the scheduler the cause.
-        None => kept_data::owner_in_place(data).map(|_| Phase::Paused)?,
+        None => kept_data::owner_of_current_data(data).map(|_| Phase::Paused)?,
     });
     // Without a sender, the executor is ending anyway.
     let _ = stop.wait_for(Option::is_some).await;
@@ -258,7 +258,7 @@ impl<R: Reporter> Member<'_, R> {
                 return Ok(NOT_STARTED.to_owned());
             };
             free?;
-            if !self.pass_gate().await? {
+            if !self.prepare_data_directory().await? {
                 return Ok(NOT_STARTED.to_owned());
             }
             match self.one_life().await? {
@@ -410,8 +410,11 @@ impl<R: Reporter> Member<'_, R> {
             Box::pin(progress::follow(|| self.connect(), note, &mut reached));
         let (url, tls) = (self.client_url(), self.tls_files());
         let publish = |peers| self.reporter.note_silent_peers(peers);
-        let follow_peers =
-            Box::pin(super::silent_peers::follow(&url, tls.as_ref(), publish));
+        let follow_peers = Box::pin(super::silent_peers::monitor_followers(
+            &url,
+            tls.as_ref(),
+            publish,
+        ));
         let tidy_up = async {
             aside_removal::once_it_votes(self.data(), &client).await;
             std::future::pending::<!>().await
@@ -420,7 +423,7 @@ impl<R: Reporter> Member<'_, R> {
             never = follow_log => match never {},
             never = follow_peers => match never {},
             never = tidy_up => match never {},
-            grace = Box::pin(self.has_too_many_entries(kept, &client)) => {
+            grace = Box::pin(self.wait_until_memory_requires_restart(kept, &client)) => {
                 self.end_etcd(&mut etcd, grace).await;
                 LifeEnd::Renewed
             }

@@ -134,11 +134,11 @@ impl Reporter for MesosReporter {
             *before = seen;
             changes
         });
-        self.update(|health| health.checked(seen.serves, Instant::now()));
+        self.update(|health| health.record_health_check(seen.serves, Instant::now()));
     }
 
     fn restarts(&self, why: &str) {
-        self.update(|health| health.restarts(why));
+        self.update(|health| health.announce_restart(why));
     }
 
     fn report_with(
@@ -161,7 +161,7 @@ impl Reporter for MesosReporter {
             labels: Some(download::key_label()),
             ..Default::default()
         };
-        self.update(|health| Some(health.entered(&report.phase, status)));
+        self.update(|health| Some(health.on_phase_entered(&report.phase, status)));
     }
 
     async fn settled(&self) {

@@ -24,7 +24,7 @@ const SILENT_AFTER_INTERVALS: u32 = 2;
 
 /// Periodically reads the metrics of the member at `client_url`, and calls `publish` with the
 /// silent followers after each read. Runs until the future is dropped.
-pub(super) async fn follow(
+pub(super) async fn monitor_followers(
     client_url: &str,
     tls: Option<&TlsFiles>,
     publish: impl Fn(BTreeSet<MemberId>),

@@ -35,7 +35,7 @@ pub(crate) struct TaskHealth {
 }
 
 impl TaskHealth {
-    pub(crate) fn entered(
+    pub(crate) fn on_phase_entered(
         &mut self,
         phase: &Phase,
         mut status: v1::TaskStatus,
@@ -66,7 +66,7 @@ impl TaskHealth {
 
     /// Records the result of a health check. `serves` is whether a linearizable read has succeeded,
     /// which it never does on a learner. Returns a status update if the task's health has changed.
-    pub(crate) fn checked(
+    pub(crate) fn record_health_check(
         &mut self,
         serves: bool,
         now: Instant,
@@ -100,7 +100,7 @@ impl TaskHealth {
         self.drained_until = None;
     }
 
-    pub(crate) fn restarts(&mut self, why: &str) -> Option<v1::TaskStatus> {
+    pub(crate) fn announce_restart(&mut self, why: &str) -> Option<v1::TaskStatus> {
         // Clear the health so that an update with the restart reason is sent even if the task is
         // already unhealthy.
         self.answering.as_mut()?.healthy = None;
@@ -138,8 +138,8 @@ mod tests {
             version: String::new(),
         };
         for phase in [Phase::Paused, Phase::EtcdStarted, answering] {
-            assert_eq!(sent(health.checked(true, now)), None);
-            let status = health.entered(&phase, v1::TaskStatus::default());
+            assert_eq!(sent(health.record_health_check(true, now)), None);
+            let status = health.on_phase_entered(&phase, v1::TaskStatus::default());
             assert_eq!(
                 (status.state(), status.healthy),
                 (v1::TaskState::TaskRunning, Some(false))
@@ -147,17 +147,23 @@ mod tests {
         }
         let checks = [false, true, true, false, false, true];
         assert_eq!(
-            checks.map(|serves| sent(health.checked(serves, now))),
+            checks.map(|serves| sent(health.record_health_check(serves, now))),
             [None, Some(true), None, None, Some(false), Some(true)]
         );
         assert_eq!(sent(health.drain(now)), Some(false));
-        assert_eq!(sent(health.checked(true, now)), None);
+        assert_eq!(sent(health.record_health_check(true, now)), None);
         assert_eq!(
-            health.restarts("memory").unwrap().labels.unwrap().labels[0].value(),
+            health
+                .announce_restart("memory")
+                .unwrap()
+                .labels
+                .unwrap()
+                .labels[0]
+                .value(),
             "memory"
         );
         assert_eq!(
-            sent(health.checked(true, now + DRAIN_EXPIRES_AFTER)),
+            sent(health.record_health_check(true, now + DRAIN_EXPIRES_AFTER)),
             Some(true)
         );
     }
@@ -174,7 +180,7 @@ mod tests {
             (7, true, Some(2)),
             (11, true, Some(0)),
         ] {
-            health.checked(serves, at(second));
+            health.record_health_check(serves, at(second));
             assert_eq!(
                 health.serving_for(at(second)),
                 expected.map(Duration::from_secs),

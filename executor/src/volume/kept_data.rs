@@ -19,7 +19,7 @@ const MARKER: &str = "kept.json";
 /// Returns the marker with which the volume's current data must be protected when it is set aside,
 /// or `None` if it needs no protection. Data is protected if it belongs to another cluster than the
 /// launch's, and that cluster has had a leader.
-pub(crate) fn wanted(
+pub(crate) fn required_marker(
     spec: &LaunchSpec,
     data: &Path,
     owner: SupersededIdentity,
@@ -61,8 +61,11 @@ pub(crate) fn wanted(
 /// Describes the volume's current data for the report of a reader task, with the marker that the
 /// data would get if it were set aside now. Data that needs no saving is reported too, without a
 /// log position, so that the scheduler knows that the volume was inspected.
-pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<KeptData>> {
-    let Some(owner) = owner_in_place(data)? else {
+pub(crate) fn describe_current_data(
+    spec: &LaunchSpec,
+    data: &Path,
+) -> io::Result<Option<KeptData>> {
+    let Some(owner) = owner_of_current_data(data)? else {
         return Ok(None);
     };
     let empty = KeptData {
@@ -70,13 +73,15 @@ pub(crate) fn in_place(spec: &LaunchSpec, data: &Path) -> io::Result<Option<Kept
         log_end: LogPosition::default(),
         lacks_wal: false,
     };
-    Ok(Some(wanted(spec, data, owner)?.unwrap_or(empty)))
+    Ok(Some(required_marker(spec, data, owner)?.unwrap_or(empty)))
 }
 
 /// Returns the member whose data is in the volume's data directory, or `None` if the volume is
 /// empty. Without a guard file, the owner is read from the WAL, so that a volume with data is never
 /// reported as empty.
-pub(crate) fn owner_in_place(data: &Path) -> io::Result<Option<SupersededIdentity>> {
+pub(crate) fn owner_of_current_data(
+    data: &Path,
+) -> io::Result<Option<SupersededIdentity>> {
     if let Some(guard) = volume::read_guard(data)? {
         return Ok(Some(SupersededIdentity {
             cluster_id: guard.identity.cluster_id,
@@ -107,7 +112,7 @@ pub(crate) fn set_aside_for_export(
     data: &Path,
     copy: &KeptData,
 ) -> io::Result<()> {
-    if in_place(spec, data)? == Some(*copy) {
+    if describe_current_data(spec, data)? == Some(*copy) {
         volume::set_aside(data, &copy.owner, Some(*copy))?;
     }
     Ok(())

@@ -39,7 +39,7 @@ fn start_unprivileged(sandbox: &Sandbox, spec: &LaunchSpec) -> Executor {
         env!("CARGO_BIN_EXE_etcd-executor")
     );
     let program = sandbox.path().join("unprivileged");
-    etcd_launch::write_program(&program, script).unwrap();
+    etcd_launch::write_executable(&program, script).unwrap();
     let log = sandbox.path().join("stderr");
     fs::File::create(&log).unwrap();
     Executor::start_with(sandbox, spec, &program, &log)

@@ -183,7 +183,7 @@ fn etcd_is_restarted_by_an_executor_whose_file_is_gone() {
     let spec = sandbox.spec("life-10");
     let program = sandbox.path().join("etcd-executor");
     let content = fs::read(env!("CARGO_BIN_EXE_etcd-executor")).unwrap();
-    etcd_launch::write_program(&program, content).unwrap();
+    etcd_launch::write_executable(&program, content).unwrap();
     let log = sandbox.path().join("stderr");
     fs::File::create(&log).unwrap();
     let mut executor = Executor::start_with(&sandbox, &spec, &program, &log);

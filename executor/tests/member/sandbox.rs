@@ -193,7 +193,7 @@ impl Sandbox {
     pub(crate) fn replace_program(&self, name: &str, contents: &[u8]) -> PathBuf {
         let path = self.path().join(name);
         fs::remove_file(&path).unwrap();
-        etcd_launch::write_program(&path, contents).unwrap();
+        etcd_launch::write_executable(&path, contents).unwrap();
         path
     }
 

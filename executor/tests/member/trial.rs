@@ -207,7 +207,7 @@ fn another_etcd_from_an_archive() {
         "#!/bin/sh\n(cd \"$(dirname \"$0\")\"; [ -e etcdctl ] || [ -e ../archive ]) && exit 1\nexec {} \"$@\"\n",
         etcd_directory().join("etcd").display()
     );
-    etcd_launch::write_program(&inside.join("etcd"), etcd).unwrap();
+    etcd_launch::write_executable(&inside.join("etcd"), etcd).unwrap();
     fs::write(inside.join("etcdctl"), "a tool").unwrap();
     let archive = directory.path().join("etcd-v3.tar.gz");
     let packed = Command::new("tar")

@@ -136,7 +136,8 @@ impl ServiceAccount {
         };
         let wrong = ServiceAccountError::NotASecret;
         let names = ["uid", "private_key", "login_endpoint"];
-        let [uid, key, endpoint] = json_text::texts(&text, names).map_err(wrong)?;
+        let [uid, key, endpoint] =
+            json_text::string_fields(&text, names).map_err(wrong)?;
         let key = EncodingKey::from_rsa_pem(key.as_bytes())
             .map_err(|_| wrong("private_key is no RSA key in PEM format".to_owned()))?;
         Ok(ServiceAccount {

@@ -162,7 +162,8 @@ async fn discard_kept_data(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let accepted = submit_or_try(&state, by, Command::DiscardKeptData, dry_run).await?;
+    let accepted =
+        submit_or_dry_run(&state, by, Command::DiscardKeptData, dry_run).await?;
     let message = accepted.remarks.unwrap_or_default();
     Ok(answer::with_operation(
         answer::result(&Message { message }, dry_run),
@@ -179,7 +180,7 @@ async fn uninstall(
         service: request.service,
         skip_lost_agents: request.skip_lost_agents,
     };
-    let accepted = submit_or_try(&state, by, command, request.dry_run).await?;
+    let accepted = submit_or_dry_run(&state, by, command, request.dry_run).await?;
     let message = if request.dry_run {
         "All members would stop, and their data and reservations would be deleted."
     } else {
@@ -200,7 +201,7 @@ async fn submit_for_pod(
     command: Command,
     is_dry_run: bool,
 ) -> Answer {
-    let accepted = submit_or_try(state, by, command, is_dry_run).await?;
+    let accepted = submit_or_dry_run(state, by, command, is_dry_run).await?;
     let result = PodCommandResult {
         pod: pod.to_string(),
         tasks: vec![pod.task_name()],
@@ -219,13 +220,13 @@ async fn submit_for_agent(
     command: Command,
     is_dry_run: bool,
 ) -> Answer {
-    let accepted = submit_or_try(state, by, command, is_dry_run).await?;
+    let accepted = submit_or_dry_run(state, by, command, is_dry_run).await?;
     let message = accepted.remarks.unwrap_or_default();
     let response = answer::result(&AgentCommandResult { host, message }, is_dry_run);
     Ok(answer::with_operation(response, accepted.operation))
 }
 
-pub(super) async fn submit_or_try(
+pub(super) async fn submit_or_dry_run(
     state: &ApiState,
     by: Actor,
     command: Command,

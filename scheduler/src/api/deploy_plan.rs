@@ -15,7 +15,7 @@ use crate::state::published::Published;
 const ROLLOUTS: [PlanName; 2] = [PlanName::Update, PlanName::SwitchTls];
 
 /// The plan that the API shows under `name`.
-pub(super) fn shown(published: &Published, name: &str) -> Option<PlanView> {
+pub(super) fn sdk_view(published: &Published, name: &str) -> Option<PlanView> {
     let mut plan = published.plan(name)?.clone();
     if name != PlanName::Deploy.as_str() {
         return Some(plan);

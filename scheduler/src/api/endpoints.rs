@@ -6,7 +6,7 @@ use axum::response::Response;
 use etcd_api::requests::service::{GetEndpoint, ListEndpoints, ListScrapeTargets};
 use etcd_api::{Endpoint, ScrapeTarget};
 use etcd_config::Options;
-use etcd_planner::commands::operations::in_the_way;
+use etcd_planner::commands::operations::blocking;
 use etcd_planner::model::state::{Membership, Slot};
 use etcd_planner::model::target::Network;
 
@@ -40,7 +40,7 @@ pub(crate) async fn show(
     if !published.state.cluster().is_formed() {
         // Until then the birth may still be given up, and whatever was written
         // would go with it.
-        if let Some(restore) = in_the_way::restore(&published.state) {
+        if let Some(restore) = blocking::restore(&published.state) {
             return refused(&format!("No member serves clients now: {restore}."));
         }
         return refused(

@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt, stream};
 
 use super::refusal::{Answer, Refusal};
 use super::{ApiState, Authorized, answer};
-use crate::told::events::{EVENTS_KEPT, Follower, Page};
+use crate::telemetry::events::{EVENTS_KEPT, Follower, Page};
 
 /// Often enough for proxies, which give up on silent connections after a minute
 /// as a rule, as our own listener does.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ApiState;
 use crate::state::clock;
-use crate::told::events::faults::Faults;
+use crate::telemetry::events::faults::Faults;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -114,7 +114,7 @@ fn questions(
     let is_stopped = published.state.is_stopped();
     let waits_for_user = is_stopped
         || faults.any(|fault| {
-            fault.code == Code::NoSpace || Code::RISKS.contains(&fault.code)
+            fault.code == Code::NoSpace || Code::HEALTH_CHECK_FAULTS.contains(&fault.code)
         })
         || published
             .status

@@ -14,13 +14,13 @@ use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use etcd_api::keys::{KeyLine, LINES, NOW, PartialRestore, PrefixOrder};
+use etcd_api::keys::{KeyLine, NDJSON_MEDIA_TYPE, NOW, PartialRestore, PrefixOrder};
 use etcd_api::requests::keys::{
     DiffBackup, GetBackupKey, GetKeyHistory, GetUsage, ListBackupKeys,
 };
 use etcd_api::requests::restores::{GetPartialRestore, RestoreKeys, StopPartialRestore};
-use etcd_keys::Wanted;
-use etcd_keys::looks::{self, Tell};
+use etcd_keys::ReadFilter;
+use etcd_keys::key_listing::{self, LineSink};
 use futures_util::stream;
 use tokio::sync::mpsc;
 use tracing::info;
@@ -75,7 +75,7 @@ impl LineSender {
     /// client reads them.
     async fn send_all(
         self,
-        produce: impl FnOnce(Tell<'_>) -> io::Result<()> + Send + 'static,
+        produce: impl FnOnce(LineSink<'_>) -> io::Result<()> + Send + 'static,
     ) -> Result<(), KeyspaceError> {
         spawn_thread(move || {
             let send = |text| self.sender.blocking_send(text).map_err(io::Error::other);
@@ -128,7 +128,7 @@ where
         receiver.poll_recv(context).map(|it| it.map(io::Result::Ok))
     });
     let headers = [
-        (header::CONTENT_TYPE, LINES),
+        (header::CONTENT_TYPE, NDJSON_MEDIA_TYPE),
         (header::CACHE_CONTROL, "no-store"),
         (NO_BUFFERING, "no"),
     ];
@@ -152,7 +152,8 @@ async fn list_keys(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
+    let wanted =
+        ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
     list_or_diff(state, by, &request.id, None, wanted, request.limit).await
 }
 
@@ -161,7 +162,7 @@ async fn get_key(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let wanted = Wanted::of("", Some(&request.key), false);
+    let wanted = ReadFilter::of("", Some(&request.key), false);
     list_or_diff(state, by, &request.id, None, wanted, None).await
 }
 
@@ -170,7 +171,8 @@ async fn diff(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let wanted = Wanted::of(&request.prefix.unwrap_or_default(), None, request.values);
+    let wanted =
+        ReadFilter::of(&request.prefix.unwrap_or_default(), None, request.values);
     list_or_diff(
         state,
         by,
@@ -188,7 +190,7 @@ async fn list_or_diff(
     by: Actor,
     id: &str,
     other: Option<&str>,
-    wanted: Wanted,
+    wanted: ReadFilter,
     limit: Option<u64>,
 ) -> Answer {
     let id = resolve_complete_backup(&state, id).await?;
@@ -209,8 +211,8 @@ async fn list_or_diff(
             Some(id) => Some(backups.backup_keys(id, &wanted, job).await?),
         };
         let sending = lines.send_all(move |emit| match second {
-            None => looks::keys(&first, limit, emit),
-            Some(second) => looks::diff(&first, &second, limit, emit),
+            None => key_listing::keys(&first, limit, emit),
+            Some(second) => key_listing::diff(&first, &second, limit, emit),
         });
         sending.await
     }))
@@ -224,9 +226,9 @@ async fn history(
     if !request.prefix && request.key.is_empty() {
         return Err(Refused::bad_request("key must be given"));
     }
-    let wanted = Wanted {
+    let wanted = ReadFilter {
         is_exact: !request.prefix,
-        ..Wanted::of(&request.key, None, request.values)
+        ..ReadFilter::of(&request.key, None, request.values)
     };
     let since_ms = request.since_ms.unwrap_or_default();
     let mut left = request.limit;
@@ -299,7 +301,7 @@ async fn restore(
     // The prefixes are stored and displayed, so control characters in them are escaped.
     let mut prefixes = prefixes
         .iter()
-        .map(|prefix| etcd_keys::text::written(&etcd_keys::text::bytes(prefix)));
+        .map(|prefix| etcd_keys::text::escape_bytes(&etcd_keys::text::bytes(prefix)));
     let revision = match request.revision.map(i64::try_from) {
         Some(Ok(revision @ 1..)) => revision,
         None if request.dry_run => 0,

@@ -10,7 +10,7 @@ use super::pods::known_pod;
 use super::refusal::Answer;
 use super::{ApiState, Authorized, answer};
 use crate::adapters::mesos::log_lines::Writer;
-use crate::adapters::mesos::logs::{LogReader, LogStart, NoLog};
+use crate::adapters::mesos::logs::{LogError, LogReader, LogStart};
 
 /// The number of log lines that are returned if the request does not specify one.
 const DEFAULT_LINES: usize = 100;
@@ -35,7 +35,7 @@ pub(crate) async fn show(
         true => Writer::Executor,
         false => Writer::Etcd,
     };
-    let master = state.master.get().ok_or(NoLog::NotListed)?;
+    let master = state.master.get().ok_or(LogError::NotListed)?;
     let reader = LogReader {
         master,
         published: &published,
@@ -55,11 +55,14 @@ pub(crate) async fn show(
 
 /// Returns the last lines of a pod's etcd log for the web UI, or a message that explains why they
 /// are unavailable.
-pub(crate) async fn newest(state: &ApiState, pod: &str) -> Result<Vec<String>, String> {
+pub(crate) async fn last_lines_for_web_ui(
+    state: &ApiState,
+    pod: &str,
+) -> Result<Vec<String>, String> {
     let published = state.published();
     let pod = known_pod(&published, pod).ok();
     let Some((pod, master)) = pod.zip(state.master.get()) else {
-        return Err(NoLog::NotListed.to_string());
+        return Err(LogError::NotListed.to_string());
     };
     let reader = LogReader {
         master,

@@ -14,7 +14,7 @@ use super::refusal::{Answer, Refused};
 use super::{ApiState, Authorized, answer};
 use crate::adapters::members::client;
 use crate::adapters::members::probing::running_members;
-use crate::told::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
+use crate::telemetry::metrics::{SchedulerGauges, is_suppressed, plan_status_number};
 
 pub(crate) const OPENMETRICS: &str =
     "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -72,8 +72,8 @@ use access::Access;
 pub(crate) use authorized::Authorized;
 use etcd_config::Options;
 use etcd_planner::Model;
-use etcd_planner::commands::judging::{ClusterStopped, CommandRefusal};
-use etcd_planner::status::{SchedulerFacts, Status};
+use etcd_planner::commands::validation::{ClusterStopped, CommandRefusal};
+use etcd_planner::status::{SchedulerFacts, StatusReport};
 use mesos_v1::OperatorClient;
 use refusal::Refusal;
 use routes::Routes;
@@ -91,7 +91,7 @@ use crate::controllers::backups::restore_source::RestoreSources;
 use crate::controllers::backups::verification::VerificationTasks;
 use crate::controllers::certificates::api_tls::Tls;
 use crate::controllers::certificates::{Certificates, are_needed};
-use crate::controllers::findings::{CrashedTasks, Findings};
+use crate::controllers::findings::{ControllerFindings, CrashedTasks};
 use crate::controllers::options::rollback::Rollback;
 use crate::controllers::options::start_options::StartOptions;
 use crate::state::commands::Actor;
@@ -99,10 +99,10 @@ use crate::state::commands::LoopCommand;
 use crate::state::facts::FactSender;
 use crate::state::freshness;
 use crate::state::published::{Published, PublishedReceiver};
-use crate::told::events::EventLog;
-use crate::told::history::History;
-use crate::told::metrics::Metrics;
-use crate::told::offer_history::OfferHistory;
+use crate::telemetry::events::EventLog;
+use crate::telemetry::history::History;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::offer_history::OfferHistory;
 use etcd_backup_service::BackupService;
 use etcd_backup_service::{BackupError, RunningBackup};
 
@@ -122,7 +122,7 @@ pub(crate) struct ApiState {
     /// Reads the secrets that options refer to.
     pub(crate) secrets: SecretReader,
     /// What the controllers report for `status`. The API itself writes only `manual_rollback`.
-    pub(crate) findings: watch::Sender<Findings>,
+    pub(crate) findings: watch::Sender<ControllerFindings>,
     /// The background tasks that have crashed, and that the supervisor is restarting.
     pub(crate) crashed_tasks: watch::Receiver<CrashedTasks>,
     /// Whether the Mesos credential file is usable, or `None` if `scheduler.mesos_credential` is
@@ -160,7 +160,7 @@ pub(crate) struct ApiState {
     pub(crate) status: shared_answer::SharedAnswer<Option<bytes::Bytes>>,
     /// The planner's `status` function. A test replaces it, to make the API show a condition of
     /// every code at once.
-    pub(crate) compute_status: fn(&Model, &SchedulerFacts) -> Status,
+    pub(crate) compute_status: fn(&Model, &SchedulerFacts) -> StatusReport,
     /// The CAs of the etcd cluster.
     pub(crate) certificates: Arc<Certificates>,
     /// The TLS certificate of this API, or `None` if the API uses plain HTTP.
@@ -234,7 +234,7 @@ impl ApiState {
 
     /// Computes the status that operators see, from `published` and the current facts of all
     /// components.
-    pub(crate) fn status_of(&self, published: &Published) -> Status {
+    pub(crate) fn status_of(&self, published: &Published) -> StatusReport {
         let facts = SchedulerFacts {
             publication_age: published.taken.elapsed(),
             components: Some(component_facts::collect(self, published)),
@@ -246,7 +246,7 @@ impl ApiState {
 
 /// The routes of the API, together with those of the web UI.
 pub(crate) fn routes(web_ui: Routes) -> Routes {
-    programs()
+    artifact_routes()
         .merge(commands::routes())
         .merge(shutdown::routes())
         .merge(agents::routes())
@@ -295,7 +295,7 @@ pub(crate) fn routes(web_ui: Routes) -> Routes {
 /// Returns only the routes through which agents download and upload files. They are also served
 /// without TLS, because the Mesos fetcher cannot verify the API's certificate. Their paths are
 /// secret, and agents verify the checksums of the binaries.
-pub(crate) fn programs() -> Routes {
+pub(crate) fn artifact_routes() -> Routes {
     Routes::new().add(artifacts::fetch).add(artifacts::receive)
 }
 

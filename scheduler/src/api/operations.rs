@@ -10,7 +10,7 @@ use etcd_api::requests::operations::{
     AnnounceTarget, AwaitTarget, GetOperation, ListOperations, ListUpdates,
 };
 use etcd_config::Change;
-use etcd_planner::commands::operations::Stage;
+use etcd_planner::commands::operations::GoalStage;
 use etcd_planner::model::state::{self, Goal, OperationId, OperationResult};
 
 use super::configurations::options::{option_change, stored_target};
@@ -203,11 +203,11 @@ fn progress(published: &Published, id: OperationId) -> Option<OperationProgress>
     let of_service = || Some(published.status.service_wait.as_ref()?.text.clone());
     Some(OperationProgress {
         stage: match progress.stage {
-            Stage::Working => OperationStage::Working,
-            Stage::Preparing => OperationStage::Preparing,
-            Stage::AwaitingClients => OperationStage::AwaitingClients,
-            Stage::Deploying => OperationStage::Deploying,
-            Stage::AwaitingQuorum => OperationStage::AwaitingQuorum,
+            GoalStage::Working => OperationStage::Working,
+            GoalStage::Preparing => OperationStage::Preparing,
+            GoalStage::AwaitingClients => OperationStage::AwaitingClients,
+            GoalStage::Deploying => OperationStage::Deploying,
+            GoalStage::AwaitingQuorum => OperationStage::AwaitingQuorum,
         },
         plan: plan.map(|plan| plan.name.to_owned()),
         waiting: progress

@@ -128,7 +128,7 @@ async fn send(
     is_dry_run: bool,
 ) -> Result<Accepted, Refusal> {
     let Command::TellPlan { verb, part } = command else {
-        return commands::submit_or_try(state, by, command, is_dry_run).await;
+        return commands::submit_or_dry_run(state, by, command, is_dry_run).await;
     };
     let mut result = Err(CommandRefusal::Plan(PlanRefusal::NothingToDo).into());
     for plan in deploy_plan::recipients(&state.published(), part.plan) {
@@ -136,7 +136,7 @@ async fn send(
             plan,
             ..part.clone()
         };
-        match commands::submit_or_try(
+        match commands::submit_or_dry_run(
             state,
             by.clone(),
             Command::TellPlan { verb, part },

@@ -53,7 +53,7 @@ async fn show_deploy(
 
 fn answer_with(state: &ApiState, name: &str) -> Answer {
     let published = state.published();
-    let plan = deploy_plan::shown(&published, name);
+    let plan = deploy_plan::sdk_view(&published, name);
     let plan = plan.ok_or_else(|| no_such_plan(name))?;
     let status = if !plan.errors.is_empty() || plan.status == Status::Error {
         StatusCode::EXPECTATION_FAILED

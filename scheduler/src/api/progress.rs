@@ -39,7 +39,7 @@ pub(super) fn transfer_percent(published: &Published, pod: SlotName) -> Option<u
         .data_bytes
         .checked_sub(PREALLOCATED_WAL_BYTES)?;
     let percent = (received * 100)
-        .checked_div(crate::told::history::largest_database(published))?;
+        .checked_div(crate::telemetry::history::largest_database(published))?;
     u8::try_from(percent.min(99)).ok()
 }
 

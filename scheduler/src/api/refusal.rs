@@ -7,10 +7,10 @@ use etcd_backup::StoreError;
 use etcd_planner::changes::agents::AgentRefusal;
 use etcd_planner::commands::plan_commands::PlanRefusal;
 
-use etcd_api::agents::MAY_PASS;
+use etcd_api::agents::RETRYABLE_REFUSAL_CODE;
 
 use super::answer;
-use crate::adapters::mesos::logs::NoLog;
+use crate::adapters::mesos::logs::LogError;
 use crate::controllers::certificates::CertificateError;
 use crate::state::commands::CommandRefusal;
 use etcd_backup_service::{BackupError, KeyspaceError};
@@ -165,7 +165,7 @@ pub(crate) enum Refusal {
     UnknownOperation(String),
 
     #[error(transparent)]
-    Log(#[from] NoLog),
+    Log(#[from] LogError),
 
     #[error("{subject}{0}.", subject = name_backup_store(.0))]
     Backup(#[from] BackupError),
@@ -255,10 +255,12 @@ impl Refusal {
                     CommandRefusal::Agent(AgentRefusal::NotItsTurn(_))
                 ) =>
             {
-                (StatusCode::CONFLICT, MAY_PASS)
+                (StatusCode::CONFLICT, RETRYABLE_REFUSAL_CODE)
             }
-            Self::Command(CommandRefusal::HostNeeded(why)) if why.may_pass() => {
-                (StatusCode::CONFLICT, MAY_PASS)
+            Self::Command(CommandRefusal::HostNeeded(why))
+                if why.may_clear_by_itself() =>
+            {
+                (StatusCode::CONFLICT, RETRYABLE_REFUSAL_CODE)
             }
             Self::Command(CommandRefusal::Stopped(_)) => {
                 (StatusCode::CONFLICT, etcd_api::status::STOPPED)
@@ -272,9 +274,9 @@ impl Refusal {
                 (StatusCode::SERVICE_UNAVAILABLE, "no_source")
             }
             Self::RangeBeyondEnd(_) => (StatusCode::RANGE_NOT_SATISFIABLE, "bad_range"),
-            Self::Log(NoLog::BadMark) => (StatusCode::BAD_REQUEST, "bad_query"),
-            Self::Log(NoLog::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
-            Self::Log(NoLog::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
+            Self::Log(LogError::BadCursor) => (StatusCode::BAD_REQUEST, "bad_query"),
+            Self::Log(LogError::NotLaunched(_)) => (StatusCode::CONFLICT, "not_now"),
+            Self::Log(LogError::Deleted(..)) => (StatusCode::NOT_FOUND, "not_found"),
             Self::Log(_) => (StatusCode::SERVICE_UNAVAILABLE, "no_agent"),
             Self::Backup(BackupError::Unknown(_) | BackupError::NotCovered(_)) => {
                 (StatusCode::NOT_FOUND, "not_found")

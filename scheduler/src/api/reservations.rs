@@ -9,7 +9,7 @@ use mesos_v1::{OperatorClient, OperatorError};
 use super::refusal::{Answer, Refusal};
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, asking};
-use crate::adapters::mesos::translate::unused::Idle;
+use crate::adapters::mesos::translate::unused::IdleReservation;
 use crate::adapters::mesos::unused;
 use crate::state::commands::{Actor, Command};
 
@@ -17,7 +17,7 @@ pub(crate) fn routes() -> Routes {
     Routes::new().add(list).add(free)
 }
 
-fn describe(idle: &Idle) -> UnusedReservation {
+fn describe(idle: &IdleReservation) -> UnusedReservation {
     UnusedReservation {
         id: idle.id.0.clone(),
         host: idle.host.0.clone(),
@@ -35,7 +35,9 @@ fn no_master(error: &OperatorError) -> Refusal {
     Refusal::NoMaster(error.to_string())
 }
 
-async fn find(state: &ApiState) -> Result<(&OperatorClient, Vec<Idle>), Refusal> {
+async fn find(
+    state: &ApiState,
+) -> Result<(&OperatorClient, Vec<IdleReservation>), Refusal> {
     let not_yet = || Refusal::NoMaster("not connected yet".to_owned());
     let master = state.master.get().ok_or_else(not_yet)?;
     let found = unused::find(master, &state.published).await;

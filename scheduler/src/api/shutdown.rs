@@ -6,7 +6,7 @@ use etcd_api::Message;
 use etcd_api::requests::service::{StartCluster, StopCluster};
 use etcd_backup::catalog::utc;
 
-use super::commands::submit_or_try;
+use super::commands::submit_or_dry_run;
 use super::refusal::Answer;
 use super::routes::Routes;
 use super::{ApiState, Authorized, answer, certificates};
@@ -23,7 +23,7 @@ async fn stop(
 ) -> Answer {
     let expiries = expiries(&state);
     let accepted =
-        submit_or_try(&state, by, Command::StopCluster { force }, dry_run).await?;
+        submit_or_dry_run(&state, by, Command::StopCluster { force }, dry_run).await?;
     respond(accepted, expiries, dry_run)
 }
 
@@ -32,7 +32,7 @@ async fn start(
     State(state): State<ApiState>,
     Extension(by): Extension<Actor>,
 ) -> Answer {
-    let accepted = submit_or_try(&state, by, Command::StartCluster, dry_run).await?;
+    let accepted = submit_or_dry_run(&state, by, Command::StartCluster, dry_run).await?;
     respond(accepted, Vec::new(), dry_run)
 }
 

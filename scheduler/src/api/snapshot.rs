@@ -14,7 +14,7 @@ use etcd_admin::snapshot::SUM_LENGTH;
 use etcd_api::requests::backups::TakeSnapshot;
 use etcd_api::snapshot::{MEMBER_HEADER, POD_HEADER, REVISION_HEADER, VERSION_HEADER};
 use etcd_launch::SlotName;
-use etcd_planner::commands::operations::in_the_way;
+use etcd_planner::commands::operations::blocking;
 use futures_util::{Stream, TryStreamExt, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -68,7 +68,7 @@ pub(crate) async fn take(
     let slot = state.snapshots.take().ok_or_else(busy)?;
     let published = source_candidates(&state.published).await;
     if !published.state.cluster().is_formed() {
-        return Err(match in_the_way::restore(&published.state) {
+        return Err(match blocking::restore(&published.state) {
             Some(restore) => Refusal::NoSnapshot(restore.to_string()).into(),
             None => Refusal::NoData.into(),
         });

@@ -20,11 +20,11 @@ use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::{proposals, unreadable};
 use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::{StateCopies, StateCopy, StateCopyError};
-use crate::options_gate::{Permit, Rule};
+use crate::options_gate::{Rule, TargetPermit};
 use crate::state::clock;
 use crate::state::commands::Actor;
 use crate::state::published::Published;
-use crate::told::events::NewEvent;
+use crate::telemetry::events::NewEvent;
 
 pub(crate) fn routes() -> Routes {
     Routes::new().add(restore).add(ignore).add(confirm_kept)
@@ -43,12 +43,12 @@ fn refusal(why: impl std::fmt::Display) -> Refused {
 /// The controllers that the routes of this module need. A router without a state store does not
 /// have this extension.
 #[derive(Clone)]
-pub(crate) struct StateOwners {
+pub(crate) struct StateControllers {
     pub(crate) secrets: Arc<SecretWatcher>,
     pub(crate) copies: Arc<StateCopies>,
 }
 
-type Controllers = Option<Extension<StateOwners>>;
+type Controllers = Option<Extension<StateControllers>>;
 
 fn copies(controllers: &Controllers) -> Result<&StateCopies, StateCopyError> {
     Ok(&controllers
@@ -131,7 +131,7 @@ async fn validate(
     copy: &StateCopy,
     is_dry_run: bool,
     warnings: &mut Vec<String>,
-) -> Result<Permit, Refused> {
+) -> Result<TargetPermit, Refused> {
     let stored = stored_target(state, &published.target_id).await?;
     let current = configuration_of(&stored).ok_or_else(|| refusal(unreadable::ADVICE))?;
     let keeping = |is_kept| {
@@ -209,7 +209,7 @@ async fn confirm_kept(
             "The credential files would count as kept, until one of them changes.",
         ));
     }
-    if let Some(Extension(StateOwners { secrets, .. })) = controllers {
+    if let Some(Extension(StateControllers { secrets, .. })) = controllers {
         let watcher = secrets.clone();
         from_store(&state, move |_| watcher.read_files()).await?;
         secrets.mark_kept().await;

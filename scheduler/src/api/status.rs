@@ -22,7 +22,7 @@ use etcd_planner::model::state::{
     Cluster, MembersPhase, Membership, Slot, SnapshotTaken,
 };
 use etcd_planner::plans::PlanView;
-use etcd_planner::status::Status;
+use etcd_planner::status::StatusReport;
 
 use super::plans::progress;
 use super::{ApiState, Authorized, alarms, answer};
@@ -56,7 +56,10 @@ pub(crate) fn whole(state: &ApiState) -> ServiceStatus {
     status
 }
 
-pub(super) fn service_status(published: &Published, status: Status) -> ServiceStatus {
+pub(super) fn service_status(
+    published: &Published,
+    status: StatusReport,
+) -> ServiceStatus {
     ServiceStatus {
         service: published.target.service.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -262,7 +265,7 @@ fn member_health(
 pub(crate) fn serves(known: &Serving) -> Option<bool> {
     match known {
         Serving::Seen(_) => Some(true),
-        Serving::Absent(_) => Some(false),
+        Serving::NotServing(_) => Some(false),
         Serving::NotKnown(_) => None,
     }
 }

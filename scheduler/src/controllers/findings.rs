@@ -14,7 +14,7 @@ pub(crate) type CrashedTasks = BTreeSet<&'static str>;
 /// The facts that the controllers publish for `status`. Each field is written by only one
 /// controller.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct ControllerFindings {
     pub(crate) outdated_files: Vec<OutdatedFile>,
     pub(crate) role: RoleFacts,
     /// How an operator can roll back a failed update to the current target by hand. `None` if

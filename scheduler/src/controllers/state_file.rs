@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tracing::error;
 
 use super::certificates::KEY_FILE;
-use super::findings::Findings;
+use super::findings::ControllerFindings;
 use crate::adapters::store::Store;
 use crate::state::published::PublishedReceiver;
 
@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct StateFileWatcher {
     published: PublishedReceiver,
-    findings: watch::Sender<Findings>,
+    findings: watch::Sender<ControllerFindings>,
     store: Arc<Store>,
     key_path: PathBuf,
     /// An open handle of the file with the CA encryption key, from which the key can be rescued. By
@@ -36,7 +36,7 @@ pub(crate) struct StateFileWatcher {
 impl StateFileWatcher {
     pub(crate) fn new(
         published: PublishedReceiver,
-        findings: watch::Sender<Findings>,
+        findings: watch::Sender<ControllerFindings>,
         store: Arc<Store>,
         options: &Options,
     ) -> Self {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_admin::{CallLimits, EtcdError};
 use etcd_launch::SlotName;
 use etcd_launch::certificates::SchedulerMessage;
-use etcd_planner::model::effect::{CompactionScope, Operation, Outcome};
+use etcd_planner::model::effect::{CompactionScope, OfferOperation, Outcome};
 use etcd_planner::model::offer::{AgentId, ExecutorId, OfferId, TaskId};
 use etcd_planner::model::state::Launch;
 use etcd_planner::{Effect, EffectId, Event, Model};
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use crate::adapters::artifacts::reuse::LaunchKind;
-pub(crate) use crate::adapters::artifacts::source::{FileSource, NoCall};
+pub(crate) use crate::adapters::artifacts::source::{BuildCallError, FileSource};
 use crate::adapters::artifacts::{ARTIFACT_PATH, FetchUri};
 use crate::adapters::members::breaker::Initiator;
 use crate::adapters::members::client::{Client, Connection};
@@ -33,7 +33,7 @@ use crate::controllers::certificates::Certificates;
 use crate::cycle::failpoint::{self, Stage};
 use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
-use crate::told::metrics::Metrics;
+use crate::telemetry::metrics::Metrics;
 use etcd_backup_service::{BackupError, BackupService};
 use etcd_planner::model::state::SnapshotTaken;
 
@@ -163,7 +163,7 @@ pub(crate) fn mesos_call(
     source: &FileSource,
     feedback: Feedback,
     certificates: &Certificates,
-) -> Result<Option<Call>, NoCall> {
+) -> Result<Option<Call>, BuildCallError> {
     Ok(Some(match effect {
         Effect::Accept { offer_id, .. }
         | Effect::Release { offer_id, .. }
@@ -276,7 +276,7 @@ pub(crate) fn mesos_call(
 pub(super) fn message_call(
     launch: &Launch,
     message: &SchedulerMessage,
-) -> Result<Call, NoCall> {
+) -> Result<Call, BuildCallError> {
     let data = serde_json::to_vec(message)?;
     Ok(Call::message(
         v1_agent(&launch.agent_id),
@@ -317,7 +317,7 @@ fn operations_on(
     frame: &LaunchFrame,
     source: &FileSource,
     feedback: Feedback,
-) -> Result<Vec<v1::offer::Operation>, NoCall> {
+) -> Result<Vec<v1::offer::Operation>, BuildCallError> {
     match effect {
         Effect::Accept {
             pod, operations, ..
@@ -370,13 +370,13 @@ fn operation_messages(
     frame: &LaunchFrame,
     source: &FileSource,
     pod: SlotName,
-    operation: &Operation,
+    operation: &OfferOperation,
     feedback: Feedback,
-) -> Result<Vec<v1::offer::Operation>, NoCall> {
+) -> Result<Vec<v1::offer::Operation>, BuildCallError> {
     Ok(match operation {
         // Mesos tells of a launch by the task's statuses, and takes no name
         // for it.
-        Operation::Launch(order) => {
+        OfferOperation::Launch(order) => {
             let mut fetch = source.fetch(&order.programs)?;
             let mut order = order.clone();
             let is_restore =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_planner::commands::operations;
-use etcd_planner::cycle::{self, Shell};
+use etcd_planner::cycle::{self, CycleRuntime};
 use etcd_planner::health::expiry::AnswerAge;
 use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::effect::{CompactionScope, Outcome};
@@ -35,32 +35,32 @@ use crate::adapters::store::{Store, StoreError};
 use crate::controllers::certificates::{Certificates, Refusals};
 
 use crate::cycle::effects::{
-    self, EtcdAccess, FileSource, JOBS_AT_MOST, MesosJob, NoCall,
+    self, BuildCallError, EtcdAccess, FileSource, JOBS_AT_MOST, MesosJob,
 };
 use crate::state::clock;
 use crate::state::commands::LoopCommand;
 use crate::state::facts::{Fact, FactReceiver, FactSender};
 use crate::state::published::Published;
 use crate::state::task::spawn_detached;
-use crate::told::events::Journal;
-use crate::told::metrics::Metrics;
-use crate::told::offer_history::OfferHistory;
+use crate::telemetry::events::Journal;
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::offer_history::OfferHistory;
 use etcd_backup_service::BackupService;
 use etcd_planner::model::state::{OperationId, OperationResult};
 
 /// How long a compaction waits for the continuous backup, which needs the history.
 const COMPACTION_WAITS_FOR: Duration = Duration::from_secs(30);
 
+mod command_handling;
 mod inverse_offers;
 mod mesos_events;
-mod orders;
 mod preview;
 mod storing;
 
 use crate::controllers::backups::restore_source::RestoreSources;
 use crate::controllers::backups::verification::VerificationTasks;
+use command_handling::PendingResponse;
 use inverse_offers::InverseOffers;
-use orders::Answer;
 
 /// Events in one turn. One plan is enough for the thousand statuses after a failover,
 /// but a flood of events must not stop the planner.
@@ -171,7 +171,7 @@ pub(crate) struct EventLoop {
     /// Agents on which the last executor could not run. A task's status does not have the exit code.
     launch_errors: BTreeMap<String, &'static str>,
     /// To be given once the state is stored.
-    answers: Vec<Answer>,
+    answers: Vec<PendingResponse>,
     started_jobs: Vec<(tokio::sync::oneshot::Sender<OperationId>, OperationId)>,
     /// The results of the last prefix restores, by the times at which those began. A short one ends before its
     /// operation has reached the loop.
@@ -232,7 +232,7 @@ impl EventLoop {
                 // Facts come first, so that a command is validated with all that is known.
                 Some(fact) = self.wiring.facts.recv() => self.take_fact(fact)?,
                 Some(command) = self.wiring.commands.recv() => {
-                    needs_plan = self.take_command(command);
+                    needs_plan = self.handle_command(command);
                 }
                 () = tokio::time::sleep_until(wake_at) => self.apply(Event::Tick),
                 () = tokio::time::sleep(HEARTBEAT) => {
@@ -247,7 +247,7 @@ impl EventLoop {
                 } else if let Ok(fact) = self.wiring.facts.try_recv() {
                     self.take_fact(fact)?;
                 } else if let Ok(command) = self.wiring.commands.try_recv() {
-                    needs_plan = self.take_command(command);
+                    needs_plan = self.handle_command(command);
                 } else {
                     break;
                 }
@@ -261,7 +261,7 @@ impl EventLoop {
 
     fn take_fact(&mut self, fact: Fact) -> Result<(), LoopError> {
         match fact {
-            Fact::Session(event) => self.take_session_event(event)?,
+            Fact::Session(event) => self.handle_session_event(event)?,
             Fact::Event(event) => self.apply(event),
             Fact::Observation(at, observation) => self.observe(at, observation),
             Fact::JobEnded(id, result) => {
@@ -390,12 +390,12 @@ impl EventLoop {
         self.apply(Event::Tick);
         let (now, assessed_at) = (self.model.clock, self.awake_at);
         if self.wiring.leaves_nothing && is_removed(&self.model) {
-            return self.leave();
+            return self.finish_uninstall();
         }
         if let Err(error) = self.store.confirm(self.version) {
             return self.wait_for_store(error);
         }
-        cycle::carry_out(self, &turn_at(now)).await?;
+        cycle::run_cycle(self, &turn_at(now)).await?;
         let state = &self.model.state;
         let is_check_wanted = state.is_restoring()
             || etcd_planner::awaits_backup(state, &self.model.target);
@@ -411,7 +411,7 @@ impl EventLoop {
             Arc::new(Published::of(&self.model, facts, now).assessed_at(assessed_at));
         let before = self.wiring.published.send_replace(Arc::clone(&published));
         // Only now, so that a client that reads after its command sees that command.
-        self.answer();
+        self.send_responses();
         self.wiring.journal.note_turn(&before, &published);
         self.wiring.metrics.note_turn(started.elapsed());
         Ok(())
@@ -499,7 +499,7 @@ fn turn_at(now: Timestamp) -> Turn {
     }
 }
 
-impl Shell for EventLoop {
+impl CycleRuntime for EventLoop {
     type Stop = LoopError;
 
     fn model(&mut self) -> &mut Model {
@@ -571,7 +571,7 @@ impl Shell for EventLoop {
                 if let Effect::VerifyBackup { .. } = effect {
                     self.wiring.verification.not_launched(why.clone());
                 }
-                if let NoCall::NotAtHand { programs, why } = error {
+                if let BuildCallError::BinariesUnavailable { programs, why } = error {
                     let why = why.to_string();
                     self.apply(Event::NotAtHand { programs, why });
                 }

@@ -30,7 +30,7 @@ pub(crate) async fn check(
     let route = request.extensions().get::<MatchedPath>();
     let route = route.map(MatchedPath::as_str);
     let needed = needed_scope(request.method(), route);
-    let is_web_ui = route.is_some_and(web_ui::has);
+    let is_web_ui = route.is_some_and(web_ui::owns_route);
     let is_change = !matches!(*request.method(), Method::GET | Method::HEAD);
     // The path and headers are cloned, because a `Request` is not `Sync` and so cannot be borrowed
     // while Admin Router is queried.
@@ -82,7 +82,7 @@ pub(crate) async fn check(
         }
         Err(refusal) if is_web_ui => {
             let location = web_ui::Location::of(request.method(), request.uri());
-            web_ui::refused_at(&location, &refusal.to_string(), refuse(refusal, &path))
+            web_ui::error_page_at(&location, &refusal.to_string(), refuse(refusal, &path))
         }
         Err(refusal) => refuse(refusal, &path),
     }
@@ -144,7 +144,7 @@ fn authorize_web_ui(
 /// sent the request. Browsers send `Origin` with every request that changes something, and over
 /// plain HTTP they send no `Sec-Fetch-Site`. Other clients send neither header.
 fn is_cross_origin(headers: &HeaderMap) -> bool {
-    web_ui::is_foreign(headers)
+    web_ui::reports_cross_site(headers)
         || (headers.contains_key(header::ORIGIN) && !is_same_origin(headers))
 }
 
@@ -157,11 +157,11 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
         HeaderValue::from_str(first.trim()).ok()
     });
     let Some(forwarded_host) = forwarded_host else {
-        return web_ui::is_own(headers);
+        return web_ui::reports_same_origin(headers);
     };
     let mut headers = headers.clone();
     headers.insert(header::HOST, forwarded_host);
-    web_ui::is_own(&headers)
+    web_ui::reports_same_origin(&headers)
 }
 
 /// Whether a web page in an operator's browser has sent a command without a token. The browser may

@@ -23,11 +23,11 @@ use tokio::net::TcpListener;
 
 use crate::api::refusal::Refusal;
 use crate::api::routes::Routes;
-use crate::api::{self, programs};
+use crate::api::{self, artifact_routes};
 pub(crate) use crate::api::{ApiState, access, admin_router};
 pub(crate) use crate::controllers::certificates::api_tls as tls;
 use crate::state::task::spawn_detached;
-use crate::told::metrics::Metrics;
+use crate::telemetry::metrics::Metrics;
 use crate::web_ui;
 use tls::Tls;
 
@@ -63,7 +63,7 @@ fn guarded(routes: Routes, state: ApiState) -> Router {
         .layer(middleware::from_fn(body_limit::enforce))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.store),
-            standby::check_term,
+            standby::require_active_scheduler,
         ))
         .layer(middleware::from_fn_with_state(
             Arc::clone(&state.access),
@@ -111,7 +111,7 @@ pub(crate) async fn serve_api(
 /// Offers the programs for agents without TLS, for as long as the process runs.
 pub(crate) async fn serve_programs(listener: TcpListener, state: ApiState) {
     let forever = std::future::pending();
-    server::serve(listener, guarded(programs(), state), None, forever).await;
+    server::serve(listener, guarded(artifact_routes(), state), None, forever).await;
 }
 
 /// Bounds the time to an answer's first byte, and counts answers.

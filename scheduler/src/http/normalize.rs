@@ -61,7 +61,7 @@ pub(super) async fn bad_request_as_json(request: Request, next: Next) -> Respons
         .any(|answer| {
             answer.status == "400" && matches!(answer.bodies, [Content::Text, ..])
         });
-    if documents_text || web_ui::has(route.as_str()) {
+    if documents_text || web_ui::owns_route(route.as_str()) {
         return response;
     }
     let (_, message) = Refused::from(response).in_text().await;

@@ -18,7 +18,7 @@ use crate::adapters::store::{Store, ZOOKEEPER_REFUSES};
 use crate::api::access::Access;
 use crate::api::dcos_status::DcosStatus;
 use crate::api::metrics::OPENMETRICS;
-use crate::told::metrics::standby_page;
+use crate::telemetry::metrics::standby_page;
 
 /// What a standby knows about the ZooKeeper lock that the active scheduler holds.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ async fn targets(lock: Lock) -> Result<Json<[ScrapeTarget; 0]>, LockState> {
 /// Middleware that answers as a standby once another scheduler may have taken over the lock.
 /// Without it, requests that queued up while the process was paused would get the outdated state
 /// from before the pause.
-pub(super) async fn check_term(
+pub(super) async fn require_active_scheduler(
     State(store): State<Arc<Store>>,
     request: Request,
     next: Next,

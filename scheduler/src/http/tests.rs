@@ -33,7 +33,7 @@ use crate::samples;
 use crate::state::commands::{Actor, Command, CommandRefusal, LoopCommand, Order};
 use crate::state::facts::FactSender;
 use crate::state::published::Published;
-use crate::told::events::EventLog;
+use crate::telemetry::events::EventLog;
 
 mod archives;
 mod certificates;
@@ -222,7 +222,7 @@ impl Service {
 
 fn write_program(directory: &TempDir, name: &str) {
     let path = directory.path().join(name);
-    etcd_launch::write_program(&path, format!("this is {name}")).unwrap();
+    etcd_launch::write_executable(&path, format!("this is {name}")).unwrap();
 }
 
 fn healthy() -> Service {
@@ -234,8 +234,8 @@ fn deploying() -> Service {
     let mut model = samples::healthy_model();
     let third = SlotName::of(2);
     model.state.edit_slots().remove(third);
-    model.see(third, |it| it.task = None);
-    model.see(third, |it| it.set_probe(None));
+    model.update_seen(third, |it| it.task = None);
+    model.update_seen(third, |it| it.set_probe(None));
     let incarnation = model.state.cluster().incarnation().unwrap().clone();
     *model.state.edit_cluster() = Cluster::bootstrapping(incarnation);
     let unique = OfferRefusal::Constraint {
@@ -265,8 +265,8 @@ fn recovering() -> Model {
         kind: EndKind::Failed,
         why: "TASK_FAILED: out of memory".into(),
     });
-    model.see(pod, |it| it.task = None);
-    model.see(pod, |it| it.set_probe(None));
+    model.update_seen(pod, |it| it.task = None);
+    model.update_seen(pod, |it| it.set_probe(None));
     model
 }
 

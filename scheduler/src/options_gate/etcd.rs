@@ -118,7 +118,7 @@ fn is_restoring_with_executor(state: &PersistedState) -> bool {
         .slots()
         .values()
         .filter_map(|slot| slot.membership().enrolled());
-    state.advances_raft_index() && members.any(|member| member.started)
+    state.is_forming_from_restored_index() && members.any(|member| member.started)
 }
 
 fn validate_upgrade_path(options: &Options, facts: &Facts<'_>) -> Result<(), String> {
@@ -237,7 +237,7 @@ mod tests {
     use etcd_planner::model::state::TargetId;
 
     use super::*;
-    use crate::options_gate::{Platform, Way};
+    use crate::options_gate::{Platform, ProposalKind};
     use crate::samples;
 
     /// Returns binaries of this etcd version. Each version gets its own checksum, because etcd
@@ -279,7 +279,7 @@ mod tests {
             .map(|(programs, _)| Configuration::new(options, &given, programs.clone()));
         validate(
             current.as_ref(),
-            &Proposal::new(Way::Start, options.clone(), given),
+            &Proposal::new(ProposalKind::Start, options.clone(), given),
             &facts,
         )
     }

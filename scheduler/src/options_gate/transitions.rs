@@ -5,7 +5,7 @@ use etcd_planner::PersistedState;
 use etcd_planner::health::alarms::megabytes;
 
 use super::configuration::SIGNER_OPTIONS;
-use super::{Configuration, Facts, Platform, Proposal, Way};
+use super::{Configuration, Facts, Platform, Proposal, ProposalKind};
 
 /// Refuses each protection, such as TLS, that the proposal switches off without the operator having
 /// set the option explicitly.
@@ -23,15 +23,17 @@ pub(super) fn validate_protections(
             .validate_protections(options, &proposal.requested)
     };
     let mut refusals = switched_off(&current.options);
-    if proposal.way == Way::Rollback
+    if proposal.kind == ProposalKind::Rollback
         && let Some(before_update) = &proposal.before_update
     {
         let older = switched_off(before_update);
         refusals.retain(|refusal| older.iter().any(|old| old.option == refusal.option));
     }
-    let cause = match proposal.way {
-        Way::Rollback | Way::Undo => "a completed update has switched it on",
-        Way::RestoredState => "the copy's options lack it",
+    let cause = match proposal.kind {
+        ProposalKind::Rollback | ProposalKind::Undo => {
+            "a completed update has switched it on"
+        }
+        ProposalKind::RestoredState => "the copy's options lack it",
         _ => return refusals,
     };
     for refusal in &mut refusals {
@@ -60,11 +62,12 @@ pub(super) fn validate(
 ) -> Vec<Refusal> {
     // On DC/OS, every change counts as made at a start, because DC/OS restarts the scheduler for
     // every update.
-    let asked = if proposal.way == Way::Start || facts.platform != Platform::Mesos {
-        Asked::AtStart
-    } else {
-        Asked::WhileRunning
-    };
+    let asked =
+        if proposal.kind == ProposalKind::Start || facts.platform != Platform::Mesos {
+            Asked::AtStart
+        } else {
+            Asked::WhileRunning
+        };
     let mut wanted = proposal.requested.clone();
     // `service.allow_scale_in` protects voters and their data. A scale-out that has not added a
     // voter yet can be reverted without it.
@@ -89,7 +92,7 @@ pub(crate) fn removes_no_voter(state: &PersistedState, count: u64) -> bool {
         .values()
         .filter(|slot| u64::from(slot.pod().0) >= count);
     state.cluster().is_formed()
-        && !state.cluster().is_unknown()
+        && !state.cluster().is_identity_unknown()
         && surplus.all(|slot| !slot.is_deployed() && !slot.membership().has_vote())
 }
 

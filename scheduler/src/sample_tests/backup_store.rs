@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use etcd_backup::catalog::{BackupKind, Origin, TimelineId};
 use etcd_backup::unpacking::Unpacked;
-use etcd_backup::{Known, Manifest};
+use etcd_backup::{Manifest, ManifestCache};
 use etcd_keys::changes::Batch;
-use etcd_keys::{Database, Scratch, Wanted};
+use etcd_keys::{Database, ReadFilter, Scratch};
 use futures_util::{StreamExt, TryStreamExt};
 use serde_json::Value;
 
@@ -67,7 +67,7 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
     let directory = tempfile::tempdir().unwrap();
     let scratch = Scratch {
         directory: directory.path().to_owned(),
-        stays_free: 0,
+        min_free_bytes: 0,
     };
     let all = ["/app/a=first", "/app/b=second", "/app/lock=owner"];
     for (id, expected) in [
@@ -79,12 +79,12 @@ async fn the_archives_have_the_keys_the_lease_and_the_user() {
         let pieces: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();
         let archive = pieces.concat();
         let mut snapshot = Unpacked::new(&archive[..]);
-        let wanted = Wanted::of("", None, true);
+        let wanted = ReadFilter::of("", None, true);
         let database = Database::read(&mut snapshot, &wanted, &scratch).unwrap();
 
         let mut keys = Vec::new();
         let mut collect = |name: &[u8], key: etcd_keys::Key| {
-            let value = database.value(&key.now.unwrap())?.unwrap();
+            let value = database.value(&key.current.unwrap())?.unwrap();
             keys.push(String::from_utf8([name, b"=", &value].concat()).unwrap());
             Ok(())
         };
@@ -114,7 +114,7 @@ async fn the_segment_continues_the_backup() {
     assert!(segment.is_encrypted && !segment.is_damaged);
 
     let batch = Batch::read(&content.unwrap(), segment.first, segment.last).unwrap();
-    let wanted = Wanted::of("", None, true);
+    let wanted = ReadFilter::of("", None, true);
     let mut changes = Vec::new();
     for change in &batch.changes {
         assert!((segment.from_ms..=segment.until_ms).contains(&change.seen_ms));
@@ -145,7 +145,9 @@ async fn the_note_leads_to_the_next_store() {
 
 #[tokio::test]
 async fn the_cache_has_the_manifests_of_the_store() {
-    let known = Arc::new(Known::read(&release::read("state/backup-manifests.json")));
+    let known = Arc::new(ManifestCache::read(&release::read(
+        "state/backup-manifests.json",
+    )));
     // The cache returns its content only after a change. Listing the sample store causes a change,
     // because its URL is not the cached one.
     release::backup_store()
@@ -153,7 +155,8 @@ async fn the_cache_has_the_manifests_of_the_store() {
         .list()
         .await
         .unwrap();
-    let cache: Value = serde_json::from_slice(&known.changed().unwrap()).unwrap();
+    let cache: Value =
+        serde_json::from_slice(&known.to_json_if_changed().unwrap()).unwrap();
     let file = format!("etcd/{FIRST_CLUSTER}/{BACKUP}/manifest.json");
     let cached: Manifest =
         serde_json::from_value(cache[FIRST_STORE][file]["manifest"].clone()).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use etcd_api::backups::PinReason;
 use etcd_api::sealed;
-use etcd_backup::Known;
+use etcd_backup::ManifestCache;
 use etcd_keys::changes::Batch;
 use etcd_planner::Timestamp;
 use etcd_planner::model::state::{STATE_FORMAT, TargetId};
@@ -16,8 +16,8 @@ use super::coverage::files_below;
 use crate::adapters::store::Store;
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::state_copies::newest_readable;
-use crate::release_2_0_0::{self as release, MOMENTS, assert_whole};
-use crate::told::past::Past;
+use crate::release_2_0_0::{self as release, STATE_FILE_NAMES, assert_no_value_lost};
+use crate::telemetry::persisted_history::PersistedHistory;
 
 const STORE: &str = "file:///srv/etcd-mesos/backups";
 const FIRST_CLUSTER: &str = "77f8de9a41df50af";
@@ -25,7 +25,7 @@ const USERS_SAVED_AT_MS: u64 = 1_799_520_681_817;
 
 #[test]
 fn the_state_and_its_targets_open_whole() {
-    for moment in MOMENTS {
+    for moment in STATE_FILE_NAMES {
         let directory = release::state_directory(moment);
         let store = Store::open(directory.path()).unwrap();
         assert!(store.needs_upgrade().unwrap());
@@ -42,8 +42,8 @@ fn the_state_and_its_targets_open_whole() {
             }
         }
         let state = store.load().unwrap().unwrap().state;
-        assert_whole(&records["current"]["record"], &state, moment);
-        assert_whole(
+        assert_no_value_lost(&records["current"]["record"], &state, moment);
+        assert_no_value_lost(
             &records["start-options"],
             &store.start_options().unwrap(),
             moment,
@@ -55,7 +55,7 @@ fn the_state_and_its_targets_open_whole() {
         for (id, mut entry) in targets {
             let target = store.target(&TargetId(id.clone())).unwrap().unwrap();
             entry.as_object_mut().unwrap().remove("format");
-            assert_whole(&entry, &target, &id);
+            assert_no_value_lost(&entry, &target, &id);
             assert_eq!(target.id().0, id);
             assert!(configuration_of(&target).unwrap().options.etcd.auth_enabled);
         }
@@ -97,25 +97,28 @@ async fn the_cas_the_prefix_restore_and_the_events_open() {
         ("/app/", etcd_api::keys::PartialState::Complete)
     );
 
-    let (events, _) = Past::read(&store)
+    let (events, _) = PersistedHistory::read(&store)
         .await
         .unwrap()
-        .continued("next", Timestamp(1_799_521_000_000));
+        .into_event_log_and_history("next", Timestamp(1_799_521_000_000));
     assert_eq!(events.after(None, usize::MAX).events.len(), 168);
 }
 
 #[tokio::test]
 async fn every_file_of_the_backup_store_is_listed_and_read() {
-    let known = Arc::new(Known::read(&release::read("state/backup-manifests.json")));
+    let known = Arc::new(ManifestCache::read(&release::read(
+        "state/backup-manifests.json",
+    )));
     let store = release::backup_store().knowing(&known);
-    let listed = store.look().await.unwrap();
-    let cache: Value = serde_json::from_slice(&known.changed().unwrap()).unwrap();
+    let listed = store.list_with_problems().await.unwrap();
+    let cache: Value =
+        serde_json::from_slice(&known.to_json_if_changed().unwrap()).unwrap();
     assert_eq!(listed.manifests.len(), 6);
     for manifest in &listed.manifests {
         let file = format!("etcd/{}/{}/manifest.json", manifest.cluster_id, manifest.id);
         let stored =
             serde_json::from_slice(&release::read(&format!("backups/{file}"))).unwrap();
-        assert_whole(&stored, manifest, &file);
+        assert_no_value_lost(&stored, manifest, &file);
         assert_eq!(cache[STORE][&file]["manifest"], stored);
         // The stream fails unless the archive matches its manifest.
         let archive: Vec<_> = store

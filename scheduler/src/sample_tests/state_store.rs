@@ -130,7 +130,7 @@ fn a_restored_cluster_that_forms_in_format_3() {
     assert_eq!(cluster.first_raft_index, Some(179_916_204_875_800));
     // In this sample, an operator has discarded the data that the restore replaced.
     assert_eq!(state.replaced()[0].cluster_id.to_string(), RESTORED_CLUSTER);
-    assert_eq!(state.unsaved().count(), 0);
+    assert_eq!(state.unsaved_clusters().count(), 0);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn replaced_data_that_is_in_no_backup_in_format_4() {
         panic!("{:?}", state.replaced());
     };
     assert_eq!(data.cluster_id.to_string(), FIRST_CLUSTER);
-    assert!(state.unsaved().eq([data]) && data.successor.is_none());
+    assert!(state.unsaved_clusters().eq([data]) && data.successor.is_none());
     let copies = state.copies_of(data);
     assert_eq!((data.read_quorum, copies.unsaved().count()), (2, 3));
     for (_, copy) in copies.iter() {

@@ -8,7 +8,7 @@ use etcd_api::{PlanInfo, Problem};
 use etcd_config::Options;
 use tokio::sync::watch;
 
-use super::doors::Doors;
+use super::listeners::Listeners;
 use super::{StartError, stopped};
 use crate::adapters::marathon::Marathon;
 use crate::controllers::options::start_options::StartOptions;
@@ -72,7 +72,7 @@ pub(super) async fn serve(
                 .unwrap_or(path),
         )
     });
-    let doors = Doors::open(&started.options, None).await?;
+    let doors = Listeners::open(&started.options, None).await?;
     tokio::select! {
         () = doors.serve_router(router) => {}
         () = stopped(shutdown) => {}

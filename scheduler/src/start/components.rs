@@ -24,7 +24,7 @@ use crate::controllers::options::etcd_releases::EtcdHistory;
 
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Entry, Store};
-use crate::api::state_copies::StateOwners;
+use crate::api::state_copies::StateControllers;
 use crate::controllers::backups::cluster::ManagedCluster;
 use crate::controllers::backups::host::{self, SchedulerHost};
 use crate::controllers::backups::restore_source::RestoreSources;
@@ -43,18 +43,18 @@ use crate::state::clock;
 use crate::state::commands::{LoopCommand, QUEUE_LENGTH};
 use crate::state::facts::{self, FactReceiver};
 use crate::state::published::Published;
-use crate::told::metrics::Metrics;
-use crate::told::past::{Keeper, Past};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::persisted_history::{HistoryWriter, PersistedHistory};
 use etcd_backup_service::BackupService;
 
 /// All parts of an active scheduler. None of them runs yet.
 pub(super) struct Components {
     /// The adapters and controllers, in the form in which the API handlers share them.
     pub(super) api: ApiState,
-    pub(super) owners: StateOwners,
-    pub(super) past: Keeper,
+    pub(super) owners: StateControllers,
+    pub(super) history_writer: HistoryWriter,
     /// The model and the options that the event loop starts with.
-    pub(super) beginning: InitialState,
+    pub(super) initial_state: InitialState,
     pub(super) channels: LoopChannels,
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn build(
     let (facts, fact_receiver) = facts::channel();
 
     let marathon = &started.marathon;
-    let past = Past::read(&store);
+    let past = PersistedHistory::read(&store);
     let effective = started.effective(&store)?.options;
     let (artifacts, served) = binaries::open(
         &effective,
@@ -99,7 +99,8 @@ pub(super) async fn build(
         .assessed_at(clock::monotonic_time());
     let (publisher, published) = watch::channel(Arc::new(first));
     let past = past.await.unwrap_or_default();
-    let (events, history) = past.continued(env!("CARGO_PKG_VERSION"), now);
+    let (events, history) =
+        past.into_event_log_and_history(env!("CARGO_PKG_VERSION"), now);
     events.note_new_defaults(&beginning.new_defaults, now);
     if let Some(before) = target_before {
         events.note_options(
@@ -198,9 +199,9 @@ pub(super) async fn build(
     api.set_rollback(&rollback::advice(&api.store, &api.started, &model.state));
     Ok(Components {
         owners: state_owners(&api)?,
-        past: history_writer(&api),
+        history_writer: history_writer(&api),
         api,
-        beginning,
+        initial_state: beginning,
         channels: LoopChannels {
             commands: command_receiver,
             facts: fact_receiver,
@@ -209,7 +210,7 @@ pub(super) async fn build(
     })
 }
 
-fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
+fn state_owners(api: &ApiState) -> Result<StateControllers, StartError> {
     let secrets = SecretWatcher::open(
         api.published.clone(),
         api.facts.clone(),
@@ -219,7 +220,7 @@ fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
         &api.store,
         &api.options,
     )?;
-    let wiring = state_copies::Wiring {
+    let wiring = state_copies::StateCopyDependencies {
         backups: Arc::clone(&api.backups),
         certificates: Arc::clone(&api.certificates),
         store: Arc::clone(&api.store),
@@ -228,14 +229,14 @@ fn state_owners(api: &ApiState) -> Result<StateOwners, StartError> {
         findings: api.findings.clone(),
     };
     let copies = StateCopies::open(wiring, &api.options)?;
-    Ok(StateOwners {
+    Ok(StateControllers {
         secrets: Arc::new(secrets),
         copies: Arc::new(copies),
     })
 }
 
-fn history_writer(api: &ApiState) -> Keeper {
-    Keeper {
+fn history_writer(api: &ApiState) -> HistoryWriter {
+    HistoryWriter {
         store: Arc::clone(&api.store),
         events: Arc::clone(&api.events),
         history: Arc::clone(&api.history),

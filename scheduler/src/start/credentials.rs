@@ -9,7 +9,7 @@ use mesos_v1::Credential;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::supervisor::Supervisor;
-use super::{StartError, doors, masters};
+use super::{StartError, listeners, masters};
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::marathon::Marathon;
 use crate::adapters::mesos::credential::MesosCredentialFile;
@@ -42,7 +42,7 @@ impl Credentials {
         masters::set_client_certificate(&mesos_v1::TlsSettings::default(), options)?;
         let credentials = Credentials {
             access: Arc::new(access(options, &started.marathon, &revoked)?),
-            tls: doors::tls(options)?.map(Arc::new),
+            tls: listeners::tls(options)?.map(Arc::new),
             mesos: options
                 .scheduler
                 .mesos_credential

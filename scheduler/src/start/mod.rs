@@ -10,9 +10,9 @@ mod app_only;
 pub(crate) mod command_line;
 mod components;
 mod credentials;
-mod doors;
 mod error;
 pub(crate) mod init;
+mod listeners;
 pub(crate) mod logging;
 pub(crate) mod masters;
 mod mesos_login;
@@ -42,7 +42,7 @@ pub(crate) use uninstall_options::UninstallOptions;
 
 use self::components::Components;
 use self::credentials::Credentials;
-use self::doors::Doors;
+use self::listeners::Listeners;
 use self::subscribing::Subscriber;
 use self::supervisor::{Supervisor, run_essential};
 use crate::adapters::marathon::Marathon;
@@ -55,7 +55,7 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::InitialState;
 use crate::cycle::effects::{EtcdAccess, FileSource, JOBS_AT_MOST};
 use crate::cycle::event_loop::{EventLoop, Wiring, is_removed};
-use crate::told::events::Journal;
+use crate::telemetry::events::Journal;
 
 /// Runs the scheduler until `shutdown` says so. With options from [`UninstallOptions::refused_identity`], it only lets
 /// DC/OS remove its app.
@@ -98,7 +98,7 @@ pub(crate) async fn run(
     let is_standby = started.options.scheduler.standby;
     let ended = tokio::select! {
         biased;
-        error = run_essential("lock", store::end_of_term(&store)) => Err(error.into()),
+        error = run_essential("lock", store::wait_for_lock_loss(&store)) => Err(error.into()),
         error = supervisor.essential_failure() => Err(error),
         ended = Box::pin(run_active(started, credentials, masters, Arc::clone(&store), &supervisor, shutdown)) => ended,
     };
@@ -128,8 +128,8 @@ async fn run_active(
     let Components {
         api,
         owners,
-        past,
-        beginning,
+        history_writer: past,
+        initial_state: beginning,
         channels,
     } = Box::pin(components::build(
         started,
@@ -144,7 +144,7 @@ async fn run_active(
         options,
         ..
     } = beginning;
-    let doors = Doors::open(&options, credentials.tls.clone()).await?;
+    let doors = Listeners::open(&options, credentials.tls.clone()).await?;
 
     api.backups
         .resume_prefix_restore(with_store(&api.store, Store::partial_restore).await);

@@ -64,7 +64,7 @@ pub(crate) async fn from_store(loaded: &Loaded) -> Result<String, String> {
     let started = StartOptions::new(loaded, Default::default());
     let options = &started.effective(&store).map_err(unreadable)?.options;
     let history = EtcdHistory::read(&store).map_err(unreadable)?;
-    let served = binaries::at_source(options, &[], &history)
+    let served = binaries::preview_binaries(options, &[], &history)
         .await
         .map_err(|why| no_start(&why))?;
     let secrets = SecretReader::without_account();

@@ -15,7 +15,7 @@ use crate::start::logging;
 use crate::start::plan_update;
 use crate::start::{EXIT_OPTIONS, EXIT_SYSTEM, StartError, UninstallOptions};
 use clap::Parser;
-use etcd_config::load::file_remarks;
+use etcd_config::load::options_file_warnings;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -56,7 +56,7 @@ pub fn main() -> ExitCode {
     };
     // Read the options again only from a regular file, because a pipe cannot be read twice.
     let file = command_line.options.as_ref().filter(|path| path.is_file());
-    let remarks = file_remarks(
+    let remarks = options_file_warnings(
         &file
             .and_then(|path| std::fs::read(path).ok())
             .unwrap_or_default(),

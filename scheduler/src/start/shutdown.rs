@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::api::state_copies::StateOwners;
-use crate::told::past::Keeper;
+use crate::api::state_copies::StateControllers;
+use crate::telemetry::persisted_history::HistoryWriter;
 use etcd_backup_service::BackupService;
 
 /// The time limit for [`save_state`], so that a hanging disk or state store cannot prevent the
@@ -26,8 +26,8 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// when the last request has been answered.
 pub(super) async fn save_state(
     backups: &BackupService,
-    owners: &StateOwners,
-    history_writer: &Keeper,
+    owners: &StateControllers,
+    history_writer: &HistoryWriter,
     api_closed: oneshot::Receiver<()>,
 ) {
     // Run the steps concurrently, so that a step that hangs does not use up the time of the others.

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_api::status::StandbyStatus;
-use etcd_backup::Known;
+use etcd_backup::ManifestCache;
 use etcd_config::{Change, Options};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::credentials::{self, Credentials};
-use super::doors::Doors;
+use super::listeners::Listeners;
 use super::mesos_login::{MesosLogin, REJECTED, Registration};
 use super::{StartError, masters, plan_update};
 use crate::adapters::credential_file::Version;
@@ -56,24 +56,24 @@ pub(super) async fn serve(
     login: Option<MesosLogin>,
     readiness: watch::Sender<Readiness>,
 ) -> Result<!, StartError> {
-    let (doors, url) = match Doors::open(&started.options, credentials.tls.clone()).await
-    {
-        Ok(doors) => {
-            let url = doors.web_url.clone();
-            (Some(doors), Ok(url))
-        }
-        // A port that is in use is not fatal, because the active scheduler may run on the same
-        // host.
-        Err(StartError::Listen { address, source })
-            if source.kind() == ErrorKind::AddrInUse =>
-        {
-            (
-                None,
-                Err(format!("its address {address} was in use when it started")),
-            )
-        }
-        Err(error) => return Err(error),
-    };
+    let (doors, url) =
+        match Listeners::open(&started.options, credentials.tls.clone()).await {
+            Ok(doors) => {
+                let url = doors.web_url.clone();
+                (Some(doors), Ok(url))
+            }
+            // A port that is in use is not fatal, because the active scheduler may run on the same
+            // host.
+            Err(StartError::Listen { address, source })
+                if source.kind() == ErrorKind::AddrInUse =>
+            {
+                (
+                    None,
+                    Err(format!("its address {address} was in use when it started")),
+                )
+            }
+            Err(error) => return Err(error),
+        };
     let (lock, lock_receiver) = watch::channel(LockState::Pending);
     let router = standby::router(Arc::clone(&credentials.access), lock_receiver);
     let reporter = Reporter {
@@ -106,7 +106,7 @@ struct Reporter {
     /// The URL of this standby, or the reason why it does not listen.
     url: Result<String, String>,
     lock: watch::Sender<LockState>,
-    manifests: Arc<Known>,
+    manifests: Arc<ManifestCache>,
     runtime: Handle,
     logged: Option<Vec<String>>,
 }
@@ -327,7 +327,7 @@ impl Reporter {
                     .iter()
                     .map(ToString::to_string),
             );
-            match binaries::at_source(options, &[], history).await {
+            match binaries::preview_binaries(options, &[], history).await {
                 Ok(binaries) => Some(binaries),
                 Err(error) => {
                     problems.push(error.to_string());

@@ -13,7 +13,7 @@ use super::{StartError, standby, stopped};
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::{Readiness, Store, StoreError, ZooKeeperPlace};
 use crate::controllers::options::start_options::StartOptions;
-use crate::controllers::options::zookeeper_place::place;
+use crate::controllers::options::zookeeper_location::resolve_location;
 
 /// How long a stopping standby waits to leave the queue for the lock. If ZooKeeper does not answer
 /// in time, the standby's entry disappears when its session expires.
@@ -28,7 +28,7 @@ const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 ///
 /// As [`Store::open`] and [`Store::open_when_ready`].
 pub(crate) async fn open_store(options: &Options) -> Result<Store, StoreError> {
-    let place = place(options, &SecretReader::without_account()).await?;
+    let place = resolve_location(options, &SecretReader::without_account()).await?;
     Ok(open(options, place, None).await?.with_unsupervised_tasks())
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn acquire(
 }
 
 /// Waits until this scheduler can no longer be sure that it holds the lock, and returns the error.
-pub(super) async fn end_of_term(store: &Store) -> StoreError {
+pub(super) async fn wait_for_lock_loss(store: &Store) -> StoreError {
     loop {
         if let Err(error) = store.check_term() {
             return error;
@@ -134,7 +134,7 @@ async fn zookeeper_location(
         service_account(options, marathon)?,
         credentials.revoked.clone(),
     );
-    match place(options, &secrets).await {
+    match resolve_location(options, &secrets).await {
         // A service that never started because its ZooKeeper credentials are missing must still be
         // removable. Connecting without them is safe, because ZooKeeper denies access to a state
         // that is protected by credentials.
@@ -142,7 +142,7 @@ async fn zookeeper_location(
             tracing::warn!(%error, "uninstalling without the ZooKeeper credentials");
             let mut options = options.clone();
             options.scheduler.zookeeper_credentials = None;
-            Ok(place(&options, &secrets).await?)
+            Ok(resolve_location(&options, &secrets).await?)
         }
         place => Ok(place?),
     }

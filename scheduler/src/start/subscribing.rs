@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::credentials::service_account;
 use super::supervisor::Supervisor;
 use super::{StartError, masters};
-use crate::adapters::mesos::adoption::{Looker, LostState, NoStart};
+use crate::adapters::mesos::adoption::{LostState, ServiceFinder, StartupAborted};
 use crate::adapters::mesos::fetch_errors::FetchErrors;
 use crate::adapters::mesos::witness::Witness;
 use crate::adapters::mesos::{agents, fetch_errors, framework, role, task_list};
@@ -57,12 +57,12 @@ impl Subscriber {
         supervisor.spawn("mesos-role", &(operator_client()?, api.clone()), watch_role);
 
         let framework = framework::framework_info(&api.options, &model.state);
-        let looker = Looker {
+        let looker = ServiceFinder {
             witness: Witness::of(self.session_config(framework, access.clone())),
             master: operator_client()?,
             published: api.published.clone(),
             facts: api.facts.clone(),
-            had_authorities: api.options.signer() != Signer::Dcos,
+            had_cas: api.options.signer() != Signer::Dcos,
         };
         let (api, state) = (api.clone(), model.state.clone());
         supervisor.spawn_essential("mesos-session", async move {
@@ -70,19 +70,19 @@ impl Subscriber {
                 Ok(state)
             } else {
                 looker
-                    .state_to_begin_with(self.lost_state.clone(), &api.members)
+                    .find_initial_state(self.lost_state.clone(), &api.members)
                     .await
             };
             match state {
                 Ok(state) => self.run_session(&api, &state, access, jobs).await,
-                Err(NoStart::Refused(error)) => {
+                Err(StartupAborted::Refused(error)) => {
                     let _ = api
                         .facts
                         .send(Fact::Session(SessionEvent::Failed { error }))
                         .await;
                     Ok(())
                 }
-                Err(NoStart::LoopEnded) => Ok(()),
+                Err(StartupAborted::LoopEnded) => Ok(()),
             }
         });
         Ok(())

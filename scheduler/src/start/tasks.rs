@@ -9,8 +9,8 @@ use crate::adapters::members::{hashing, probing, users};
 use crate::adapters::store::LockHolder;
 use crate::adapters::store::Store;
 use crate::api::fault_events;
-use crate::api::state_copies::StateOwners;
-use crate::controllers::backups::newest::NewestFinder;
+use crate::api::state_copies::StateControllers;
+use crate::controllers::backups::newest::BackupPositionReporter;
 use crate::controllers::backups::options::{self, OptionsFollower};
 use crate::controllers::backups::proofs::ProofReporter;
 use crate::controllers::backups::reports::BackupReporter;
@@ -20,8 +20,8 @@ use crate::controllers::secrets::SecretWatcher;
 use crate::controllers::state_copies::StateCopies;
 use crate::controllers::state_file::StateFileWatcher;
 use crate::http::ApiState;
-use crate::told::past::Keeper;
-use crate::told::statsd;
+use crate::telemetry::persisted_history::HistoryWriter;
+use crate::telemetry::statsd;
 use etcd_backup_service::BackgroundTask;
 use etcd_planner::status::facts::PROBER_TASK;
 
@@ -67,7 +67,7 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
         "newest-backup",
         &links,
         |(backups, published, facts)| async move {
-            NewestFinder::new(backups, published, facts)
+            BackupPositionReporter::new(backups, published, facts)
                 .watch_newest()
                 .await
         },
@@ -79,13 +79,17 @@ pub(super) fn register_backups(supervisor: &Supervisor, api: &ApiState) {
 pub(super) fn register_state(
     supervisor: &Supervisor,
     api: &ApiState,
-    owners: &StateOwners,
-    history_writer: &Keeper,
+    owners: &StateControllers,
+    history_writer: &HistoryWriter,
 ) {
     supervisor.spawn("ca-key", &api.certificates, Certificates::watch_key);
     supervisor.spawn("secrets", &owners.secrets, SecretWatcher::run);
     supervisor.spawn("state-copies", &owners.copies, StateCopies::run);
-    supervisor.spawn("event-store", history_writer, Keeper::write_periodically);
+    supervisor.spawn(
+        "event-store",
+        history_writer,
+        HistoryWriter::write_periodically,
+    );
     let state_file = StateFileWatcher::new(
         api.published.clone(),
         api.findings.clone(),

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-pub(crate) use etcd_planner::commands::judging::{Command, CommandRefusal};
+pub(crate) use etcd_planner::commands::validation::{Command, CommandRefusal};
 use etcd_planner::model::state::{Goal, OperationId};
 use tokio::sync::oneshot;
 

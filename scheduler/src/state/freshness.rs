@@ -53,7 +53,7 @@ pub(crate) async fn wait_for_probes(receiver: &PublishedReceiver) {
     let mut receiver = receiver.clone();
     let probed =
         receiver.wait_for(|published| !published.awaits_probes(clock::monotonic_time()));
-    drop(tokio::time::timeout(member_status::FIRST_PROBE, probed).await);
+    drop(tokio::time::timeout(member_status::FIRST_PROBE_TIMEOUT, probed).await);
 }
 
 fn expire(latest: Arc<Published>, now: MonotonicTime) -> Arc<Published> {
@@ -128,13 +128,13 @@ mod tests {
         let (sender, receiver) = watch::channel(publish(&model, now));
         let start = Instant::now();
         wait_for_probes(&receiver).await;
-        assert_eq!(start.elapsed(), member_status::FIRST_PROBE);
+        assert_eq!(start.elapsed(), member_status::FIRST_PROBE_TIMEOUT);
 
         for pod in (0..3).map(SlotName::of) {
             model.observe(Observation::Probe(pod, Err("timeout".into())), now, now);
         }
         sender.send_replace(publish(&model, now));
         wait_for_probes(&receiver).await;
-        assert_eq!(start.elapsed(), member_status::FIRST_PROBE);
+        assert_eq!(start.elapsed(), member_status::FIRST_PROBE_TIMEOUT);
     }
 }

@@ -21,7 +21,7 @@ use etcd_planner::model::seen::Restarts;
 use etcd_planner::model::state::{EndKind, OperationId, Slot, TargetId};
 use etcd_planner::plans::PlanView;
 use etcd_planner::status::volumes::{self, Row};
-use etcd_planner::status::{self, SchedulerFacts, Status};
+use etcd_planner::status::{self, SchedulerFacts, StatusReport};
 use etcd_planner::{Model, PersistedState, Target, Timestamp, WaitingReason};
 use tokio::sync::watch;
 
@@ -45,7 +45,7 @@ pub(crate) struct Published {
     /// What the event loop adds to the model, among it why pods and the service wait.
     pub(crate) facts: SchedulerFacts,
     /// The status by these facts alone. `ApiState::status_of` adds those of the other components.
-    pub(crate) status: Status,
+    pub(crate) status: StatusReport,
     /// What is recorded, and so stored.
     pub(crate) state: PersistedState,
     /// What is wanted.
@@ -166,7 +166,10 @@ impl Published {
                 stage: volume.and_then(|report| Some(report.stage.clone()?.state)),
                 export: volume.and_then(|report| Some(report.export.clone()?.state)),
                 restarts,
-                disk_free_bytes: model.seen(pod).disk_room.map(|room| room.free_bytes),
+                disk_free_bytes: model
+                    .seen(pod)
+                    .disk_space_report
+                    .map(|room| room.free_bytes),
                 replacement_cancelled_by: operations::replacement_cancelled_by(
                     model, pod,
                 )
@@ -210,7 +213,7 @@ impl Published {
             target: model.target.clone(),
             target_id: model.target_id.clone(),
             mesos,
-            tasks: model.seen_of_all(|seen| {
+            tasks: model.seen_by_slot(|seen| {
                 seen.task.clone().map(|task| TaskSeen {
                     at: calendar(task.at),
                     ..task
@@ -244,7 +247,7 @@ impl Published {
                     ))
                 })
                 .collect(),
-            transfers: model.seen_of_all(|seen| {
+            transfers: model.seen_by_slot(|seen| {
                 let (_, report) = seen.volume.as_ref()?;
                 report.stage.iter().chain(&report.export).find_map(|job| {
                     match job.state {
@@ -254,7 +257,7 @@ impl Published {
                 })
             }),
             hashes: model.observed.hashes.clone(),
-            certificates: model.seen_of_all(|seen| seen.certificates.clone()),
+            certificates: model.seen_by_slot(|seen| seen.certificates.clone()),
             members,
             restart_order: etcd_planner::restart_order(model),
             agents: agents_in_use(model),

@@ -164,17 +164,17 @@ impl Location {
     /// Renders an API refusal as an error page.
     pub(super) async fn explain(&self, refused: Refused) -> Response {
         let (status, message) = refused.in_text().await;
-        refused_at(self, &message, status.into_response())
+        error_page_at(self, &message, status.into_response())
     }
 }
 
 /// Renders an error page for a request whose path is directly in the web UI's base directory.
 pub(crate) fn refused(message: &str, answer: Response) -> Response {
-    refused_at(&Location::default(), message, answer)
+    error_page_at(&Location::default(), message, answer)
 }
 
 /// Replaces the body of `answer` with an error page, or with the sign-in form if its status is 401.
-pub(crate) fn refused_at(
+pub(crate) fn error_page_at(
     location: &Location,
     message: &str,
     mut answer: Response,

@@ -15,7 +15,7 @@ use maud::{Markup, html};
 use super::document::PageLayout;
 use super::quantities::{since, timestamp, with_code};
 use crate::api::{ApiState, Authorized};
-use crate::told::events::{EVENTS_KEPT, EventLog};
+use crate::telemetry::events::{EVENTS_KEPT, EventLog};
 
 /// The number of events on one page.
 const EVENTS_PER_PAGE: usize = 200;

@@ -51,14 +51,14 @@ use etcd_api::requests::web_ui::OpenWebUi;
 
 use crate::api::routes::Routes;
 
-pub(crate) use document::{Location, refused, refused_at};
-pub(crate) use session::{is_foreign, is_own, token};
+pub(crate) use document::{Location, error_page_at, refused};
+pub(crate) use session::{reports_cross_site, reports_same_origin, token};
 
 /// The prefix of all paths of the web UI, except for `/`, which redirects to it.
 const PATH: &str = "/page/";
 
 /// Whether a route belongs to the web UI.
-pub(crate) fn has(route: &str) -> bool {
+pub(crate) fn owns_route(route: &str) -> bool {
     route.starts_with(PATH)
 }
 

@@ -7,7 +7,7 @@ use etcd_api::{Event, What};
 use maud::{Markup, html};
 
 use super::quantities::{bytes, timestamp};
-use crate::told::history::Sample;
+use crate::telemetry::history::Sample;
 
 /// The size of a plot, in SVG user units.
 const WIDTH: u64 = 720;

@@ -32,7 +32,7 @@ pub(super) async fn show(
 ) -> Response {
     // Fetch the log first, so that the state that is read afterwards is still current when the page
     // is rendered.
-    let lines = logs::newest(&state, &name).await;
+    let lines = logs::last_lines_for_web_ui(&state, &name).await;
     let published = state.published();
     let status = status::whole(&state);
     let events = events::newest(&state.events);

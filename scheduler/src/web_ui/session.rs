@@ -48,7 +48,7 @@ pub(crate) fn token(headers: &HeaderMap) -> Option<String> {
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// Whether the browser reports that the request comes from a page of another site.
-pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
+pub(crate) fn reports_cross_site(headers: &HeaderMap) -> bool {
     headers
         .get(SEC_FETCH_SITE)
         .is_some_and(|site| site == "cross-site")
@@ -57,7 +57,7 @@ pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
 /// Whether the browser reports that the request comes from this scheduler's own web UI. Without
 /// `Sec-Fetch-Site`, this compares `Host` with `Origin`, which browsers send with every
 /// state-changing request.
-pub(crate) fn is_own(headers: &HeaderMap) -> bool {
+pub(crate) fn reports_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get(SEC_FETCH_SITE) {
         return site == "same-origin";
     }
@@ -93,7 +93,11 @@ pub(super) async fn sign_in(
         }
         Err(refusal) => {
             let answer = StatusCode::UNAUTHORIZED.into_response();
-            super::refused_at(&Location { root: "", page }, &refusal.to_string(), answer)
+            super::error_page_at(
+                &Location { root: "", page },
+                &refusal.to_string(),
+                answer,
+            )
         }
     }
 }

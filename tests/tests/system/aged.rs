@@ -49,7 +49,7 @@ fn restart_scheduler(service: &mut Service) {
 
 /// Waits until the status recommends a command that begins with `start`, and runs it with `flags`
 /// appended.
-pub(crate) async fn obey(service: &mut Service, start: &str, flags: &str) {
+pub(crate) async fn run_advised_command(service: &mut Service, start: &str, flags: &str) {
     let advised = |status: &ServiceStatus| {
         let advice = status.next_step()?.advice;
         advice
@@ -102,7 +102,7 @@ async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
         Step::Tls => {
             tls::switch_on(service);
             restart_scheduler(service);
-            obey(service, "plan resume switch-tls", "").await;
+            run_advised_command(service, "plan resume switch-tls", "").await;
         }
         Step::Auth => {
             let file = service.root().join("password");
@@ -131,7 +131,7 @@ async fn run_step(step: Step, service: &mut Service, before: &ServiceStatus) {
         }
         Step::Reseed => {
             lose_two_hosts(service, before).await;
-            obey(service, "reseed", "--yes").await;
+            run_advised_command(service, "reseed", "--yes").await;
         }
         Step::StateLoss => {
             crate::adoption::lose_state(service);

@@ -266,7 +266,7 @@ async fn an_etcd_that_does_not_run_is_explained() {
     let broken = service.root().join("programs");
     std::fs::create_dir(&broken).unwrap();
     for name in ["etcd", "etcdctl"] {
-        etcd_local::write_program(&broken.join(name), "not a program\n").unwrap();
+        etcd_local::write_executable(&broken.join(name), "not a program\n").unwrap();
     }
     service.set_option("scheduler", "etcd_dir", serde_json::json!(broken));
     service.start_scheduler(None).unwrap();

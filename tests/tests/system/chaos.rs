@@ -21,9 +21,9 @@ use etcd_tests::{Service, programs};
 use fastrand::Rng;
 use rustix::process::Pid;
 
-use crate::keys::patiently;
+use crate::keys::retry_until_ok;
 use crate::production::site::{
-    SCHEDULER_HOSTS, Site, ZOOKEEPER_HOST, active_of, connect,
+    SCHEDULER_HOSTS, Site, ZOOKEEPER_HOST, connect, wait_for_active_scheduler,
 };
 
 const AGENTS: u8 = 4;
@@ -112,7 +112,8 @@ async fn nothing_is_lost_and_nothing_stays_open() {
         for fault in broken {
             repair(&mut site, fault).unwrap();
         }
-        let active = active_of(&mut site.schedulers, ONE_ACTIVE_WITHIN).await;
+        let active =
+            wait_for_active_scheduler(&mut site.schedulers, ONE_ACTIVE_WITHIN).await;
         report.note(&format!(
             "scheduler {active} is active, and the other stands by"
         ));
@@ -141,8 +142,9 @@ async fn clear(client: &Client) {
     const HISTORY_BYTES: i64 = 400 << 20;
     let all = || Some(DeleteOptions::new().with_prefix());
     let deleted =
-        patiently(async || client.kv_client().delete(PREFIX, all()).await).await;
-    let status = patiently(async || client.maintenance_client().status().await).await;
+        retry_until_ok(async || client.kv_client().delete(PREFIX, all()).await).await;
+    let status =
+        retry_until_ok(async || client.maintenance_client().status().await).await;
     if status.raft_used_db_size() > HISTORY_BYTES {
         // Ignore a failed compaction, because the next round tries again.
         let _ = client
@@ -307,7 +309,7 @@ fn repair(site: &mut Site, broken: InjectedFault) -> Result<()> {
         InjectedFault::Cut(cuts) => {
             let network = service.cluster.lease().network().context("no network")?;
             cuts.into_iter()
-                .try_for_each(|(from, to)| network.mend(from, to, service.root()))
+                .try_for_each(|(from, to)| network.remove_cut(from, to, service.root()))
         }
         InjectedFault::Frozen(pid) => {
             let _ = service.signal(pid, Signal::CONT);

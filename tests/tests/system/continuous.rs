@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::keys::{json, patiently, refused};
+use crate::keys::{json, refused, retry_until_ok};
 
 /// The age key that encrypts the backups. It encodes the bytes 0 to 31.
 pub(crate) const KEY: &str =
@@ -82,7 +82,8 @@ impl ContinuousBackupSite {
 
     /// Writes a key, retrying on errors, and returns the revision of the write.
     async fn put(&self, key: &str, value: &str) -> i64 {
-        let put = patiently(async || self.client.kv_client().put(key, value, None).await);
+        let put =
+            retry_until_ok(async || self.client.kv_client().put(key, value, None).await);
         put.await.header().unwrap().revision()
     }
 
@@ -154,7 +155,7 @@ async fn a_key_that_no_full_backup_has_is_found_and_restored() {
     let mut it = ContinuousBackupSite::start().await;
     let added = it.put("/app/a", "morning").await;
     let (changed, noon) = it.put_and_time("/app/a", "noon").await;
-    patiently(async || it.client.kv_client().delete("/app/a", None).await).await;
+    retry_until_ok(async || it.client.kv_client().delete("/app/a", None).await).await;
     let history = it.run_cli("backup history --prefix /app/ --since 1h").await;
     let history: Vec<_> = history
         .lines()

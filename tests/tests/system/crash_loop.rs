@@ -21,7 +21,7 @@ fn now_ms() -> u64 {
 /// does who mends a host with a tool that does not ask.
 fn spoil(program: &Path) {
     let new = program.with_extension("new");
-    etcd_local::write_program(&new, "#!/bin/sh\necho spoiled >&2\nexit 7\n").unwrap();
+    etcd_local::write_executable(&new, "#!/bin/sh\necho spoiled >&2\nexit 7\n").unwrap();
     fs::rename(new, program).unwrap();
 }
 

@@ -120,7 +120,7 @@ async fn arm64_deploys_backs_up_and_restores_under_qemu() {
     let emulated = service.root().join("emulated");
     fs::create_dir(&emulated).unwrap();
     for name in ["etcd-scheduler", "etcd-executor", "dcos-etcd"] {
-        etcd_local::write_program(
+        etcd_local::write_executable(
             &emulated.join(name),
             EMULATION_WRAPPER.replace("BINARY", arm64.join(name).to_str().unwrap()),
         )

@@ -12,7 +12,7 @@ use etcd_tests::zookeeper::Release;
 use etcd_tests::{Scheduler, Service, ZooKeeper, programs};
 use serde_json::json;
 
-use crate::production::site::active_of;
+use crate::production::site::wait_for_active_scheduler;
 use crate::shell::Shell;
 
 /// Restarts the standby so that it reads its changed options and files, and returns the readiness
@@ -63,7 +63,7 @@ async fn validate_standby(schedulers: &mut [Scheduler; 2], shell: &Shell) {
     rustix::process::kill_process(active.scheduler_pid().unwrap(), Signal::TERM).unwrap();
     assert!(active.wait_until_scheduler_ends().await.unwrap().success());
     active.start_scheduler(None).unwrap();
-    assert_eq!(active_of(schedulers, PATIENCE).await, 0);
+    assert_eq!(wait_for_active_scheduler(schedulers, PATIENCE).await, 0);
 
     let standby = &mut schedulers[1];
     standby.set_option(
@@ -116,7 +116,10 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
     schedulers[1].wait_until_healthy().await.unwrap();
     service.signal(paused, Signal::CONT).unwrap();
     assert!(schedulers[0].status().await.is_err(), "a stale status");
-    assert_eq!(active_of(&mut schedulers, PATIENCE).await, 1);
+    assert_eq!(
+        wait_for_active_scheduler(&mut schedulers, PATIENCE).await,
+        1
+    );
     let log = fs::read_to_string(schedulers[1].scheduler_log()).unwrap();
     assert!(!log.contains("has taken the framework over"), "{log}");
     shell.run("for n in 1 2 3 4 5; do dcos-etcd status; done");
@@ -129,7 +132,7 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
         });
     }
     zookeeper.start_again().await.unwrap();
-    active_of(&mut schedulers, PATIENCE).await;
+    wait_for_active_scheduler(&mut schedulers, PATIENCE).await;
 
     let is_open = || {
         shell
@@ -146,7 +149,7 @@ async fn one_scheduler_is_active_and_one_stands_by_after_each_fault() {
         );
         scheduler.start_scheduler(None).unwrap();
     }
-    let active = active_of(&mut schedulers, PATIENCE).await;
+    let active = wait_for_active_scheduler(&mut schedulers, PATIENCE).await;
     assert!(!is_open());
     assert_eq!(task_ids(&shell.healthy(1)), tasks);
     let stranger = &mut schedulers[1 - active];

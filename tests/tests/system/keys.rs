@@ -31,7 +31,7 @@ fn key(number: usize) -> String {
 
 /// Retries an etcd request until it succeeds, for up to `PATIENCE`, because members may be
 /// restarting or the machine may be slow.
-pub(crate) async fn patiently<T>(
+pub(crate) async fn retry_until_ok<T>(
     mut call: impl AsyncFnMut() -> Result<T, etcd_client::Error>,
 ) -> T {
     let started = Instant::now();
@@ -45,19 +45,20 @@ pub(crate) async fn patiently<T>(
 }
 
 async fn put(client: &Client, key: &str, value: &str) {
-    patiently(async || client.kv_client().put(key, value, None).await).await;
+    retry_until_ok(async || client.kv_client().put(key, value, None).await).await;
 }
 
 async fn delete(client: &Client, prefix: &str) {
     let all = || Some(DeleteOptions::new().with_prefix());
-    patiently(async || client.kv_client().delete(prefix, all()).await).await;
+    retry_until_ok(async || client.kv_client().delete(prefix, all()).await).await;
 }
 
 /// Returns each key below `prefix` with its value and its etcd version, which counts the writes to
 /// the key.
 async fn all(client: &Client, prefix: &str) -> BTreeMap<String, (String, i64)> {
     let all = || Some(GetOptions::new().with_prefix());
-    let answer = patiently(async || client.kv_client().get(prefix, all()).await).await;
+    let answer =
+        retry_until_ok(async || client.kv_client().get(prefix, all()).await).await;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let pairs = answer.kvs().iter();
     let pairs = pairs.map(|it| (text(it.key()), (text(it.value()), it.version())));
@@ -93,7 +94,7 @@ async fn service_with_backup() -> (Service, Client, CommandLine) {
         let puts =
             (first..first + 100).map(|it| TxnOp::put(key(it), format!("old-{it}"), None));
         let puts = Txn::new().and_then(puts.collect::<Vec<_>>());
-        patiently(async || client.kv_client().txn(puts.clone()).await).await;
+        retry_until_ok(async || client.kv_client().txn(puts.clone()).await).await;
     }
     let operator = service.command_line().unwrap();
     operator.succeed("backup create").await.unwrap();
@@ -175,11 +176,11 @@ async fn restore_while_client_writes(client: &Client, operator: &CommandLine) {
 /// as the first key is restored.
 async fn start_restore_until_first_key(client: &Client, operator: &CommandLine) -> Child {
     delete(client, "/app/").await;
-    let revision = patiently(async || client.kv_client().get("x", None).await).await;
+    let revision = retry_until_ok(async || client.kv_client().get("x", None).await).await;
     let next = revision.header().unwrap().revision() + 1;
     let from = || Some(WatchOptions::new().with_start_revision(next));
     let watch = async || client.watch_client().watch(key(0), from()).await;
-    let mut changes = patiently(watch).await;
+    let mut changes = retry_until_ok(watch).await;
     let command = operator.start("restore latest --prefix /app/ --yes --json");
     let is_back = async {
         while changes

@@ -1,7 +1,6 @@
 //! The whole system on real Mesos. One program, so that Cargo links once, and tests run side
 //! by side: each has its own Mesos cluster on its own addresses, and mostly waits.
 
-mod a_while;
 mod addresses;
 mod adoption;
 mod aged;
@@ -38,6 +37,7 @@ mod hosts_off;
 mod keys;
 mod leaving_a_store;
 mod load_balancer;
+mod long_running;
 mod lost_agents;
 mod lost_for_good;
 mod lost_store;
@@ -113,4 +113,4 @@ mod virtual_network;
 mod wrong_evidence;
 mod zookeeper;
 
-use a_while::etcd_versions;
+use long_running::etcd_versions;

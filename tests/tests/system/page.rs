@@ -190,9 +190,12 @@ async fn save_screenshot(
     let Some(directory) = std::env::var_os("ETCD_PICTURES") else {
         return;
     };
-    browser.show_as(scheme, width, height).await.unwrap();
+    browser
+        .emulate_display(scheme, width, height)
+        .await
+        .unwrap();
     let file = PathBuf::from(directory).join(name).with_extension("png");
-    std::fs::write(file, browser.picture().await.unwrap()).unwrap();
+    std::fs::write(file, browser.take_screenshot().await.unwrap()).unwrap();
 }
 
 /// Checks that the web UI warns when the scheduler is down, instead of looking healthy, and that

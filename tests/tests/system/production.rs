@@ -10,8 +10,8 @@ use etcd_tests::scheduler::PATIENCE;
 use etcd_tests::service::{member_ids, task_ids};
 use etcd_tests::witness::{PREFIX, Witness, client_urls};
 
-use crate::keys::patiently;
-use site::{Site, active_of, connect};
+use crate::keys::retry_until_ok;
+use site::{Site, connect, wait_for_active_scheduler};
 
 struct SiteWithClients {
     site: Site,
@@ -71,10 +71,13 @@ impl SiteWithClients {
     async fn take_over(&mut self) {
         let before = self.site.settled().await;
         let schedulers = &mut self.site.schedulers;
-        let active = active_of(schedulers, PATIENCE).await;
+        let active = wait_for_active_scheduler(schedulers, PATIENCE).await;
         schedulers[active].kill_scheduler().unwrap();
         schedulers[active].start_scheduler(None).unwrap();
-        assert_ne!(active_of(schedulers, PATIENCE).await, active);
+        assert_ne!(
+            wait_for_active_scheduler(schedulers, PATIENCE).await,
+            active
+        );
         assert_eq!(task_ids(&self.site.settled().await), task_ids(&before));
     }
 }
@@ -90,7 +93,7 @@ async fn restore_to_a_revision(site: &mut Site, tls: &TlsOptions) {
     site.shell
         .wait_for("cat writer.log", |log| log.contains("OK"));
     let client = connect(&status, tls).await;
-    let last = patiently(async || {
+    let last = retry_until_ok(async || {
         client
             .kv_client()
             .put(format!("{PREFIX}last"), "", None)

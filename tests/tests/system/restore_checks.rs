@@ -207,7 +207,7 @@ async fn a_backup_is_advised_if_the_last_member_is_older() {
     crate::aged::lose_two_hosts(&mut service, &before).await;
     service.cluster.agents()[stale].start_again().unwrap();
 
-    crate::aged::obey(&mut service, "restore", "--yes --wait").await;
+    crate::aged::run_advised_command(&mut service, "restore", "--yes --wait").await;
     let after = service.wait_until_healthy().await.unwrap();
     assert_eq!(
         etcd::get(&after, "late").await.unwrap().as_deref(),

@@ -24,7 +24,7 @@ async fn a_slow_etcdutl_is_named() {
             "#!/bin/sh\nsleep {seconds}\nexec {} \"$@\"\n",
             real.display()
         );
-        etcd_local::write_program(&slow.join(program), script).unwrap();
+        etcd_local::write_executable(&slow.join(program), script).unwrap();
     }
     service.set_option("scheduler", "etcd_dir", json!(slow));
     service.set_option("node", "count", json!(1));

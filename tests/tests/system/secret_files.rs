@@ -14,7 +14,7 @@ use etcd_tests::{Scheduler, Service, ZooKeeper, programs};
 use serde_json::json;
 
 use crate::previous_release::{self, VERSIONS, is_well};
-use crate::production::site::active_of;
+use crate::production::site::wait_for_active_scheduler;
 use crate::shell::Shell;
 
 /// Each option that names a secret file, with a shell command that changes the file when its path
@@ -160,7 +160,7 @@ impl Site {
     /// Waits until the standby is ready and the status has no warnings, and returns the index of
     /// the active scheduler.
     async fn settled(&mut self) -> usize {
-        let active = active_of(&mut self.schedulers, PATIENCE).await;
+        let active = wait_for_active_scheduler(&mut self.schedulers, PATIENCE).await;
         self.shell.wait_for(
             "dcos-etcd status --json | jq -c '[.warnings, .standbys[].problems]'",
             |text| text == "[[],[]]\n",

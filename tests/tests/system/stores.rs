@@ -280,7 +280,7 @@ pub(crate) fn rclone_without_delete(directory: &Path) -> PathBuf {
          exec \"{}\" \"$@\"\n",
         rclone().display()
     );
-    etcd_local::write_program(&program, script).unwrap();
+    etcd_local::write_executable(&program, script).unwrap();
     program
 }
 
@@ -304,7 +304,7 @@ async fn keeps_backups(store: &Store) {
     let mut half = store.begin("c1", NOW, data.len() as u64).unwrap();
     half.put(&data[..9 << 20]).await.unwrap();
     half.abort().await;
-    assert_eq!(store.look().await.unwrap().manifests, []);
+    assert_eq!(store.list_with_problems().await.unwrap().manifests, []);
 
     let written = write(store, &data).await;
     assert_eq!(store.list().await.unwrap(), std::slice::from_ref(&written));

@@ -16,7 +16,7 @@ use etcd_tests::{Service, programs};
 use serde_json::json;
 use tokio::process::{Child, Command};
 
-use crate::a_while::etcd_versions::{all_run, restart_with_etcd};
+use crate::long_running::etcd_versions::{all_run, restart_with_etcd};
 
 /// A script that writes keys until it is killed, and prints each key whose write was acknowledged.
 const WRITER: &str = "n=0

@@ -36,7 +36,7 @@ async fn the_memory_of_an_agents_container_is_not_the_members() {
         real.display()
     );
     let executor = service.root().join("executor-in-docker");
-    etcd_local::write_program(&executor, script).unwrap();
+    etcd_local::write_executable(&executor, script).unwrap();
     service.set_option("scheduler", "executor", json!(executor));
     service.set_option("etcd", "quota", json!(256));
     service.set_option("node", "disk", json!(2_000));
@@ -87,7 +87,7 @@ async fn a_backup_that_an_agent_cannot_verify_stays_the_latest_and_is_verified_l
         fault.display(),
         real.display()
     );
-    etcd_local::write_program(&directory.join("etcdutl"), script).unwrap();
+    etcd_local::write_executable(&directory.join("etcdutl"), script).unwrap();
     service.set_option("scheduler", "etcd_dir", json!(directory));
     service.start_scheduler(None).unwrap();
     let shell = Shell::for_service(&service, "");

@@ -301,7 +301,10 @@ fn a_scheduled_backup_is_taken_when_it_is_due_and_its_backoff_has_passed() {
             &Pins::default(),
         );
         assert_eq!(decision.next_scheduled_in, delay.map(Duration::from_secs));
-        assert_eq!(decision.take, delay.is_none().then_some(Take::Scheduled));
+        assert_eq!(
+            decision.take,
+            delay.is_none().then_some(BackupTrigger::Scheduled)
+        );
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct ReservedBackup {
 
 impl FullBackups {
     fn state(&self) -> MappedMutexGuard<'_, Attempt> {
-        self.env.part(|state| &mut state.attempt)
+        self.env.lock_state_part(|state| &mut state.attempt)
     }
 
     fn change_attempt<T>(&self, change: impl FnOnce(&mut Attempt) -> T) -> T {
@@ -99,7 +99,7 @@ impl FullBackups {
         });
         if let Some(id) = preempted {
             self.env.jobs.cancel(&JobKind::Backup(id.clone()));
-            let _ = timeout(CANCEL_TIMEOUT, self.copy_ended(&id)).await;
+            let _ = timeout(CANCEL_TIMEOUT, self.wait_for_attempt_end(&id)).await;
         }
     }
 
@@ -114,7 +114,7 @@ impl FullBackups {
                 Err(BackupError::Busy(id)) => {
                     info!(id, "waiting for the end of a backup");
                     self.preempt().await;
-                    self.copy_ended(&id).await;
+                    self.wait_for_attempt_end(&id).await;
                 }
                 started => return started,
             }
@@ -236,7 +236,7 @@ impl FullBackups {
 
     /// Waits until backup `id` is no longer running. Returns the backup if it has failed and is
     /// still the tracked attempt.
-    pub(crate) async fn copy_ended(&self, id: &str) -> Option<Backup> {
+    pub(crate) async fn wait_for_attempt_end(&self, id: &str) -> Option<Backup> {
         let ended = self.env.wait_for(|state| match &state.attempt.backup {
             Some(backup) if backup.id != id => Some(None),
             Some(backup) if backup.state == BackupState::Running => None,
@@ -253,7 +253,7 @@ impl FullBackups {
         }
         let was_running = self.is_running();
         self.env.jobs.cancel(&JobKind::Backup(id.to_owned()));
-        let failed = timeout(CANCEL_TIMEOUT, self.copy_ended(id))
+        let failed = timeout(CANCEL_TIMEOUT, self.wait_for_attempt_end(id))
             .await
             .map_err(|_| BackupError::Busy(id.to_owned()))?;
         if was_running && failed.is_some() {
@@ -294,7 +294,7 @@ impl FullBackups {
 
     /// Reports the backup that the previous scheduler was taking as failed, once a listing shows
     /// that the store does not have it.
-    pub(crate) fn settle_interrupted(&self, catalog: &Catalog) {
+    pub(crate) fn report_interrupted_backup(&self, catalog: &Catalog) {
         if !catalog.listing().has_backups_listed {
             return;
         }
@@ -355,7 +355,7 @@ impl Attempt {
         }
         // IDs have a resolution of one second, so start at least a second after the previous
         // backup, unless the clock was far ahead when that backup started.
-        let mut begun_at_ms = if order::is_ahead(self.begun_at_ms, now_ms) {
+        let mut begun_at_ms = if order::is_future_dated(self.begun_at_ms, now_ms) {
             now_ms
         } else {
             now_ms.max(self.begun_at_ms + 1000)

@@ -13,7 +13,7 @@ use etcd_backup::catalog::{BackupKind, Trigger};
 use etcd_backup::manifest::FORMAT;
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{Manifest, Writing};
-use etcd_keys::{Database, Wanted};
+use etcd_keys::{Database, ReadFilter};
 use futures_util::future::OptionFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
@@ -273,14 +273,14 @@ impl FullBackups {
         self.retention
             .check_can_make_space(&store, source.length, SpaceClaim::Import, None)
             .await?;
-        self.scan(source, Some(Wanted::default()), None, &Job::default())
+        self.scan(source, Some(ReadFilter::default()), None, &Job::default())
             .await
     }
 
     async fn scan(
         &self,
         mut source: Source,
-        wanted: Option<Wanted>,
+        wanted: Option<ReadFilter>,
         mut writing: Option<&mut Writing>,
         job: &Job,
     ) -> Result<Scanned, BackupError> {
@@ -355,7 +355,7 @@ impl FullBackups {
             .await?;
         let mut writing = store.begin(&known.cluster_id, backup.begun_at_ms, length)?;
         // No key is empty, so this finds only the revision.
-        let wanted = (known.revision == 0).then(|| Wanted::of("", Some(""), false));
+        let wanted = (known.revision == 0).then(|| ReadFilter::of("", Some(""), false));
         let copied = self.scan(source, wanted, Some(&mut writing), job);
         let Scanned {
             contents, database, ..
@@ -513,7 +513,7 @@ mod tests {
         let fetch = async |path: &str| {
             let url = format!("http://127.0.0.1:{port}/{path}?password=secret");
             let begun = backups.full.fetch(&url, "alice").unwrap();
-            let failed = backups.full.copy_ended(&begun.id).await;
+            let failed = backups.full.wait_for_attempt_end(&begun.id).await;
             failed.and_then(|it| it.error)
         };
         assert_eq!(fetch("db").await, None);

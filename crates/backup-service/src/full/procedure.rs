@@ -134,7 +134,7 @@ impl FullBackups {
 
             // 2. Ask a member for a snapshot.
             let donors = match request.kind {
-                BackupKind::Safety => Donors::Left,
+                BackupKind::Safety => Donors::HealthyOrSurviving,
                 BackupKind::Regular | BackupKind::Import => Donors::Healthy,
             };
             let snapshot = job.interruptible(async {
@@ -146,7 +146,7 @@ impl FullBackups {
                 Ok((auth, snapshot.map_err(BackupError::NoSource)?))
             });
             let (auth, snapshot) = snapshot.await?;
-            let (source, _reading) = (snapshot.source, snapshot.reading);
+            let (source, _reading) = (snapshot.source, snapshot.defragmentation_guard);
             let cluster_id = source.cluster_id.to_string();
             let mut manifest = Manifest {
                 format: FORMAT,
@@ -244,7 +244,7 @@ impl FullBackups {
         let store = self.repository.store_for_data().await?;
         // The segments only refine the check for lost data, so a failure to list them must not
         // prevent the backup.
-        let _ = self.repository.know_segments().await;
+        let _ = self.repository.list_segments_if_stale().await;
         Ok(store)
     }
 

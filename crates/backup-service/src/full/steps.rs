@@ -15,7 +15,7 @@ use super::FullBackups;
 use crate::cluster::{MemberEndpoint, RequestLimits};
 use crate::error::BackupError;
 use crate::jobs::Job;
-use crate::recorder::{FLUSHED_WITHIN, auth_of};
+use crate::recorder::{CHANGE_FLUSH_TIMEOUT, auth_of};
 use etcd_admin::EtcdError;
 use futures_util::stream::BoxStream;
 
@@ -135,7 +135,7 @@ async fn intact_revision(
     doubted: &Manifest,
 ) -> Option<i64> {
     let doubt = doubted.doubt.as_ref().filter(|doubt| !doubt.begins_anew)?;
-    backups.recorder.flush_changes(FLUSHED_WITHIN).await;
+    backups.recorder.flush_changes(CHANGE_FLUSH_TIMEOUT).await;
     let catalog = backups.repository.catalog();
     let Some((mut reached, segments)) = catalog.segments_with_loss(doubted) else {
         return catalog.intact_revision(&doubt.better);

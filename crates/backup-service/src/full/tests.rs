@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use super::import::Upload;
 use super::*;
 use crate::BackupService;
-use crate::config::OWN_DIRECTORY;
+use crate::config::DEFAULT_STORE_DIRECTORY;
 use crate::error::BackupError;
 use crate::jobs::Job;
 use crate::tests::samples;
@@ -201,7 +201,7 @@ async fn five_are_kept_and_the_list_says_which_go_next() {
     backups
         .repository
         .edit_config(|own| (own.is_own_disk, own.keep.last) = (false, 5));
-    std::fs::create_dir(state.path().join(OWN_DIRECTORY)).unwrap();
+    std::fs::create_dir(state.path().join(DEFAULT_STORE_DIRECTORY)).unwrap();
     let store = backups.repository.store().await.unwrap();
     for day in 0..6 {
         write(&store, day * 86_400, manifest.clone()).await;
@@ -283,7 +283,7 @@ async fn a_store_that_was_changed_or_is_not_mounted() {
         backups
     };
     let first = open(None);
-    let now = (samples::calendar_ms() - samples::NOW_MS) / 1000;
+    let now = (samples::system_time_ms() - samples::NOW_MS) / 1000;
     write(
         &first.repository.store().await.unwrap(),
         now,
@@ -386,7 +386,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     let backups = backups(state.path(), view);
     backups.repository.set_schedule("60");
     let store = backups.repository.store().await.unwrap();
-    let now = (samples::calendar_ms() - samples::NOW_MS) / 1000;
+    let now = (samples::system_time_ms() - samples::NOW_MS) / 1000;
     let ten_years = now + 10 * 365 * 24 * 60 * MINUTE;
     let at = |revision: i64| Manifest {
         revision,
@@ -441,7 +441,7 @@ async fn a_backup_from_the_future_leads_nothing_astray() {
     let taken = backups.full.attempt().unwrap();
     assert_eq!(taken.by, "the schedule");
     assert!(
-        taken.begun_at_ms.abs_diff(samples::calendar_ms()) < 10_000,
+        taken.begun_at_ms.abs_diff(samples::system_time_ms()) < 10_000,
         "{taken:?}"
     );
 
@@ -466,7 +466,7 @@ async fn put_backup(
     cluster_id: &str,
     minutes_ago: u64,
 ) -> Manifest {
-    let begun_at_ms = samples::calendar_ms() - minutes_ago * 60_000;
+    let begun_at_ms = samples::system_time_ms() - minutes_ago * 60_000;
     let store = backups.repository.store().await.unwrap();
     let mut writing = store.begin(cluster_id, begun_at_ms, 4).unwrap();
     writing.put(b"data").await.unwrap();
@@ -532,7 +532,10 @@ async fn list_and_status_follow_the_store() {
     let backups = backups(state.path(), samples::healthy_view());
     let older = put_backup(&backups, "c1", 2).await;
     let newest = put_backup(&backups, "c1", 1).await;
-    backups.repository.note_verified(newest.clone(), None).await;
+    backups
+        .repository
+        .record_verification_result(newest.clone(), None)
+        .await;
     std::fs::remove_file(backups.repository.store().await.unwrap().location(&newest))
         .unwrap();
     let listed = backups.backup_list().await.unwrap().backups.pop().unwrap();
@@ -554,7 +557,7 @@ async fn list_and_status_follow_the_store() {
 
     backups
         .repository
-        .note_verified(newest.clone(), Some("damaged".into()))
+        .record_verification_result(newest.clone(), Some("damaged".into()))
         .await;
     assert_eq!(backups.show(LATEST).await.unwrap().id, older.id);
     backups.delete(&newest.id).await.unwrap();

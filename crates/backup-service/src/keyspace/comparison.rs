@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 use etcd_launch::{MemberId, SlotName};
 
 use super::{KeyReader, spawn_thread};
@@ -39,7 +39,9 @@ impl KeyReader {
     ) -> Result<MemberHashes, String> {
         let mut result = MemberHashes::default();
         for pod in pods {
-            let read = self.keys_from(Some(pod), &Wanted::default(), &job).await;
+            let read = self
+                .keys_from(Some(pod), &ReadFilter::default(), &job)
+                .await;
             let (database, source) = read.map_err(|why| why.to_string())?;
             if result.hashes.is_empty() {
                 result.revision = database.revision;

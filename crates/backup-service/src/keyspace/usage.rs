@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_api::keys::Usage;
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 
 use tokio::time::timeout;
 
@@ -79,8 +79,8 @@ impl UsageMeter {
         depth: u8,
         job: &Job,
     ) -> Result<Usage, KeyspaceError> {
-        let wanted = Wanted::of(prefix, None, false);
-        let (database, _) = self.keys.keys_now(&wanted, job).await?;
+        let wanted = ReadFilter::of(prefix, None, false);
+        let (database, _) = self.keys.read_current_keys(&wanted, job).await?;
         spawn_thread(move || Ok(etcd_keys::usage::of(&database, &wanted.prefix, depth)?))
             .await
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::disk::megabytes;
 use etcd_api::keys::{PrefixOrder, PrefixPreview, Tally};
 use etcd_keys::Database;
-use etcd_keys::restoring::{BYTES_AT_ONCE, Restore, Write};
+use etcd_keys::restoring::{MAX_TXN_BYTES, Restore, Write};
 use tokio::sync::{mpsc, oneshot};
 
 use super::PrefixRestore;
@@ -45,7 +45,7 @@ fn validate_restore(restore: &Restore<'_>, quota: u64) -> Result<Tally, Keyspace
         validate_quota(restore.cluster.live_bytes() + bytes, quota)?;
         // etcd's quota check adds the size of a request to the size of the database file,
         // regardless of the free pages in the file.
-        let file = restore.cluster.file_bytes + bytes.min(BYTES_AT_ONCE);
+        let file = restore.cluster.file_bytes + bytes.min(MAX_TXN_BYTES);
         if file >= quota {
             return Err(KeyspaceError::OverQuota(megabytes(file), megabytes(quota)));
         }
@@ -89,7 +89,7 @@ impl PrefixRestore {
         let job = &job.on_behalf_of(Initiator::DryRun);
         let wanted = order.wanted(false);
         let backup = self.snapshots.keys_of(&order.backup, &wanted, job).await?;
-        let (cluster, _) = self.keys.keys_now(&wanted, job).await?;
+        let (cluster, _) = self.keys.read_current_keys(&wanted, job).await?;
         self.validate_cluster(&order)?;
         if order.revision == 0 {
             order.revision = cluster.revision;
@@ -131,7 +131,7 @@ impl PrefixRestore {
         job: &Job,
     ) -> Result<(), KeyspaceError> {
         let wanted = order.wanted(false);
-        let (cluster, source) = self.keys.keys_now(&wanted, job).await?;
+        let (cluster, source) = self.keys.read_current_keys(&wanted, job).await?;
         let url = &source.url;
         let member = self
             .env
@@ -169,8 +169,8 @@ impl PrefixRestore {
                 let answer = sent.and_then(|()| answer.blocking_recv().ok());
                 answer.ok_or_else(|| io::Error::other("the pass has ended"))
             };
-            let keys =
-                restore.carry_out(&mut transact, &mut |keys| update_progress(keys))?;
+            let keys = restore
+                .write_to_cluster(&mut transact, &mut |keys| update_progress(keys))?;
             update_progress(&keys);
             match keys.missing() {
                 0 => Ok(()),

@@ -189,7 +189,7 @@ mod tests {
                 .take_backfill()
                 .map(|(skip, backup)| (skip.after.revision, backup.revision))
         };
-        backups.repository.know_segments().await.unwrap();
+        backups.repository.list_segments_if_stale().await.unwrap();
         backups.recorder.state().progress.skip = Some(Skip {
             cluster_id: String::new(),
             after: head(10),

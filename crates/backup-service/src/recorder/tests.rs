@@ -5,7 +5,7 @@ use etcd_api::keys::{KeyChange, KeyLine};
 use etcd_backup::catalog::{Trigger, View};
 use etcd_backup::store::Segment;
 use etcd_backup::{Keep, Manifest};
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -27,7 +27,7 @@ fn backups(state: &Path) -> Instance {
 
 async fn history(backups: &Arc<BackupService>) -> Vec<KeyLine> {
     let (sender, mut lines) = mpsc::channel(100);
-    let wanted = Wanted::of("", Some("k"), true);
+    let wanted = ReadFilter::of("", Some("k"), true);
     backups
         .snapshots
         .history(&wanted, 0, &Job::default(), sender)
@@ -106,8 +106,9 @@ async fn the_retention_keeps_what_the_window_needs() {
         backups.env.cluster_id(),
     );
     // Revision N was written on day N, and today is day 12.
-    let time =
-        |day: i64| samples::calendar_ms() - (12 - day).unsigned_abs() * DAY_MS - 60_000;
+    let time = |day: i64| {
+        samples::system_time_ms() - (12 - day).unsigned_abs() * DAY_MS - 60_000
+    };
     for day in 1..=11 {
         let segment = Segment {
             first: day + 1,

@@ -13,7 +13,7 @@ use etcd_backup::catalog::{BackupKind, Catalog, RecoveryPoint, Trigger};
 use etcd_backup::unpacking::Unpacker;
 use etcd_backup::{Manifest, Store, StoreError, manifest};
 use etcd_keys::report::KeyCounts;
-use etcd_keys::{Database, KeysError, Wanted};
+use etcd_keys::{Database, KeysError, ReadFilter};
 use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tokio::sync::mpsc;
@@ -98,7 +98,7 @@ impl Repository {
         let (parser, database) = spawn_parser(
             format!("backup {}", manifest.id),
             false,
-            Wanted::default(),
+            ReadFilter::default(),
             self.env.disk.scratch.clone(),
         );
         let scan = self.check_into(manifest, Some(parser), job).await?;
@@ -122,7 +122,7 @@ impl Repository {
         )
         .await;
         if let Err(BackupError::Damaged { why, .. }) = &checked {
-            self.note_verified(manifest.clone(), Some(why.clone()))
+            self.record_verification_result(manifest.clone(), Some(why.clone()))
                 .await;
         }
         checked
@@ -145,7 +145,9 @@ impl Repository {
                 let (repository, manifest) = (Arc::clone(&repository), marked.clone());
                 async move {
                     if let StoreError::Damaged(why) = &error {
-                        repository.note_verified(manifest, Some(why.clone())).await;
+                        repository
+                            .record_verification_result(manifest, Some(why.clone()))
+                            .await;
                     }
                     Err(error)
                 }
@@ -171,7 +173,7 @@ impl Repository {
         let (parser, database) = spawn_parser(
             manifest.id.clone(),
             true,
-            Wanted::default(),
+            ReadFilter::default(),
             self.env.disk.scratch.clone(),
         );
         while let Some(piece) = pieces.try_next().await.map_err(BackupError::from)? {
@@ -180,7 +182,7 @@ impl Repository {
         }
         drop(parser);
         let database = database.await?;
-        spawn_thread(move || Ok(etcd_keys::looks::counts(&database)?)).await
+        spawn_thread(move || Ok(etcd_keys::key_listing::counts(&database)?)).await
     }
 
     pub(crate) async fn is_damaged(&self, manifest: &Manifest, job: &Job) -> bool {
@@ -192,7 +194,11 @@ impl Repository {
 
     /// Logs and announces the result of a verification, and writes it to the backup's manifest.
     /// `error` is `None` if the backup can be restored.
-    pub(crate) async fn note_verified(&self, manifest: Manifest, error: Option<String>) {
+    pub(crate) async fn record_verification_result(
+        &self,
+        manifest: Manifest,
+        error: Option<String>,
+    ) {
         let id = manifest.id.clone();
         let what = if let Some(error) = &error {
             warn!(id, why = error, "THE BACKUP CANNOT BE RESTORED");
@@ -218,7 +224,7 @@ impl Repository {
     }
 
     /// Records a verification that has ended without a result.
-    pub(crate) fn note_unverified(&self, id: &str, why: &str) {
+    pub(crate) fn record_inconclusive_verification(&self, id: &str, why: &str) {
         warn!(id, why, "the backup was not verified");
         self.state().not_verified =
             Some((id.to_owned(), format!("was not verified: {why}")));

@@ -103,7 +103,7 @@ impl Repository {
             .iter()
             .map(|id| backup_id::split(id).0.to_owned());
         InUse {
-            is_any_needed: view.restore.is_checking,
+            are_all_in_use: view.restore.is_checking,
             restored: holds.chain(source).collect(),
             verified: state.verification.running.clone(),
         }

@@ -42,7 +42,7 @@ pub(super) fn is_stored(catalog: &Catalog, id: &str) -> bool {
 
 impl Repository {
     pub(super) fn sandboxes(&self) -> MappedMutexGuard<'_, Sandboxes> {
-        self.env.part(|state| &mut state.sandboxes)
+        self.env.lock_state_part(|state| &mut state.sandboxes)
     }
 
     pub(super) fn change_sandboxes(&self, change: impl FnOnce(&mut Sandboxes)) {
@@ -172,7 +172,7 @@ impl Repository {
             )
         };
         let mut failed = FailedFiles::default();
-        let listed = match open(&files)?.look().await {
+        let listed = match open(&files)?.list_with_problems().await {
             Ok(listed) => listed,
             Err(_) => {
                 for (path, error) in files
@@ -181,7 +181,7 @@ impl Repository {
                 {
                     failed.add(path, &error);
                 }
-                open(&files)?.look().await?
+                open(&files)?.list_with_problems().await?
             }
         };
         // Copying unencrypted files from one sandbox to the next exposes them no further. Any other

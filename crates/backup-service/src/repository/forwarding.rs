@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::Repository;
-use crate::config::{own_url, store_url};
+use crate::config::{default_store_url, store_url};
 use crate::error::BackupError;
 use crate::state::MovedStore;
 
@@ -80,7 +80,7 @@ impl Repository {
         let Some(last) = last else {
             return;
         };
-        if from == own_url(self.env.disk.state_dir()) {
+        if from == default_store_url(self.env.disk.state_dir()) {
             return;
         }
         let write = async {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_backup::StoreError;
-use etcd_backup::store::Listed;
+use etcd_backup::store::StoreListing;
 use etcd_launch::write_private;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -68,7 +68,7 @@ impl Repository {
             self.list().await?;
         }
         if !listing.has_segments_listed {
-            self.know_segments().await?;
+            self.list_segments_if_stale().await?;
         }
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Repository {
         let began = self.apply(Input::ListingBegan(Scope::Backups));
         let listing = catch_panic(async {
             let store = self.store().await?;
-            let listed = store.look().await?;
+            let listed = store.list_with_problems().await?;
             self.read_forwarding(&store, &listed.manifests).await;
             Ok(listed)
         });
@@ -148,21 +148,21 @@ impl Repository {
 
     fn save_manifest_cache(&self) {
         let file = self.env.disk.state_dir().join(MANIFEST_CACHE_FILE);
-        if let Some(text) = self.manifests.changed()
+        if let Some(text) = self.manifests.to_json_if_changed()
             && let Err(error) = write_private(&file, &text)
         {
             warn!(%error, "cannot remember the manifests of the backups");
         }
     }
 
-    fn add_listed(&self, began: Sequence, listed: Listed) {
+    fn add_listed(&self, began: Sequence, listed: StoreListing) {
         let result = ListingResult::Backups {
             manifests: listed.manifests,
             pins: listed.pins,
-            unreadable_stores: listed.unread,
+            unreadable_stores: listed.unreadable_stores,
         };
         self.apply(Input::ListingEnded(began, result));
-        self.state().unfinished_uploads = listed.halves;
+        self.state().unfinished_uploads = listed.unfinished_uploads;
         self.update_known_stores();
         self.record_timeline();
         self.compare_with_expected();
@@ -217,11 +217,11 @@ impl Repository {
     async fn track_answers<F: Future>(&self, job: Job, listing: F) -> F::Output {
         let mut listing = Box::pin(listing);
         loop {
-            let answers = self.manifests.heard();
+            let answers = self.manifests.progress_count();
             if let Ok(output) = timeout(PROGRESS_INTERVAL, &mut listing).await {
                 return output;
             }
-            if self.manifests.heard() != answers {
+            if self.manifests.progress_count() != answers {
                 job.progress();
             }
         }
@@ -232,13 +232,13 @@ impl Repository {
     /// respond at all, waits for the listing's error.
     pub(crate) async fn list_for_client(self: &Arc<Self>) -> Result<(), BackupError> {
         let this = Arc::clone(self);
-        let heard = self.manifests.heard();
+        let heard = self.manifests.progress_count();
         let mut listing = self.env.jobs.spawn(async move { this.list().await });
         let ended = match timeout(CLIENT_TIMEOUT, &mut listing).await {
             Ok(ended) => ended,
-            Err(_) if self.manifests.heard() == heard => listing.await,
+            Err(_) if self.manifests.progress_count() == heard => listing.await,
             Err(_) => {
-                self.apply(Input::CacheRead(self.store().await?.remembered(&[])));
+                self.apply(Input::CacheRead(self.store().await?.cached_manifests(&[])));
                 if self.state().inventory.listing().backups.is_empty() {
                     return Err(BackupError::StillReading(self.config().url.clone()));
                 }
@@ -286,7 +286,7 @@ impl Repository {
         }
     }
 
-    pub(crate) async fn know_segments(&self) -> Result<(), BackupError> {
+    pub(crate) async fn list_segments_if_stale(&self) -> Result<(), BackupError> {
         self.list_segments(SEGMENT_LISTING_INTERVAL).await
     }
 }

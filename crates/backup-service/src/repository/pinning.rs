@@ -38,7 +38,7 @@ enum Change {
 
 impl Repository {
     pub(crate) fn held_pins(&self) -> MappedMutexGuard<'_, HeldPins> {
-        self.env.part(|state| &mut state.held_pins)
+        self.env.lock_state_part(|state| &mut state.held_pins)
     }
 
     pub(crate) fn pins(&self) -> Pins {

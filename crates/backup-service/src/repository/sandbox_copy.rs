@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use etcd_api::What;
-use etcd_backup::store::{Listed, PinFile, Segment};
+use etcd_backup::store::{PinFile, Segment, StoreListing};
 use etcd_backup::{Manifest, Store, StoreError};
 use tokio::time::Instant;
 
@@ -126,7 +126,7 @@ impl SandboxCopy<'_> {
 
     /// Copies the full backups: first those that a restore is waiting for, then the pinned ones
     /// from newest to oldest, and then the rest from newest to oldest.
-    pub(super) async fn backups(&mut self, listed: Listed) {
+    pub(super) async fn backups(&mut self, listed: StoreListing) {
         let (unreadable, mut backups): (Vec<_>, Vec<_>) = listed
             .manifests
             .into_iter()

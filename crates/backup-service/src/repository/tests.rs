@@ -129,7 +129,8 @@ async fn an_earlier_listing_does_not_undo_a_verification() {
         };
         write(&repository.store().await.unwrap(), 0, manifest).await;
         let stale = repository.manifests().await;
-        let verification = repository.note_verified(stale[0].clone(), error.clone());
+        let verification =
+            repository.record_verification_result(stale[0].clone(), error.clone());
         during_listing(repository, stale, verification).await;
         assert_eq!(
             repository.catalog().last_verification(),
@@ -147,7 +148,7 @@ async fn a_late_verification_does_not_bring_back_a_deleted_backup() {
     let manifest = repository.manifests().await.remove(0);
     backups.delete(&manifest.id).await.unwrap();
     repository
-        .note_verified(manifest, Some("it has no archive".to_owned()))
+        .record_verification_result(manifest, Some("it has no archive".to_owned()))
         .await;
     assert_eq!(repository.manifests().await, []);
 }
@@ -164,9 +165,9 @@ async fn manifests_are_read_once() {
         write(&store, second, Manifest::default()).await;
     }
     let count_store_reads = async |backups: &BackupService| {
-        let before = backups.repository.manifests.heard();
+        let before = backups.repository.manifests.progress_count();
         assert_eq!(backups.repository.manifests().await.len(), 3);
-        backups.repository.manifests.heard() - before
+        backups.repository.manifests.progress_count() - before
     };
     // Each of the three backups has two files to list, and only the first listing reads the three
     // manifests.
@@ -196,12 +197,12 @@ async fn the_check_of_a_restore_lists_the_store_once() {
     writing.finish(manifest).await.unwrap();
     backups.repository.ensure_listed().await.unwrap();
 
-    let before = backups.repository.manifests.heard();
+    let before = backups.repository.manifests.progress_count();
     backups
         .restore
         .check_stored("latest", Default::default())
         .await
         .unwrap();
     // One listing counts the two files of the backup.
-    assert_eq!(backups.repository.manifests.heard() - before, 2);
+    assert_eq!(backups.repository.manifests.progress_count() - before, 2);
 }

@@ -123,7 +123,9 @@ fn send_batches(
     let send = |batch| sender.blocking_send(batch).map_err(io::Error::other);
     let (mut batch, mut bytes) = (Vec::new(), 0);
     backup.keys(0, &mut |name, key| {
-        let Some(version) = key.now.filter(|version| leases.contains(&version.lease))
+        let Some(version) = key
+            .current
+            .filter(|version| leases.contains(&version.lease))
         else {
             return Ok(());
         };
@@ -159,7 +161,7 @@ async fn find_released(
             }
             // The lease may have expired since the leases were listed.
             if member.granted_ttl(*lease).await?.is_some() {
-                released.push(text::written(key));
+                released.push(text::escape_bytes(key));
             }
             if released.len() > MAX_LISTED_KEYS {
                 return Ok(released);

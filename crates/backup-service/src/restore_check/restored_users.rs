@@ -15,7 +15,7 @@ use etcd_api::backup_id::{self, UserChoice};
 use etcd_api::backups::{NAMED_USERS, name_some};
 use etcd_backup::Manifest;
 use etcd_backup::catalog::BackupKind;
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 use etcd_keys::auth::AuthData;
 use tokio::time::{sleep, timeout};
 
@@ -42,10 +42,10 @@ pub(crate) struct RestoredUsers {
 
 /// Returns a key filter that matches nothing, for reading only the users of a snapshot. It asks for
 /// the empty key, which etcd does not allow.
-fn no_keys() -> Wanted {
-    Wanted {
+fn no_keys() -> ReadFilter {
+    ReadFilter {
         is_exact: true,
-        ..Wanted::default()
+        ..ReadFilter::default()
     }
 }
 
@@ -97,7 +97,7 @@ impl RestoredUsers {
     /// Reads the cluster's users and roles from a snapshot, including every change that was
     /// acknowledged before the call.
     pub(crate) async fn read_current(&self, job: &Job) -> Result<AuthData, BackupError> {
-        match self.snapshots.keys.keys_now(&no_keys(), job).await {
+        match self.snapshots.keys.read_current_keys(&no_keys(), job).await {
             Ok((database, _)) => Ok(database.auth),
             Err(why) => Err(BackupError::UsersUnknown("the cluster", why.to_string())),
         }
@@ -210,7 +210,8 @@ impl RestoredUsers {
         if BackupKind::of(manifest) == BackupKind::Import {
             return self.is_migration_running();
         }
-        BackupKind::has_replaced_data(manifest) && !backup_id::is_moment(&manifest.id)
+        BackupKind::has_replaced_data(manifest)
+            && !backup_id::is_recovery_point(&manifest.id)
     }
 
     async fn serves_with_authentication(&self) -> bool {
@@ -256,7 +257,7 @@ impl RestoredUsers {
 
     /// Saves the cluster's current users, and returns the ID of a snapshot that combines them with
     /// the keys of the backup `id`.
-    pub(crate) async fn keep_current(
+    pub(crate) async fn id_with_current_users(
         &self,
         id: &str,
         job: &Job,

@@ -135,11 +135,14 @@ async fn damaged_pages_stop_no_serving_cluster() {
         let failure = Some("etcdutl has panicked".to_owned());
         backups
             .repository
-            .note_verified(manifest.clone(), failure)
+            .record_verification_result(manifest.clone(), failure)
             .await;
         let after_failure = backups.restore.check_stored(&id, with_leased).await;
         assert_eq!(after_failure.is_err(), is_refused, "{after_failure:?}");
-        backups.repository.note_verified(manifest, None).await;
+        backups
+            .repository
+            .record_verification_result(manifest, None)
+            .await;
         backups
             .restore
             .check_stored(&id, with_leased)

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use etcd_api::keys::{KeyLine, PartialRestore, PrefixOrder, PrefixPreview, Usage};
-use etcd_keys::{Database, Wanted};
+use etcd_keys::{Database, ReadFilter};
 use etcd_launch::SlotName;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -20,7 +20,7 @@ impl BackupService {
     pub async fn backup_keys(
         &self,
         id: &str,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
         self.snapshots.keys_of(id, wanted, job).await
@@ -30,16 +30,16 @@ impl BackupService {
     /// acknowledged before the call.
     pub async fn current_keys(
         &self,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         job: &Job,
     ) -> Result<Database, KeyspaceError> {
-        Ok(self.keys.keys_now(wanted, job).await?.0)
+        Ok(self.keys.read_current_keys(wanted, job).await?.0)
     }
 
     /// Sends the recorded changes of the wanted keys since a time, the newest first, until the receiver is dropped.
     pub async fn key_history(
         &self,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         since_ms: u64,
         job: &Job,
         lines: mpsc::Sender<KeyLine>,

@@ -5,14 +5,14 @@ use std::pin::pin;
 use etcd_api::keys::KeyLine;
 use etcd_backup::catalog::{View, utc};
 use etcd_backup::store::Segment;
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 
 use super::Snapshots;
 use crate::error::BackupError;
 use crate::jobs::Job;
-use crate::recorder::FLUSHED_WITHIN;
+use crate::recorder::CHANGE_FLUSH_TIMEOUT;
 
 fn gap(first: i64, last: i64, from_ms: u64, until_ms: u64, cause: &str) -> KeyLine {
     let (from, until) = (utc(from_ms), utc(until_ms));
@@ -26,7 +26,7 @@ impl Snapshots {
     /// early if the receiver is dropped.
     pub(crate) async fn history(
         &self,
-        wanted: &Wanted,
+        wanted: &ReadFilter,
         since_ms: u64,
         job: &Job,
         lines: mpsc::Sender<KeyLine>,
@@ -34,8 +34,8 @@ impl Snapshots {
         job.set_step("waiting for the store to list the segments");
         let store = self.repository.store().await?;
         self.repository.list_for_client().await?;
-        self.repository.know_segments().await?;
-        self.recorder.flush_changes(FLUSHED_WITHIN).await;
+        self.repository.list_segments_if_stale().await?;
+        self.recorder.flush_changes(CHANGE_FLUSH_TIMEOUT).await;
         let catalog = self.repository.catalog();
         let clusters = catalog.recorded_past();
         if clusters.is_empty() {

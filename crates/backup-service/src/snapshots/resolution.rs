@@ -10,7 +10,7 @@ use etcd_keys::rewriting::Leases;
 
 use super::Snapshots;
 use crate::error::BackupError;
-use crate::recorder::FLUSHED_WITHIN;
+use crate::recorder::CHANGE_FLUSH_TIMEOUT;
 
 /// How long a new installation reuses a listing of the segments. The time is short, because another
 /// installation may still be writing the segments that are about to be restored.
@@ -139,12 +139,12 @@ impl Snapshots {
                 .list_segments(MAX_FOREIGN_LISTING_AGE)
                 .await?;
         }
-        self.repository.know_segments().await?;
+        self.repository.list_segments_if_stale().await?;
         if target
             .point
             .is_some_and(|point| self.repository.catalog().is_after_stored(point))
         {
-            self.recorder.flush_changes(FLUSHED_WITHIN).await;
+            self.recorder.flush_changes(CHANGE_FLUSH_TIMEOUT).await;
         }
         let catalog = self.repository.catalog();
         let mut chosen = match target.point {

@@ -13,7 +13,8 @@ use parking_lot::MappedMutexGuard;
 
 impl Snapshots {
     fn saved_users(&self) -> MappedMutexGuard<'_, BTreeSet<u64>> {
-        self.env.part(|state| &mut state.restore.saved_users)
+        self.env
+            .lock_state_part(|state| &mut state.restore.saved_users)
     }
 
     /// Writes `users` to the store, and returns the timestamp by which a snapshot ID can refer to

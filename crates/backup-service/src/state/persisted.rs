@@ -14,7 +14,7 @@ use super::recording::{Progress, RecorderState};
 use super::sandboxes::{SandboxStore, Sandboxes};
 use super::stores::{StoreContent, Stores};
 use super::{Attempt, Preemption, RestoreState, State, VerificationState};
-use crate::config::{Config, OWN_DIRECTORY, own_url};
+use crate::config::{Config, DEFAULT_STORE_DIRECTORY, default_store_url};
 use crate::pins::HeldPins;
 
 /// The most damaged segments that are persisted, because the state store limits the size of an
@@ -78,7 +78,7 @@ impl State {
         let mut stores = Stores::read(state_dir);
         if !config.is_own_disk && own_directory.is_dir() {
             // The local default store still holds backups from before `backup.store` was first set.
-            stores.note(&own_url(state_dir), StoreContent::Backups, now_ms);
+            stores.note(&default_store_url(state_dir), StoreContent::Backups, now_ms);
         }
         stores.known.extend(saved.stores);
         saved
@@ -144,7 +144,7 @@ impl State {
         let mut stores = self.stores.known.clone();
         // Do not persist the URL of the local default store, because a scheduler on another machine
         // cannot access this disk.
-        stores.remove(&own_url(state_dir));
+        stores.remove(&default_store_url(state_dir));
         let own_sandbox = sandbox_machine
             .and_then(|machine| self.own_sandbox(config, state_dir, machine));
         let damaged = self.inventory.damaged_segments().iter().rev();
@@ -194,7 +194,7 @@ impl State {
         state_dir: &Path,
         machine: &str,
     ) -> Option<SandboxStore> {
-        let own_url = own_url(state_dir);
+        let own_url = default_store_url(state_dir);
         let mut ids = Vec::new();
         for entry in self.inventory.listing().backups.iter() {
             if *entry.manifest.earlier_store.as_ref().unwrap_or(&config.url) == own_url {
@@ -225,5 +225,5 @@ impl State {
 }
 
 fn own_directory(state_dir: &Path) -> PathBuf {
-    state_dir.join(OWN_DIRECTORY)
+    state_dir.join(DEFAULT_STORE_DIRECTORY)
 }

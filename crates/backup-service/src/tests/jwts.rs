@@ -2,7 +2,7 @@
 //! JWTs.
 
 use etcd_api::backup_id::{UserChoice, with_user_choice};
-use etcd_keys::Wanted;
+use etcd_keys::ReadFilter;
 
 use super::*;
 
@@ -22,7 +22,7 @@ async fn the_users_of_a_backup_get_a_revision_above_that_of_all_jwts() {
         let request = with_user_choice(&backup, choice);
         let source = backups.prepare_restore(&request, false, false, &|_| {});
         let id = Box::pin(source).await.unwrap().id;
-        let wanted = Wanted::default();
+        let wanted = ReadFilter::default();
         let database = backups.snapshots.keys_of(&id, &wanted, &job).await;
         let users = database.unwrap().auth;
         (

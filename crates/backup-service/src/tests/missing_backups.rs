@@ -42,7 +42,7 @@ async fn empty_backups_from_a_store_that_looked_empty_do_not_displace_the_one_wi
     assert_eq!(service.ids()[0], good);
     assert!(matches!(
         backups.facts().warnings()[..],
-        [Warning::Worse { .. }]
+        [Warning::SuspectedDataLoss { .. }]
     ));
 
     backups.repository.accept(&newest).await.unwrap();

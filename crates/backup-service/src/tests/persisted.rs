@@ -210,7 +210,7 @@ async fn a_segment_stays_damaged_on_another_host_until_it_is_repaired() {
             .segments[0]
             .is_damaged
     };
-    second.repository.know_segments().await.unwrap();
+    second.repository.list_segments_if_stale().await.unwrap();
     assert!(is_damaged());
     store.put_segment("c1", &packed).await.unwrap();
     second.repository.reread_damaged_segments().await;

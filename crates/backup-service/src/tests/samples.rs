@@ -21,7 +21,7 @@ pub(crate) const NOW_MS: u64 = 1_763_700_000_000;
 const QUOTA_BYTES: u64 = 2 << 30;
 
 /// The real time in milliseconds since 1970.
-pub(crate) fn calendar_ms() -> u64 {
+pub(crate) fn system_time_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     since_epoch.as_millis().try_into().unwrap()
 }
@@ -112,7 +112,7 @@ pub(crate) fn backups_with(
     view: ClusterView,
     state: &Arc<StandInStateStore>,
 ) -> Instance {
-    let host = StandInHost::new(Clock::starting_at(calendar_ms()), state);
+    let host = StandInHost::new(Clock::starting_at(system_time_ms()), state);
     Instance::start(options, &watch::Sender::new(Arc::new(view)), host)
 }
 

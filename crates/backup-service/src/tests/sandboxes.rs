@@ -143,7 +143,7 @@ async fn all_files_follow_into_each_sandbox_and_are_encrypted_in_a_later_store()
     assert_eq!(backups.env.to_persisted().sandboxes, []);
     let pins = backups.repository.pins().of(&manifests[0]);
     assert_eq!(pins[0].reason, PinReason::RestoreSource);
-    backups.repository.know_segments().await.unwrap();
+    backups.repository.list_segments_if_stale().await.unwrap();
     let catalog = backups.repository.catalog();
     assert_eq!(
         catalog

@@ -644,7 +644,7 @@ async fn a_listing_that_hangs_does_not_hold_up_the_next_store() {
         .backups
         .reconfigure(&service.options.backup, &Default::default())
         .await;
-    let within = etcd_backup::store::SILENT_FOR / 2;
+    let within = etcd_backup::store::STORE_RESPONSE_TIMEOUT / 2;
     let backup = timeout(within, back_up(&service)).await.unwrap();
     assert_eq!(files_of(&service, &next, &backup.id).len(), 2);
     listing.await.unwrap().unwrap();

@@ -119,13 +119,13 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
             world.age().as_secs() / 3600
         );
         world.write_all_keys().await;
-        world.pass(5 * HOUR).await;
+        world.pass_time(5 * HOUR).await;
         Box::pin(world.play(episode)).await;
         if world.random.u8(..3) == 0 {
             world.restart_scheduler().await;
         }
         let hours = world.random.u32(5..24);
-        world.pass(hours * HOUR).await;
+        world.pass_time(hours * HOUR).await;
     }
 
     // Wait until all pins have expired, so that only the backups within the retention counts
@@ -133,7 +133,7 @@ async fn live_for_weeks(seed: u64, store: StoreKind, mut episodes: Vec<Episode>)
     // so the operator deletes these backups.
     for pause in [2 * DAY, 14 * DAY, 5 * HOUR] {
         world.write_all_keys().await;
-        world.pass(pause).await;
+        world.pass_time(pause).await;
     }
     let backups = world.backups();
     let pins = backups
@@ -171,8 +171,8 @@ impl World {
             Episode::RestoreEachPrefixAfterLoss => {
                 let advised = self.lose_keys().await;
                 self.restore(&advised, shop).await;
-                self.pass(5 * HOUR).await;
-                self.pass(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
                 self.restore(&advised, billing).await;
             }
             Episode::RestoreAllKeysAfterLoss => {
@@ -184,7 +184,7 @@ impl World {
                 for _ in 0..2 {
                     self.put("/bulk/counter", &self.age().as_secs().to_string())
                         .await;
-                    self.pass(2 * DAY).await;
+                    self.pass_time(2 * DAY).await;
                 }
                 self.restore(&advised, "/app/").await;
             }
@@ -193,7 +193,7 @@ impl World {
                 self.restore(&source, shop).await;
                 for _ in 0..3 {
                     self.write_all_keys().await;
-                    self.pass(7 * HOUR).await;
+                    self.pass_time(7 * HOUR).await;
                 }
                 self.restore(&source, billing).await;
             }
@@ -218,7 +218,7 @@ impl World {
                 self.store.set_slow(true);
                 self.restore(&source, shop).await;
                 self.restart_scheduler().await;
-                self.pass(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
                 self.store.set_slow(false);
             }
             Episode::FullStore => self.outlast_full_store().await,
@@ -234,7 +234,7 @@ impl World {
                 // retained volume.
                 self.restore(&self.newest_backup(), shop).await;
                 self.restart_scheduler().await;
-                self.pass(2 * DAY).await;
+                self.pass_time(2 * DAY).await;
                 self.release_volume(&saved);
             }
             Episode::RestoreCluster => {
@@ -253,9 +253,9 @@ impl World {
                 let source = self.newest_backup();
                 self.restore(&source, shop).await;
                 self.lose_state().await;
-                self.pass(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
                 self.restart_scheduler().await;
-                self.pass(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
                 self.restore(&source, billing).await;
             }
             Episode::OlderState => {
@@ -267,17 +267,17 @@ impl World {
                 // Without a pin, the safety backup of this restore would displace the backup of the
                 // retained volume.
                 self.restore(&self.newest_backup(), billing).await;
-                self.pass(5 * HOUR).await;
+                self.pass_time(5 * HOUR).await;
             }
             Episode::DamagedUploads => {
                 let good = self.newest_backup();
                 self.are_uploads_damaged = true;
                 self.expect_kept(&good, 11 * HOUR, "no later backup is good");
                 for _ in 0..2 {
-                    self.pass(5 * HOUR).await;
+                    self.pass_time(5 * HOUR).await;
                 }
                 self.are_uploads_damaged = false;
-                self.forget_promise("no later backup is good");
+                self.forget_expectation("no later backup is good");
             }
             Episode::StoreLooksEmpty => {
                 Box::pin(self.lose_keys_while_store_looks_empty()).await
@@ -341,7 +341,7 @@ impl World {
         // The warning may take several backups, because a backup has no key count if the member was
         // too slow to count the keys.
         for _ in 0..5 {
-            self.pass(5 * HOUR).await;
+            self.pass_time(5 * HOUR).await;
             if let Some(advised) = self.advised_restore() {
                 return advised;
             }
@@ -355,7 +355,7 @@ impl World {
             .warnings()
             .into_iter()
             .find_map(|warning| match warning {
-                Warning::Worse { restore, .. } => {
+                Warning::SuspectedDataLoss { restore, .. } => {
                     restore.split(' ').next().map(str::to_owned)
                 }
                 _ => None,
@@ -461,7 +461,7 @@ impl World {
         self.restore(&source, PREFIXES[0].0).await;
         self.settle().await;
         self.store.set_full(true);
-        self.pass(5 * HOUR).await;
+        self.pass_time(5 * HOUR).await;
         let backups = self.backups();
         assert!(
             backups
@@ -473,7 +473,7 @@ impl World {
         self.run(backups.delete(&source)).await.unwrap();
         self.forget(&source);
         self.store.set_full(false);
-        self.pass(2 * HOUR).await;
+        self.pass_time(2 * HOUR).await;
         assert!(self.newest_backup() > source);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{BackupKind, Catalog, Entry, Listing, Service, TimelineId};
-use crate::order::is_ahead;
+use crate::order::is_future_dated;
 
 /// The data that a cluster started with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl TimelineSpan {
     }
 
     fn include(&mut self, at_ms: u64, now_ms: u64) {
-        if !is_ahead(at_ms, now_ms) {
+        if !is_future_dated(at_ms, now_ms) {
             self.first_ms = self.first_ms.min(at_ms);
             self.last_ms = self.last_ms.max(at_ms);
         }
@@ -220,7 +220,7 @@ impl Catalog {
     /// With an empty history, this returns `None` until the store has been listed. The scheduler
     /// may have lost its state, and the manifests may already have the entry.
     #[must_use]
-    pub fn unrecorded(&self) -> Option<&TimelineInfo> {
+    pub fn pending_history_entry(&self) -> Option<&TimelineInfo> {
         let current = self.current()?;
         let must_be_appended = match self.service.history.last() {
             Some(last) => last.id != current.id,

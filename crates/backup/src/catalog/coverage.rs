@@ -10,8 +10,8 @@ use etcd_api::backups::RecoveryRange;
 use super::{BackupId, Catalog, Entry, TimelineId, View};
 use crate::Manifest;
 use crate::manifest::Auth;
-use crate::order::is_ahead;
-use crate::timeline::{Due, Gap, Range, Timeline};
+use crate::order::is_future_dated;
+use crate::timeline::{FullBackupReason, Gap, Range, Timeline};
 
 /// The lag above which the continuous backup is reported as behind. Normally the lag is at most 10
 /// s.
@@ -25,14 +25,14 @@ pub fn utc(at_ms: u64) -> String {
 
 /// The data that is restorable now, but would not be after a proposed change.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Cost {
+pub struct LostCoverage {
     /// The full backups that would be lost, oldest first.
     pub backups: Vec<BackupId>,
     /// The revision ranges of the continuous backup that would be lost.
     pub ranges: Vec<(TimelineId, Range)>,
 }
 
-impl fmt::Display for Cost {
+impl fmt::Display for LostCoverage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let backups = match &self.backups[..] {
             [] => None,
@@ -217,7 +217,7 @@ impl Catalog {
                 && accepts(entry)
                 && (!needs_own_backup || self.is_current(&entry.manifest.cluster_id))
                 && !needs_other_key_or_etcd
-                && !is_ahead(entry.manifest.begun_at_ms, self.now_ms)
+                && !is_future_dated(entry.manifest.begun_at_ms, self.now_ms)
         });
         Some(&newest?.manifest)
     }
@@ -253,16 +253,17 @@ impl Catalog {
     /// Returns why the continuous backup needs a new full backup, or `None` if it needs none.
     /// `auth` is the current state of the cluster's users and roles.
     #[must_use]
-    pub fn full_backup_due(&self, auth: Auth) -> Option<Due> {
+    pub fn full_backup_due(&self, auth: Auth) -> Option<FullBackupReason> {
         let timeline = self.timeline(&self.current()?.id, View::Restorable);
         if let Some(due) = timeline.due(Some(auth), self.now_ms) {
             return Some(due);
         }
         let newest = timeline.bases.last()?;
         if newest.key_id != self.service.keys.last().copied() {
-            return Some(Due::KeyChanged);
+            return Some(FullBackupReason::KeyChanged);
         }
-        self.has_apparent_successor().then_some(Due::Forked)
+        self.has_apparent_successor()
+            .then_some(FullBackupReason::Forked)
     }
 
     /// Returns the highest revision in any listed backup or segment. Clients may have seen this
@@ -288,9 +289,9 @@ impl Catalog {
     /// Returns the recovery points that would be lost if this full backup were deleted, or `None`
     /// if none depend on it.
     #[must_use]
-    pub fn deletion_cost(&self, id: &str) -> Option<Cost> {
+    pub fn deletion_cost(&self, id: &str) -> Option<LostCoverage> {
         let ranges = self.ranges_lost_in(&self.with(|listing, _, _| listing.remove(id)));
-        (!ranges.is_empty()).then_some(Cost {
+        (!ranges.is_empty()).then_some(LostCoverage {
             backups: Vec::new(),
             ranges,
         })
@@ -299,18 +300,18 @@ impl Catalog {
     /// Returns the backups and revision ranges that are restorable in this catalog but not in
     /// `after`, or `None` if there are none.
     #[must_use]
-    pub fn lost_in(&self, after: &Catalog) -> Option<Cost> {
+    pub fn lost_in(&self, after: &Catalog) -> Option<LostCoverage> {
         let backups = self
             .restorable_ids()
             .difference(&after.restorable_ids())
             .copied()
             .cloned()
             .collect();
-        let cost = Cost {
+        let cost = LostCoverage {
             backups,
             ranges: self.ranges_lost_in(after),
         };
-        (cost != Cost::default()).then_some(cost)
+        (cost != LostCoverage::default()).then_some(cost)
     }
 
     fn restorable_ids(&self) -> BTreeSet<&BackupId> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::{Catalog, Entry, Location, TimelineId, Trigger, View};
 use crate::Manifest;
 use crate::manifest::Verified;
-use crate::order::is_ahead;
+use crate::order::is_future_dated;
 
 const VIEWS: [View; 2] = [View::Restorable, View::Stored];
 
@@ -176,7 +176,7 @@ impl Catalog {
             let quality = (
                 entry.is_intact() || assumed_intact == Some(&*entry.id),
                 manifest.doubt.is_some(),
-                is_ahead(manifest.begun_at_ms, self.now_ms),
+                is_future_dated(manifest.begun_at_ms, self.now_ms),
             );
             groups
                 .entry((

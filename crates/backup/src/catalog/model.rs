@@ -138,7 +138,7 @@ impl World {
     fn run_scheduler(&mut self) {
         self.service
             .history
-            .extend(self.catalog().unrecorded().cloned());
+            .extend(self.catalog().pending_history_entry().cloned());
         let head = Head {
             revision: self.tip().0,
             until_ms: self.tick(),

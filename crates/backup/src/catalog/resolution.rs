@@ -61,7 +61,7 @@ impl Latest {
     /// key. If there is one, `restore latest` is refused, and the operator has to name the older
     /// data by its ID.
     #[must_use]
-    pub fn obstacle(
+    pub fn newest_repairable(
         skipped: &[(RecoveryPoint, Defect)],
     ) -> Option<&(RecoveryPoint, Defect)> {
         skipped.iter().rfind(|(_, defect)| defect.is_repairable())

@@ -9,7 +9,7 @@ use etcd_api::backups::name_some;
 use super::{
     BackupId, BackupKind, Catalog, Defect, Entry, Location, RecoveryPoint, View,
 };
-use crate::order::is_ahead;
+use crate::order::is_future_dated;
 use crate::sandbox::SANDBOX_SCHEME;
 use crate::store::Segment;
 use crate::{Doubt, Manifest, doubt};
@@ -46,7 +46,7 @@ pub enum Warning {
         "Backup {id} may lack data: {why}. Older backups are kept. If data was lost, type `restore \
          {restore}`{hint}. If not, type `backup accept {id}`"
     )]
-    Worse {
+    SuspectedDataLoss {
         id: BackupId,
         why: String,
         restore: String,
@@ -87,7 +87,7 @@ impl Warning {
             Warning::Unrestorable { .. } => "unrestorable",
             Warning::Ahead { .. } => "ahead",
             Warning::NotDeleted { .. } => "not_deleted",
-            Warning::Worse { .. } => "worse",
+            Warning::SuspectedDataLoss { .. } => "worse",
             Warning::StoreChanged { .. } => "store_changed",
             Warning::EarlierUnreadable { .. } => "earlier_unreadable",
             Warning::Missing(_) => "missing",
@@ -367,7 +367,7 @@ impl Catalog {
         })
     }
 
-    /// Returns the data that [`Warning::Worse`], the warning about suspected data loss, refers to:
+    /// Returns the data that [`Warning::SuspectedDataLoss`], the warning about suspected data loss, refers to:
     /// the last good backup, and the recovery point that the warning advises restoring. Returns
     /// nothing if there is no such warning.
     #[must_use]
@@ -434,7 +434,7 @@ impl Catalog {
                 hint,
             )
         };
-        Some(Warning::Worse {
+        Some(Warning::SuspectedDataLoss {
             id: id.clone(),
             why: doubt.why.clone(),
             restore,
@@ -447,7 +447,7 @@ impl Catalog {
     fn future_backup_warning(&self, bases: &[&Entry]) -> Option<Warning> {
         let (mut ahead, others): (Vec<&Entry>, Vec<&Entry>) = bases
             .iter()
-            .partition(|entry| is_ahead(entry.manifest.begun_at_ms, self.now_ms));
+            .partition(|entry| is_future_dated(entry.manifest.begun_at_ms, self.now_ms));
         ahead.retain(|entry| {
             others.iter().any(|other| {
                 other.timeline == entry.timeline

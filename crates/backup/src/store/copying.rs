@@ -13,7 +13,7 @@ use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use tokio::io::AsyncWriteExt;
 
-use super::{SILENT_FOR, Segment, Store, StoreError, pieces};
+use super::{STORE_RESPONSE_TIMEOUT, Segment, Store, StoreError, pieces};
 use crate::Manifest;
 use crate::catalog::KeyId;
 
@@ -91,7 +91,9 @@ impl Store {
         progress: impl Fn(),
     ) -> Result<(), StoreError> {
         (self.fence)()?;
-        let found = source.answer(SILENT_FOR, source.store.get(&path)).await?;
+        let found = source
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, source.store.get(&path))
+            .await?;
         let mut content = pieces(found, Arc::clone(&source.place))?;
         let mut file =
             BufWriter::new(Arc::clone(&self.store), path).with_max_concurrency(2);

@@ -9,7 +9,7 @@ use object_store::path::Path;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
-use super::{ID_FORMAT, SILENT_FOR, Store, StoreError};
+use super::{ID_FORMAT, STORE_RESPONSE_TIMEOUT, Store, StoreError};
 use crate::rclone::Rclone;
 
 /// The age below which an empty folder is left alone. It may belong to a running upload, whose file
@@ -54,7 +54,9 @@ impl Folders {
                 Folders::Rclone(rclone) => rclone.remove_folder(folder).await.is_ok(),
             }
         };
-        timeout(SILENT_FOR, removal).await.unwrap_or(false)
+        timeout(STORE_RESPONSE_TIMEOUT, removal)
+            .await
+            .unwrap_or(false)
     }
 
     /// Lists the folders of backups, `CLUSTER/ID`, below the folder of a service.
@@ -86,7 +88,7 @@ impl Store {
     ///
     /// If the store does not list its folders.
     pub async fn remove_empty_folders(&self, now_ms: u64) -> Result<bool, StoreError> {
-        let manifests = self.remembered(&[]);
+        let manifests = self.cached_manifests(&[]);
         let in_use: HashSet<Path> = manifests
             .iter()
             .map(|manifest| self.folder_of(manifest))
@@ -97,7 +99,10 @@ impl Store {
                 .is_some_and(|begun_ms| begun_ms + MIN_AGE_MS < now_ms)
         };
         let mut folders = self
-            .answer(SILENT_FOR, self.folders.of_backups(&self.service))
+            .with_response_timeout(
+                STORE_RESPONSE_TIMEOUT,
+                self.folders.of_backups(&self.service),
+            )
             .await?;
         folders.retain(|folder| is_old(folder) && !in_use.contains(folder));
         let started = Instant::now();

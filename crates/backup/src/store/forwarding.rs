@@ -5,7 +5,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{SILENT_FOR, Store, StoreError, read_whole};
+use super::{STORE_RESPONSE_TIMEOUT, Store, StoreError, read_whole};
 use crate::Manifest;
 
 const FORMAT: u32 = 1;
@@ -47,8 +47,8 @@ impl Store {
             after_ms: last.begun_at_ms,
         };
         let content = serde_json::to_vec(&note).unwrap_or_default();
-        self.answer(
-            SILENT_FOR,
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
             self.store.put(&self.forwarding_path(last), content.into()),
         )
         .await
@@ -58,11 +58,17 @@ impl Store {
     /// The URL of the store that has the backups after `last`, if a readable note names one.
     pub async fn forwarding(&self, last: &Manifest) -> Option<String> {
         let path = self.forwarding_path(last);
-        let file = self.answer(SILENT_FOR, self.store.get(&path)).await.ok()?;
+        let file = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, self.store.get(&path))
+            .await
+            .ok()?;
         if file.meta.size > LIMIT_BYTES {
             return None;
         }
-        let content = self.answer(SILENT_FOR, read_whole(file)).await.ok()?;
+        let content = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, read_whole(file))
+            .await
+            .ok()?;
         let note: Forwarding = serde_json::from_slice(&content).ok()?;
         let is_obsolete = last.begun_at_ms > note.after_ms;
         if note.format != FORMAT || is_obsolete {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::archive_name;
-use super::halves::Half;
+use super::unfinished_uploads::UnfinishedUpload;
 use super::{MANIFEST, PinFile, Store, StoreError, placeholders, read_whole};
 use crate::manifest::Verified;
 use crate::place::is_archived;
@@ -23,28 +23,28 @@ use crate::{Doubt, Manifest};
 /// How many manifests are read concurrently.
 const MAX_CONCURRENT_READS: usize = 8;
 /// How long to wait for a response from a store before the request fails.
-pub const SILENT_FOR: Duration = Duration::from_secs(20);
+pub const STORE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The shorter response timeout for an earlier store, which may be gone permanently and must not
 /// delay the listing of the current store.
 const EARLIER_STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of listing the current store and the earlier stores.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub struct StoreListing {
     /// The manifests, oldest first. Some may be [placeholders](Manifest::is_placeholder).
     pub manifests: Vec<Manifest>,
     /// The URL and the error message of each earlier store that cannot be read.
-    pub unread: Vec<(String, String)>,
+    pub unreadable_stores: Vec<(String, String)>,
     /// The pin files of the listed backups, including expired ones.
     pub pins: BTreeSet<PinFile>,
     /// The unfinished uploads in the current store.
-    pub halves: Vec<Half>,
+    pub unfinished_uploads: Vec<UnfinishedUpload>,
 }
 
 /// A cache of the manifests that have been read. It can be saved and loaded, so that it survives a
 /// restart of the scheduler.
 #[derive(Debug, Default)]
-pub struct Known(Mutex<CacheState>);
+pub struct ManifestCache(Mutex<CacheState>);
 
 #[derive(Debug, Default)]
 struct CacheState {
@@ -126,19 +126,19 @@ fn with_fault(manifest: Manifest, fault: Option<Verified>) -> Manifest {
     }
 }
 
-impl Known {
-    /// Loads the cache from the JSON that [`Known::changed`] returned. Invalid input gives an empty
+impl ManifestCache {
+    /// Loads the cache from the JSON that [`ManifestCache::to_json_if_changed`] returned. Invalid input gives an empty
     /// cache, so that all manifests are read again.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
-        Known(Mutex::new(CacheState {
+        ManifestCache(Mutex::new(CacheState {
             stores: serde_json::from_slice(text).unwrap_or_default(),
             ..CacheState::default()
         }))
     }
 
     /// Returns the whole cache as JSON if it has changed since the last call.
-    pub fn changed(&self) -> Option<Vec<u8>> {
+    pub fn to_json_if_changed(&self) -> Option<Vec<u8>> {
         let mut read = self.lock();
         let has_changed = std::mem::take(&mut read.has_changed);
         // This is plain data, so creating the JSON cannot fail.
@@ -147,7 +147,7 @@ impl Known {
 
     /// Returns a counter that grows with each file that a store lists and each manifest that is
     /// read. It shows whether a slow listing is making progress.
-    pub fn heard(&self) -> u64 {
+    pub fn progress_count(&self) -> u64 {
         self.lock().heard
     }
 
@@ -234,7 +234,7 @@ impl Store {
     ///
     /// Fails if the store does not answer.
     pub async fn list(&self) -> Result<Vec<Manifest>, StoreError> {
-        let mut manifests = self.look().await?.manifests;
+        let mut manifests = self.list_with_problems().await?.manifests;
         manifests.retain(|manifest| !manifest.is_placeholder());
         Ok(manifests)
     }
@@ -245,8 +245,8 @@ impl Store {
     /// # Errors
     ///
     /// Fails if the current store does not answer.
-    pub async fn look(&self) -> Result<Listed, StoreError> {
-        let files = self.read_new(SILENT_FOR).await?;
+    pub async fn list_with_problems(&self) -> Result<StoreListing, StoreError> {
+        let files = self.read_new(STORE_RESPONSE_TIMEOUT).await?;
         let mut pins = vec![(None, pins_in(&files))];
         let mut unread = self.not_opened.clone();
         let reading = self.earlier.iter().map(Store::read_earlier);
@@ -257,7 +257,7 @@ impl Store {
                 Err(why) => unread.push((url.clone(), why.to_string())),
             }
         }
-        let manifests = self.remembered(&unread);
+        let manifests = self.cached_manifests(&unread);
         // If several stores have the same backup, only one copy is listed. Keep only the pins of
         // that copy.
         let listed: HashSet<(Option<&String>, &str)> = manifests
@@ -267,11 +267,11 @@ impl Store {
         for (store, files) in &mut pins {
             files.retain(|file| listed.contains(&(*store, file.pin.backup.as_str())));
         }
-        Ok(Listed {
+        Ok(StoreListing {
             pins: pins.into_iter().flat_map(|(_, files)| files).collect(),
-            halves: Half::all(&files),
+            unfinished_uploads: UnfinishedUpload::all(&files),
             manifests,
-            unread,
+            unreadable_stores: unread,
         })
     }
 
@@ -281,15 +281,18 @@ impl Store {
     ///
     /// Fails if the store refuses the request or does not answer.
     pub async fn probe(&self) -> Result<(), StoreError> {
-        self.answer(SILENT_FOR, self.store.list(Some(&self.service)).try_next())
-            .await
-            .map(drop)
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
+            self.store.list(Some(&self.service)).try_next(),
+        )
+        .await
+        .map(drop)
     }
 
     /// Returns the cached manifests of the current and earlier stores, without sending any request.
     /// The earlier stores listed in `unread` are skipped.
     #[must_use]
-    pub fn remembered(&self, unread: &[(String, String)]) -> Vec<Manifest> {
+    pub fn cached_manifests(&self, unread: &[(String, String)]) -> Vec<Manifest> {
         let mut manifests = self.known.manifests(&self.place.url);
         for earlier in &self.earlier {
             let url = &earlier.place.url;
@@ -384,7 +387,10 @@ impl Store {
     ) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut found: BoxStream<'_, _> = self.store.list(Some(&self.service));
         let mut files = Vec::new();
-        while let Some(file) = self.answer(response_timeout, found.try_next()).await? {
+        while let Some(file) = self
+            .with_response_timeout(response_timeout, found.try_next())
+            .await?
+        {
             self.known.lock().heard += 1;
             files.push(file);
         }
@@ -393,7 +399,7 @@ impl Store {
 
     /// Awaits a request to the store with a timeout, and converts a failure into a [`StoreError`]
     /// that names the store.
-    pub(super) async fn answer<T>(
+    pub(super) async fn with_response_timeout<T>(
         &self,
         within: Duration,
         asked: impl Future<Output = object_store::Result<T>>,
@@ -423,13 +429,15 @@ impl Store {
                 read => read,
             }
         };
-        let text = self.answer(response_timeout, reading).await?;
+        let text = self
+            .with_response_timeout(response_timeout, reading)
+            .await?;
         Ok(text.map(|text| serde_json::from_slice(&text).ok()))
     }
 
     /// Updates the cache after a manifest has been written, or deleted if `manifest` is `None`. The
     /// entry has no file metadata, so the next listing reads the file again.
-    pub(super) fn note(&self, path: &Path, manifest: Option<&Manifest>) {
+    pub(super) fn update_cache(&self, path: &Path, manifest: Option<&Manifest>) {
         let file = manifest.map(|it| CachedManifest {
             manifest: Some(it.clone()),
             ..CachedManifest::default()
@@ -452,7 +460,10 @@ impl Store {
             return Ok(None);
         }
         let path = self.folder_of(known).join(MANIFEST);
-        let read = self.of(known).read_manifest(&path, SILENT_FOR).await?;
+        let read = self
+            .of(known)
+            .read_manifest(&path, STORE_RESPONSE_TIMEOUT)
+            .await?;
         let archive = self.folder_of(known).join(archive_name(known.is_encrypted));
         let size = async {
             match self.of(known).store.head(&archive).await {
@@ -460,7 +471,10 @@ impl Store {
                 found => found.map(|it| Some(it.size)),
             }
         };
-        let size = self.of(known).answer(SILENT_FOR, size).await?;
+        let size = self
+            .of(known)
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, size)
+            .await?;
         Ok(read.flatten().map(|it| Manifest {
             doubt: known.doubt.clone(),
             earlier_store: known.earlier_store.clone(),

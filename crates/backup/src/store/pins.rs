@@ -10,7 +10,7 @@ use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use serde_json::Value;
 
-use super::{SILENT_FOR, Store, StoreError};
+use super::{STORE_RESPONSE_TIMEOUT, Store, StoreError};
 use crate::Manifest;
 use crate::catalog::{TimelineId, utc};
 
@@ -99,7 +99,10 @@ impl Store {
         (store.fence)()?;
         let content = file.pin.describe(utc) + "\n";
         let put = store.store.put(&path, content.into());
-        store.answer(SILENT_FOR, put).await.map(drop)
+        store
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, put)
+            .await
+            .map(drop)
     }
 
     /// Deletes a pin file.

@@ -14,7 +14,7 @@ use futures_util::TryStreamExt;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
 
-use super::{ENCRYPTED, SILENT_FOR, Store, StoreError, pieces};
+use super::{ENCRYPTED, STORE_RESPONSE_TIMEOUT, Store, StoreError, pieces};
 use crate::encryption::{self, Encrypting};
 
 impl Store {
@@ -46,9 +46,12 @@ impl Store {
         }
         (self.fence)()?;
         let path = self.users_path(saved_at_ms);
-        self.answer(SILENT_FOR, self.store.put(&path, file.into()))
-            .await
-            .map(drop)
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
+            self.store.put(&path, file.into()),
+        )
+        .await
+        .map(drop)
     }
 
     /// Reads what [`Self::put_users`] has stored.
@@ -58,7 +61,9 @@ impl Store {
     /// If the file is missing or damaged, or the store does not answer.
     pub async fn read_users(&self, saved_at_ms: u64) -> Result<Vec<u8>, StoreError> {
         let path = self.users_path(saved_at_ms);
-        let found = self.answer(SILENT_FOR, self.store.get(&path)).await?;
+        let found = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, self.store.get(&path))
+            .await?;
         let mut pieces = pieces(found, Arc::clone(&self.place))?;
         if !self.keys.is_empty() {
             pieces = encryption::decrypted(pieces, self.required_keys()?).await?;
@@ -77,7 +82,9 @@ impl Store {
     /// Fails if the store refuses the listing or does not answer.
     pub async fn saved_users(&self) -> Result<Vec<u64>, StoreError> {
         let files = self.store.list(Some(&self.state_folder())).try_collect();
-        let files: Vec<ObjectMeta> = self.answer(SILENT_FOR, files).await?;
+        let files: Vec<ObjectMeta> = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, files)
+            .await?;
         let time_of = |file: &ObjectMeta| {
             let time = file.location.filename()?.split('.').nth(1)?.parse().ok()?;
             (self.users_path(time) == file.location).then_some(time)

@@ -18,7 +18,9 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt, PutPayload};
 
-use super::{ENCRYPTED, PIECE_BYTES, SILENT_FOR, Store, StoreError, not_read, pieces};
+use super::{
+    ENCRYPTED, PIECE_BYTES, STORE_RESPONSE_TIMEOUT, Store, StoreError, not_read, pieces,
+};
 use crate::catalog::KeyId;
 use crate::encryption::{self, Encrypting};
 
@@ -131,7 +133,10 @@ impl Store {
     pub async fn segments(&self) -> Result<BTreeMap<String, Vec<Segment>>, StoreError> {
         let mut files = self.store.list(Some(&self.segment_folder()));
         let mut all = BTreeMap::<String, Vec<Segment>>::new();
-        while let Some(file) = self.answer(SILENT_FOR, files.try_next()).await? {
+        while let Some(file) = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, files.try_next())
+            .await?
+        {
             let cluster_id = file.location.as_ref().rsplit('/').nth(1);
             if let Some((id, segment)) = cluster_id.zip(Segment::of(&file)) {
                 all.entry(id.to_owned()).or_default().push(segment);
@@ -195,7 +200,9 @@ impl Store {
         (self.fence)()?;
         let path = self.segment_path(cluster_id, &packed.segment);
         let put = self.store.put(&path, packed.file.clone());
-        self.answer(TRANSFER_TIMEOUT, put).await.map(drop)
+        self.with_response_timeout(TRANSFER_TIMEOUT, put)
+            .await
+            .map(drop)
     }
 
     /// Streams the decrypted and decompressed content of `segments`, in the given order. A segment

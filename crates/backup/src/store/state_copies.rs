@@ -11,7 +11,7 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
 
-use super::{SILENT_FOR, Store, StoreError, read_whole};
+use super::{STORE_RESPONSE_TIMEOUT, Store, StoreError, read_whole};
 
 /// The maximum size of a state copy. A larger file was not written by the scheduler, and is
 /// ignored.
@@ -47,7 +47,10 @@ impl Store {
     pub async fn state_copies(&self) -> Result<Vec<StateCopyId>, StoreError> {
         let mut files = self.store.list(Some(&self.state_folder()));
         let mut ids = Vec::new();
-        while let Some(file) = self.answer(SILENT_FOR, files.try_next()).await? {
+        while let Some(file) = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, files.try_next())
+            .await?
+        {
             if let Some((installation, number)) = file
                 .location
                 .filename()
@@ -78,7 +81,9 @@ impl Store {
     pub async fn read_state_copy(&self, id: &StateCopyId) -> Result<Vec<u8>, StoreError> {
         let read =
             async { read_whole(self.store.get(&self.state_path(id)).await?).await };
-        self.answer(SILENT_FOR, read).await.map(Vec::from)
+        self.with_response_timeout(STORE_RESPONSE_TIMEOUT, read)
+            .await
+            .map(Vec::from)
     }
 
     /// Writes a copy of the scheduler's state.
@@ -92,8 +97,8 @@ impl Store {
         content: Vec<u8>,
     ) -> Result<(), StoreError> {
         (self.fence)()?;
-        self.answer(
-            SILENT_FOR,
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
             self.store.put(&self.state_path(id), content.into()),
         )
         .await

@@ -135,9 +135,12 @@ async fn what_was_broken_off_is_deleted_after_a_day() {
     let now = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap();
     let mut seen = BTreeMap::new();
     let mut delete = async |hours: u64| {
-        let halves = store.look().await.unwrap().halves;
+        let halves = store.list_with_problems().await.unwrap().unfinished_uploads;
         let now = now + hours * 3_600_000;
-        store.delete_halves(&halves, now, &mut seen).await.len()
+        store
+            .delete_unfinished_uploads(&halves, now, &mut seen)
+            .await
+            .len()
     };
     assert_eq!(delete(0).await, 0);
     let text = serde_json::to_vec(&manifest("20260102-000000")).unwrap();
@@ -163,7 +166,7 @@ async fn a_backup_without_a_usable_manifest_is_listed_until_it_is_repaired_or_de
     let archive = PathBuf::from(store.location(&written));
     let file = archive.with_file_name(MANIFEST);
     let text = std::fs::read(&file).unwrap();
-    let listed = async || store.look().await.unwrap().manifests;
+    let listed = async || store.list_with_problems().await.unwrap().manifests;
 
     std::fs::write(&file, &text[..20]).unwrap();
     let damaged = listed().await.remove(0);
@@ -219,7 +222,7 @@ async fn a_manifest_in_an_archive_storage_class_fails_no_listing() {
         "etcd",
     )
     .unwrap();
-    let listed = store.look().await.unwrap().manifests;
+    let listed = store.list_with_problems().await.unwrap().manifests;
     assert!(
         listed[0]
             .verification_error()
@@ -314,7 +317,9 @@ async fn a_directory_must_be_there() {
     let url = format!("file://{}/nas", directory.path().display());
     let store = Store::open(&url, [], "etcd").unwrap();
     let said = async |has_backups: bool| {
-        let found = store.look_for_directory(has_backups, SILENT_FOR).await;
+        let found = store
+            .look_for_directory(has_backups, STORE_RESPONSE_TIMEOUT)
+            .await;
         found.err().map(|why| why.to_string()).unwrap_or_default()
     };
     assert!(
@@ -339,7 +344,7 @@ async fn a_manifest_may_go_while_it_is_read() {
             lsjson*) echo "[{\"Path\": \"c1/1/manifest.json\", $file}]" ;;
             *) exit 3 ;;
         esac"#;
-    etcd_launch::write_program(&program, script).unwrap();
+    etcd_launch::write_executable(&program, script).unwrap();
     let setting = ("RCLONE".to_owned(), program.display().to_string());
     let store = Store::open("rclone://nas:", [setting], "etcd").unwrap();
     assert_eq!(store.list().await.unwrap(), []);
@@ -430,25 +435,25 @@ async fn ten_thousand_backups_in_a_slow_store() {
         ..ThrottleConfig::default()
     };
     let slow = Arc::new(ThrottledStore::new(all, slow));
-    let store = |known: &Arc<Known>| Store {
+    let store = |known: &Arc<ManifestCache>| Store {
         store: Arc::clone(&slow) as Arc<dyn ObjectStore>,
         place: Arc::new(Place::new(url, &Vec::new())),
         ..opened.clone().knowing(known)
     };
-    let known = Arc::new(Known::default());
-    let read = async |known: &Arc<Known>| {
-        let before = known.heard();
+    let known = Arc::new(ManifestCache::default());
+    let read = async |known: &Arc<ManifestCache>| {
+        let before = known.progress_count();
         store(known).read_new(SILENT_FOR).await.unwrap();
-        assert_eq!(store(known).remembered(&[]).len() as u64, COUNT);
-        known.heard() - before - COUNT
+        assert_eq!(store(known).cached_manifests(&[]).len() as u64, COUNT);
+        known.progress_count() - before - COUNT
     };
     let started = std::time::Instant::now();
     assert_eq!(read(&known).await, COUNT);
     assert!(started.elapsed() > 2 * SILENT_FOR);
-    let text = known.changed().unwrap();
-    assert_eq!(known.changed(), None);
+    let text = known.to_json_if_changed().unwrap();
+    assert_eq!(known.to_json_if_changed(), None);
     // One is new. Another process goes on with what this one has read.
-    let known = Arc::new(Known::read(&text));
+    let known = Arc::new(ManifestCache::read(&text));
     let verified = Manifest {
         revision: 8,
         ..manifest(&id(NOW))
@@ -456,7 +461,7 @@ async fn ten_thousand_backups_in_a_slow_store() {
     let first = folder(0);
     put_manifest(&*slow, &first, &verified).await.unwrap();
     assert_eq!(read(&known).await, 1);
-    assert_eq!(store(&known).remembered(&[])[0].revision, 8);
+    assert_eq!(store(&known).cached_manifests(&[])[0].revision, 8);
 
     let silent = ThrottleConfig {
         wait_list_per_call: 2 * SILENT_FOR,
@@ -474,7 +479,7 @@ async fn reading_many_segments_starts_two_rclone_processes_at_a_time() {
     let stand_in = directory.path().join("rclone");
     let script =
         "#!/bin/sh\necho 1 >>\"$0.log\"; sleep 0.1; echo -1 >>\"$0.log\"; exit 3\n";
-    etcd_launch::write_program(&stand_in, script).unwrap();
+    etcd_launch::write_executable(&stand_in, script).unwrap();
     let settings = [("RCLONE".to_owned(), stand_in.display().to_string())];
     let store = Store::open("rclone://nas:backups", settings, "etcd").unwrap();
     store

@@ -4,7 +4,7 @@ use futures_util::TryStreamExt;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
-use super::{ARCHIVE, ENCRYPTED, SILENT_FOR, Store, StoreError, read_whole};
+use super::{ARCHIVE, ENCRYPTED, STORE_RESPONSE_TIMEOUT, Store, StoreError, read_whole};
 
 const CONTENT: &str = "test";
 
@@ -17,7 +17,7 @@ impl Store {
     ///
     /// Fails if the write, the listing or the read fails. A refusal to delete the test object is
     /// not an error, since a store may also refuse to delete backups.
-    pub async fn try_out(&self) -> Result<(), StoreError> {
+    pub async fn test_write_and_read(&self) -> Result<(), StoreError> {
         // Use a random name, because a store that refuses deletions may also refuse to overwrite
         // the object of an earlier test.
         let folder = self
@@ -26,8 +26,11 @@ impl Store {
             .join(format!("write-test-{:016x}", fastrand::u64(..)));
         let object = folder.clone().join("object");
         (self.fence)()?;
-        self.answer(SILENT_FOR, self.store.put(&object, CONTENT.into()))
-            .await?;
+        self.with_response_timeout(
+            STORE_RESPONSE_TIMEOUT,
+            self.store.put(&object, CONTENT.into()),
+        )
+        .await?;
         let result = self.read_back(&folder, &object).await;
         if self.remove(object).await.is_ok() && self.folders.remove(&folder).await {
             // This removes the service's folder only if it is empty, which it is if this test has
@@ -45,7 +48,10 @@ impl Store {
     pub async fn has_encrypted_backup(&self) -> Result<bool, StoreError> {
         let encrypted = format!("{ARCHIVE}{ENCRYPTED}");
         let mut objects = self.store.list(Some(&self.service));
-        while let Some(object) = self.answer(SILENT_FOR, objects.try_next()).await? {
+        while let Some(object) = self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, objects.try_next())
+            .await?
+        {
             if object.location.filename() == Some(&encrypted) {
                 return Ok(true);
             }
@@ -61,13 +67,20 @@ impl Store {
             ))
         };
         let listed: Vec<_> = self
-            .answer(SILENT_FOR, self.store.list(Some(folder)).try_collect())
+            .with_response_timeout(
+                STORE_RESPONSE_TIMEOUT,
+                self.store.list(Some(folder)).try_collect(),
+            )
             .await?;
         if listed.iter().all(|found| found.location != *object) {
             return Err(problem("does not list it"));
         }
         let read = async { read_whole(self.store.get(object).await?).await };
-        if self.answer(SILENT_FOR, read).await? != CONTENT {
+        if self
+            .with_response_timeout(STORE_RESPONSE_TIMEOUT, read)
+            .await?
+            != CONTENT
+        {
             return Err(problem("returns other content"));
         }
         Ok(())

@@ -110,16 +110,31 @@ fn when_a_full_backup_is_due() {
         with_timeline(bases, &[(4, 5)], Some((head, 0)), |it| it.due(auth, now_ms))
     };
     assert_eq!(due(&[3], 5, (false, 4), 99), None);
-    assert_eq!(due(&[], 5, (false, 4), 99), Some(Due::Uncovered));
-    assert_eq!(due(&[2], 5, (false, 4), 99), Some(Due::Uncovered));
-    assert_eq!(due(&[3], 8, (false, 4), 99), Some(Due::Uncovered));
+    assert_eq!(
+        due(&[], 5, (false, 4), 99),
+        Some(FullBackupReason::Uncovered)
+    );
+    assert_eq!(
+        due(&[2], 5, (false, 4), 99),
+        Some(FullBackupReason::Uncovered)
+    );
+    assert_eq!(
+        due(&[3], 8, (false, 4), 99),
+        Some(FullBackupReason::Uncovered)
+    );
     assert_eq!(due(&[3, 9], 8, (false, 4), 99), None);
-    assert_eq!(due(&[3], 5, (false, 5), 99), Some(Due::AuthChanged));
-    assert_eq!(due(&[3], 5, (true, 4), 99), Some(Due::AuthChanged));
+    assert_eq!(
+        due(&[3], 5, (false, 5), 99),
+        Some(FullBackupReason::AuthChanged)
+    );
+    assert_eq!(
+        due(&[3], 5, (true, 4), 99),
+        Some(FullBackupReason::AuthChanged)
+    );
     assert_eq!(due(&[3], 5, (false, 3), 99), None);
     assert_eq!(
         due(&[3], 5, (false, 4), FULL_BACKUP_INTERVAL_MS + 30),
-        Some(Due::Old)
+        Some(FullBackupReason::Old)
     );
     assert_eq!(due(&[5], 5, (false, 4), 9 * FULL_BACKUP_INTERVAL_MS), None);
 }
@@ -143,7 +158,7 @@ fn what_the_window_needs() {
     let check = |bases: &[i64], since_ms, backups: &[&str], after| {
         with_timeline(bases, &segments, None, |timeline| {
             let backups = backups.to_vec();
-            assert_eq!(timeline.needed(since_ms), Needed { backups, after });
+            assert_eq!(timeline.needed(since_ms), RetainedFiles { backups, after });
         });
     };
     check(&[3, 7, 14], 0, &["3", "14"], 0);

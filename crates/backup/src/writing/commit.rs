@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::store::{
-    Folders, MANIFEST, SILENT_FOR, StoreError, archive_name, put_manifest,
+    Folders, MANIFEST, STORE_RESPONSE_TIMEOUT, StoreError, archive_name, put_manifest,
 };
 
 /// How many times the store is listed to confirm a new backup. Some stores show new files only
@@ -109,7 +109,7 @@ impl Destination {
                 return;
             }
             let file = self.folder.clone().join(name);
-            match timeout(SILENT_FOR, self.store.delete(&file)).await {
+            match timeout(STORE_RESPONSE_TIMEOUT, self.store.delete(&file)).await {
                 Ok(Ok(()) | Err(object_store::Error::NotFound { .. })) => {}
                 Ok(Err(_)) | Err(_) => return,
             }

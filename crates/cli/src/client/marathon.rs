@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// After a single crash, Marathon launches the next task within seconds. A scheduler that is still
 /// down after this time is failing repeatedly.
-pub(crate) const RELAUNCHED_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const MARATHON_RELAUNCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far Marathon has got in deploying the scheduler with the app's current options and package
 /// version.
@@ -191,7 +191,7 @@ impl App {
 impl Deployment {
     /// Whether the deployment is far enough that any scheduler that answers from now on has the
     /// options that DC/OS stores.
-    pub(crate) fn is_received(&self) -> bool {
+    pub(crate) fn has_current_options(&self) -> bool {
         matches!(self, Deployment::Starting { .. } | Deployment::Healthy)
     }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use etcd_api::agents::{Agent, AgentCommandResult, AgentState, MAY_PASS};
+use etcd_api::agents::{Agent, AgentCommandResult, AgentState, RETRYABLE_REFUSAL_CODE};
 use etcd_api::requests::agents::{DrainAgent, ListAgents, MarkAgentGone, MayDeleteAgent};
 
 use super::accepted::{self, Hint};
@@ -12,7 +12,7 @@ use super::{Context, pods};
 use crate::arguments::flags::{Wait, Yes};
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
-use crate::commands::wait::{self, Look, Waiting};
+use crate::commands::wait::{self, PollResult, WaitSettings};
 use crate::failure::{Failure, Refusal};
 use crate::output::progress::Row;
 use crate::output::table::{self, Cell};
@@ -48,7 +48,7 @@ pub(super) async fn run(
     match command {
         AgentCommand::List(request) => {
             context
-                .show(&request, |agents| drawn(&agents, output.paint))
+                .show(&request, |agents| format_agent_table(&agents, output.paint))
                 .await
         }
         AgentCommand::Gone { request, .. } if request.dry_run => {
@@ -88,7 +88,7 @@ pub(super) async fn run(
 }
 
 /// Formats the table that `agent list` prints.
-pub(crate) fn drawn(agents: &[Agent], paint: Paint) -> String {
+pub(crate) fn format_agent_table(agents: &[Agent], paint: Paint) -> String {
     let heads = ["HOST", "STATE", "PODS", "VOLUMES", "MAINTENANCE"];
     table::drawn(heads, agents.iter().map(row), paint)
 }
@@ -154,7 +154,7 @@ const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) async fn drain(
     client: &Client,
     request: &DrainAgent,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let host = &request.host;
@@ -168,7 +168,7 @@ pub(crate) async fn drain(
         if let Some((since, why)) = &deferred
             && since.elapsed() < DRAIN_RETRY_INTERVAL
         {
-            return Ok(Look::Waits(vec![why.clone()]));
+            return Ok(PollResult::Pending(vec![why.clone()]));
         }
         if drain_outcome.is_none() {
             drain_outcome = Some(match client.ask(&Request::of(request)).await {
@@ -183,7 +183,7 @@ pub(crate) async fn drain(
                 Err(Failure::Refused(why)) if is_temporary(&why) => {
                     let why = Row::working(host, "waiting for its turn", &why.text);
                     deferred = Some((Instant::now(), why.clone()));
-                    return Ok(Look::Waits(vec![why]));
+                    return Ok(PollResult::Pending(vec![why]));
                 }
                 // A conflict is not a failure yet, because the host may already be empty. The
                 // request below checks that.
@@ -193,20 +193,20 @@ pub(crate) async fn drain(
             deferred = None;
         }
         Ok(match client.ask(&question).await {
-            Ok(yes) => Look::Done(yes),
+            Ok(yes) => PollResult::Done(yes),
             Err(Failure::Refused(why)) if is_temporary(&why) => {
                 let mut rows = vec![Row::working(host, "draining", &why.text)];
                 rows.extend(phases::rows(
                     &client.read(&status_request()).await?,
                     &waiting.plan,
                 ));
-                Look::Waits(rows)
+                PollResult::Pending(rows)
             }
             Err(Failure::Refused(mut why)) if why.status == CONFLICT => {
                 if let Some(Err(refusal)) = &drain_outcome {
                     why.text = format!("{}\n- {}", why.text, refusal.text);
                 }
-                Look::Failed(Failure::Refused(why))
+                PollResult::Failed(Failure::Refused(why))
             }
             Err(failure) => return Err(failure),
         })
@@ -219,7 +219,7 @@ pub(crate) async fn drain(
 const CONFLICT: u16 = 409;
 
 fn is_temporary(refusal: &Refusal) -> bool {
-    refusal.code.as_deref() == Some(MAY_PASS)
+    refusal.code.as_deref() == Some(RETRYABLE_REFUSAL_CODE)
 }
 
 #[cfg(test)]
@@ -263,7 +263,7 @@ mod tests {
         agents[0].maintenance_from_ms = Some(1_700_000_000_000);
         agents[1].is_drained = true;
         assert_eq!(
-            drawn(&agents, Paint::Plain),
+            format_agent_table(&agents, Paint::Plain),
             "\
 HOST      STATE        PODS    VOLUMES                MAINTENANCE
 10.0.0.2  reached      etcd-0  etcd-0 5120 MB         from 2023-11-14T22:13:20.000Z

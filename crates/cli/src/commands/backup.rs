@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_api::backup_id::is_moment;
+use etcd_api::backup_id::is_recovery_point;
 use etcd_api::backups::{Backup, BackupOverview, BackupState, RecoveryRange};
 use etcd_api::keys::size;
 use etcd_api::requests::backups::{
@@ -18,7 +18,7 @@ use crate::client::{Client, DEPLOYED_WITHIN, TAKEOVER_WITHIN};
 use crate::commands::key_lines;
 use crate::commands::snapshot::{Part, Sums};
 use crate::failure::Failure;
-use crate::foreign;
+use crate::other_tools;
 use crate::output::progress::{Progress, Row};
 use crate::output::table::{self, Cell};
 use crate::output::terminal::{can_ask, confirm, progress};
@@ -306,7 +306,7 @@ pub(crate) async fn open(
              object, or the path of a file"
         )));
     } else {
-        if let Some(known) = foreign::judge_file(from, is_plain_copy)? {
+        if let Some(known) = other_tools::validate_import_file(from, is_plain_copy)? {
             eprintln!("dcos-etcd: {from}: {known}");
         }
         let cannot = |why| Failure::Usage(format!("cannot read {from}: {why}"));
@@ -366,7 +366,8 @@ async fn download(client: &Client, id: &str, to: &OutputFile) -> Result<Backup, 
     let mut backup = resolve(client, id).await?;
     if !is_built(&backup) {
         // That route builds it, and says meanwhile what it waits for.
-        key_lines::ask(client, &count_request(&backup.id), &mut |_| Ok(())).await?;
+        key_lines::for_each_line(client, &count_request(&backup.id), &mut |_| Ok(()))
+            .await?;
         backup = get(client, &backup.id).await?;
     }
     let Some(content) = &backup.content else {
@@ -450,7 +451,11 @@ pub(crate) fn drawn(backup: &Backup) -> String {
         .iter()
         .map(|note| format!("\nnote: {note}"))
         .collect();
-    if let Some(content) = backup.content.as_ref().filter(|_| is_moment(&backup.id)) {
+    if let Some(content) = backup
+        .content
+        .as_ref()
+        .filter(|_| is_recovery_point(&backup.id))
+    {
         let (id, at) = (&backup.id, utc::text(backup.begun_at_ms));
         let (revision, cluster) = (content.revision, &content.cluster_id);
         return format!(

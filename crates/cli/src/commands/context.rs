@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use etcd_api::requests::ApiRequest;
 
-use super::wait::Waiting;
+use super::wait::WaitSettings;
 use crate::arguments::Common;
 use crate::called_as::Call;
 use crate::client::request::Request;
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::output::{Output, laid_out};
 
 /// Returns the value of an environment variable, or `None` if it is unset or empty.
-pub(crate) fn variable(name: &str) -> Option<String> {
+pub(crate) fn non_empty_env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
@@ -27,9 +27,9 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// Creates a client for the scheduler that the arguments or the environment select.
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        let settings = dcos_config::variables(&variable);
+        let settings = dcos_config::variables(&non_empty_env_var);
         let settings =
-            |name: &str| variable(name).or_else(|| settings.get(name).cloned());
+            |name: &str| non_empty_env_var(name).or_else(|| settings.get(name).cloned());
         let address = address::find(self.common, self.call, &settings)?;
         let identity = settings("ETCDFW_CERT_FILE").map(PathBuf::from);
         Client::new(address, identity.as_deref(), self.common)
@@ -45,10 +45,10 @@ impl Context<'_> {
     }
 
     /// Returns the settings with which `--wait` follows the progress of `plan`.
-    pub(super) fn waiting(&self, plan: &str) -> Waiting {
-        Waiting {
+    pub(super) fn waiting(&self, plan: &str) -> WaitSettings {
+        WaitSettings {
             plan: plan.to_owned(),
-            at_most: self.common.timeout,
+            time_limit: self.common.timeout,
             json: self.output.json,
             verbose: self.output.verbose,
         }

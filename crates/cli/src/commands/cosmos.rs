@@ -17,7 +17,7 @@ use self::description::Description;
 use crate::client::Client;
 use crate::client::marathon::Deployment;
 use crate::client::request::{Request, status_request};
-use crate::commands::deployment::Restart;
+use crate::commands::deployment::RestartDetection;
 use crate::commands::update::UpdateArgs;
 use crate::commands::update::rollout::Accepted;
 use crate::commands::{deployment, update};
@@ -162,7 +162,7 @@ pub(crate) async fn update(
         .is_none_or(|preview| preview.restarts_scheduler);
     let mut restart = None;
     if restarts && args.wait.is_set {
-        restart = Restart::prepare(client, update.deployment.as_ref()).await;
+        restart = RestartDetection::prepare(client, update.deployment.as_ref()).await;
     }
     let change = preview.map(|preview| preview.change);
     if restarts {
@@ -436,7 +436,7 @@ impl Update<'_> {
         if self
             .deployment
             .as_ref()
-            .is_some_and(|deployment| !deployment.is_received())
+            .is_some_and(|deployment| !deployment.has_current_options())
         {
             return false;
         }

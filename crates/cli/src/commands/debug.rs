@@ -19,13 +19,13 @@ use crate::output::pretty;
 pub(crate) enum DebugCommand {
     /// Pause and resume pods.
     #[command(subcommand, alias = "pods")]
-    Pod(PodCommand),
+    Pod(DebugPodCommand),
     /// The same as `config`.
     #[command(subcommand, alias = "configs")]
     Config(config::ConfigCommand),
     /// Show what the scheduler stores.
     #[command(subcommand)]
-    State(StateCommand),
+    State(DebugStateCommand),
     DismissMigration(DismissMigration),
     Offers(GetOffers),
     Plans(GetDebugPlans),
@@ -35,7 +35,7 @@ pub(crate) enum DebugCommand {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum PodCommand {
+pub(crate) enum DebugPodCommand {
     Pause {
         #[command(flatten)]
         request: PausePod,
@@ -62,7 +62,7 @@ pub(crate) struct Tasks {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum StateCommand {
+pub(crate) enum DebugStateCommand {
     #[command(name = "framework_id", alias = "framework-id")]
     FrameworkId(GetFrameworkId),
     Properties(ListProperties),
@@ -77,7 +77,7 @@ pub(super) async fn run(
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     match command {
-        DebugCommand::Pod(PodCommand::Pause { request, tasks, .. })
+        DebugCommand::Pod(DebugPodCommand::Pause { request, tasks, .. })
             if request.dry_run =>
         {
             let sentence = format!("{} would be paused.", request.pod);
@@ -91,7 +91,7 @@ pub(super) async fn run(
             )
             .await
         }
-        DebugCommand::Pod(PodCommand::Resume { request, tasks, .. })
+        DebugCommand::Pod(DebugPodCommand::Resume { request, tasks, .. })
             if request.dry_run =>
         {
             let sentence = format!("{} would start again.", request.pod);
@@ -105,7 +105,7 @@ pub(super) async fn run(
             )
             .await
         }
-        DebugCommand::Pod(PodCommand::Pause {
+        DebugCommand::Pod(DebugPodCommand::Pause {
             request,
             tasks,
             wait,
@@ -117,7 +117,7 @@ pub(super) async fn run(
             );
             submit(&request, tasks, &sentence, Hint::None, wait, context).await
         }
-        DebugCommand::Pod(PodCommand::Resume {
+        DebugCommand::Pod(DebugPodCommand::Resume {
             request,
             tasks,
             wait,
@@ -134,16 +134,16 @@ pub(super) async fn run(
             .await
         }
         DebugCommand::Config(command) => config::run(command, context).await,
-        DebugCommand::State(StateCommand::FrameworkId(request)) => {
+        DebugCommand::State(DebugStateCommand::FrameworkId(request)) => {
             context.show_as_is(&request).await
         }
-        DebugCommand::State(StateCommand::Properties(request)) => {
+        DebugCommand::State(DebugStateCommand::Properties(request)) => {
             context.show_as_is(&request).await
         }
-        DebugCommand::State(StateCommand::Property(request)) => {
+        DebugCommand::State(DebugStateCommand::Property(request)) => {
             context.show_as_is(&request).await
         }
-        DebugCommand::State(StateCommand::RefreshCache) => {
+        DebugCommand::State(DebugStateCommand::RefreshCache) => {
             let message =
                 "This scheduler has no cache: it reads its state from its store.";
             context.output.print(&pretty(&json!({"message": message}))?)

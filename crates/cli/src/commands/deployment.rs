@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use etcd_api::requests::plans::GetPlan;
 use etcd_api::{PlanInfo, ServiceStatus};
 
-use crate::client::marathon::{Deployment, DeploymentWatch, RELAUNCHED_WITHIN};
+use crate::client::marathon::{Deployment, DeploymentWatch, MARATHON_RELAUNCH_TIMEOUT};
 use crate::client::refusal::COMPLETE;
 use crate::client::request::{Request, status_request};
 use crate::client::{Answer, Client};
-use crate::commands::wait::AWAY_FOR;
+use crate::commands::wait::RECONNECT_TIMEOUT;
 use crate::failure::Failure;
 use crate::output::{one_line, pretty};
 
@@ -27,7 +27,7 @@ const ROLLOUT_PLANS: [&str; 2] = ["update", "deploy"];
 /// How `--wait` detects that Marathon has replaced the old scheduler with a scheduler that has the
 /// updated options.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Restart {
+pub(crate) enum RestartDetection {
     /// By the app version of the task that Marathon runs.
     ByMarathon,
     /// By a change of the time at which the scheduler connected to Mesos. This is for users who are
@@ -35,7 +35,7 @@ pub(crate) enum Restart {
     ByConnection { old_since_ms: u64 },
 }
 
-impl Restart {
+impl RestartDetection {
     /// Chooses how to detect the restart. Call this just before the update. Returns `None` if
     /// neither Marathon nor a connected scheduler answers, in which case any later answer is taken
     /// to come from the new scheduler.
@@ -44,28 +44,29 @@ impl Restart {
         deployment: Option<&Deployment>,
     ) -> Option<Self> {
         if deployment.is_some() {
-            return Some(Restart::ByMarathon);
+            return Some(RestartDetection::ByMarathon);
         }
         let old_since_ms = connected_since(&client.for_polling()).await?;
-        Some(Restart::ByConnection { old_since_ms })
+        Some(RestartDetection::ByConnection { old_since_ms })
     }
 
     /// Returns why the new scheduler has not started yet, or `None` once it has.
     pub(super) async fn pending(self, client: &Client) -> Option<String> {
         let unknown = || Some("DC/OS has not started the scheduler again".to_owned());
         match self {
-            Restart::ByMarathon => match client.deployment().await {
-                Some(deployment) if deployment.is_received() => None,
+            RestartDetection::ByMarathon => match client.deployment().await {
+                Some(deployment) if deployment.has_current_options() => None,
                 Some(deployment) => {
                     Some(deployment.explain(client.dcos_service().unwrap_or_default()))
                 }
                 None => unknown(),
             },
-            Restart::ByConnection { old_since_ms } => match connected_since(client).await
-            {
-                Some(since_ms) if since_ms != old_since_ms => None,
-                _ => unknown(),
-            },
+            RestartDetection::ByConnection { old_since_ms } => {
+                match connected_since(client).await {
+                    Some(since_ms) if since_ms != old_since_ms => None,
+                    _ => unknown(),
+                }
+            }
         }
     }
 }
@@ -98,10 +99,10 @@ pub(super) async fn wait_until_replaceable(
             Deployment::Down { .. }
             | Deployment::Outdated {
                 is_healthy: true, ..
-            } => RELAUNCHED_WITHIN,
+            } => MARATHON_RELAUNCH_TIMEOUT,
             Deployment::Pending
             | Deployment::Starting { .. }
-            | Deployment::Outdated { .. } => AWAY_FOR,
+            | Deployment::Outdated { .. } => RECONNECT_TIMEOUT,
         };
         if started.elapsed() >= limit {
             return Ok(Some(deployment));
@@ -150,7 +151,7 @@ pub(super) async fn read_plan(client: &Client, name: &str) -> Result<Answer, Fai
         None => Ok(answer),
         // Fetch the plan again, because the first response may have come from the old scheduler
         // just before it was replaced.
-        Some(deployment) if deployment.is_received() => client.ask(request).await,
+        Some(deployment) if deployment.has_current_options() => client.ask(request).await,
         Some(deployment) => {
             plan.status = "PENDING".to_owned();
             plan.waiting = Some(in_one_line(&deployment.explain(service)));

@@ -1,14 +1,14 @@
 //! Defines and parses the whole command line, and generates the shell completions from that
 //! definition.
 
-pub(crate) mod guesses;
 pub(crate) mod help;
+pub(crate) mod suggestions;
 
 use clap::{Args, FromArgMatches, Subcommand};
 use clap_complete::Shell;
 
 use super::Command;
-use crate::arguments::{Common, moment};
+use crate::arguments::{Common, recovery_point};
 use crate::called_as::Call;
 
 const HELP_FOOTER: &str = "\
@@ -61,9 +61,9 @@ const BASH_FUNCTION_START: &str = r#"_dcos_etcd() {
 /// # Errors
 ///
 /// Returns clap's error for invalid arguments. A request for help is returned as an error too.
-pub(crate) fn understand(call: &Call) -> Result<(Common, Command), clap::Error> {
+pub(crate) fn parse_command_line(call: &Call) -> Result<(Common, Command), clap::Error> {
     let grammar = grammar().no_binary_name(true).bin_name(call.typed());
-    let implied = moment::with_implied_latest(&grammar, &call.arguments);
+    let implied = recovery_point::with_implied_latest(&grammar, &call.arguments);
     let all =
         grammar.try_get_matches_from(implied.as_ref().unwrap_or(&call.arguments))?;
     let mut command = Command::from_arg_matches(&all)?;

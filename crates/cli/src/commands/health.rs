@@ -63,7 +63,7 @@ pub(crate) fn judge(status: &ServiceStatus) -> HealthReport {
             fault.labelled_cause()
         ),
         Some(fault)
-            if Code::RISKS.contains(&fault.code)
+            if Code::HEALTH_CHECK_FAULTS.contains(&fault.code)
                 || SAYS_ALL.contains(&fault.code) && status.waiting.is_some() =>
         {
             fault.to_string()

@@ -17,7 +17,7 @@ pub(crate) async fn show(
     output: &Output,
 ) -> Result<(), Failure> {
     let (mut out, mut count) = (io::stdout(), 0);
-    key_lines::ask(client, &Request::of(request), &mut |line| {
+    key_lines::for_each_line(client, &Request::of(request), &mut |line| {
         count += u64::from(matches!(line, KeyLine::History(_)));
         Ok(match line {
             line if output.json => writeln!(out, "{}", serde_json::json!(line)),

@@ -11,7 +11,7 @@ use crate::output::terminal::progress;
 
 /// Sends the request and passes each data line of the streamed response to `take`. Until the first
 /// data line arrives, the scheduler's progress messages are shown on the terminal.
-pub(crate) async fn ask(
+pub(crate) async fn for_each_line(
     client: &Client,
     request: &Request,
     take: &mut dyn FnMut(KeyLine) -> Result<(), Failure>,
@@ -56,7 +56,7 @@ pub(crate) async fn ask(
 
 /// Sends a request whose streamed response has a single line of interest, and returns the value
 /// that `pick` extracts from that line.
-pub(crate) async fn one<T>(
+pub(crate) async fn pick_line<T>(
     client: &Client,
     request: &Request,
     pick: impl Fn(KeyLine) -> Option<T>,
@@ -66,7 +66,7 @@ pub(crate) async fn one<T>(
         found = pick(line).or(found.take());
         Ok(())
     };
-    ask(client, request, &mut take).await?;
+    for_each_line(client, request, &mut take).await?;
     found.ok_or_else(|| Failure::NotUnderstood {
         url: request.to_string(),
         why: "it is empty".to_owned(),

@@ -9,14 +9,14 @@ use etcd_api::keys::{KeyLine, NOW, ShownKey, size};
 use etcd_api::requests::backups::{DownloadBackup, TakeSnapshot};
 use etcd_api::requests::keys::{DiffBackup, GetBackupKey, ListBackupKeys};
 use etcd_backup::unpacking::Unpacked;
-use etcd_keys::{Database, Scratch, Wanted, looks, text};
+use etcd_keys::{Database, ReadFilter, Scratch, key_listing, text};
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::runtime::Handle;
 
 use super::Context;
 use super::backup::resolve;
-use crate::arguments::moment::Moment;
+use crate::arguments::recovery_point::RecoveryPointArgs;
 use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::is_elsewhere;
@@ -29,13 +29,13 @@ use crate::output::{Output, Paint, Tone, one_line, pretty};
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// A query about the keys in a backup.
-pub(super) enum Look {
+pub(super) enum KeyQuery {
     Keys(ListBackupKeys),
     Value(GetBackupKey),
     Diff(DiffBackup),
 }
 
-impl Look {
+impl KeyQuery {
     /// Builds the query for `backup diff`. A second argument that ends with a slash, as in `backup
     /// diff ID /app/`, cannot be a file name, so it is taken as a key prefix to compare with the
     /// live cluster.
@@ -43,37 +43,37 @@ impl Look {
         if request.prefix.is_none() && request.other.ends_with('/') {
             request.prefix = Some(std::mem::replace(&mut request.other, NOW.to_owned()));
         }
-        Look::Diff(request)
+        KeyQuery::Diff(request)
     }
 
     /// Returns the name of the backup or file to read, followed for a diff by the name of the other
     /// side.
     fn sources(&mut self) -> Vec<&mut String> {
         match self {
-            Look::Keys(request) => vec![&mut request.id],
-            Look::Value(request) => vec![&mut request.id],
-            Look::Diff(request) => vec![&mut request.id, &mut request.other],
+            KeyQuery::Keys(request) => vec![&mut request.id],
+            KeyQuery::Value(request) => vec![&mut request.id],
+            KeyQuery::Diff(request) => vec![&mut request.id, &mut request.other],
         }
     }
 
     /// Returns the request to send if the scheduler answers the query, and the key filter and
     /// result limit to apply if the CLI reads a local file.
-    fn request_and_filter(&self) -> (Request, Wanted, Option<u64>) {
+    fn request_and_filter(&self) -> (Request, ReadFilter, Option<u64>) {
         let below = |prefix: &Option<String>, values| {
-            Wanted::of(prefix.as_deref().unwrap_or_default(), None, values)
+            ReadFilter::of(prefix.as_deref().unwrap_or_default(), None, values)
         };
         match self {
-            Look::Keys(request) => (
+            KeyQuery::Keys(request) => (
                 Request::of(request),
                 below(&request.prefix, request.values),
                 request.limit,
             ),
-            Look::Value(request) => (
+            KeyQuery::Value(request) => (
                 Request::of(request),
-                Wanted::of("", Some(&request.key), false),
+                ReadFilter::of("", Some(&request.key), false),
                 None,
             ),
-            Look::Diff(request) => (
+            KeyQuery::Diff(request) => (
                 Request::of(request),
                 below(&request.prefix, request.values),
                 request.limit,
@@ -83,9 +83,9 @@ impl Look {
 }
 
 /// Lists the keys of a backup, prints one value, or compares two backups, depending on the query.
-pub(super) async fn look(
-    mut query: Look,
-    moment: &Moment,
+pub(super) async fn run_query(
+    mut query: KeyQuery,
+    moment: &RecoveryPointArgs,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
     let (client, output) = (|| context.client(), context.output);
@@ -99,7 +99,7 @@ pub(super) async fn look(
     }
     let (request, wanted, limit) = query.request_and_filter();
     let wanted_key = match &query {
-        Look::Value(request) => Some(&request.key),
+        KeyQuery::Value(request) => Some(&request.key),
         _ => None,
     };
     let (mut out, mut is_found) = (BufWriter::new(io::stdout()), false);
@@ -134,11 +134,13 @@ pub(super) async fn look(
             })
         };
         match &databases[..] {
-            [first, second] => looks::diff(first, second, limit, emit)?,
-            all => all.iter().try_for_each(|it| looks::keys(it, limit, emit))?,
+            [first, second] => key_listing::diff(first, second, limit, emit)?,
+            all => all
+                .iter()
+                .try_for_each(|it| key_listing::keys(it, limit, emit))?,
         }
     } else {
-        key_lines::ask(&client()?, &request, &mut show).await?;
+        key_lines::for_each_line(&client()?, &request, &mut show).await?;
     }
     out.flush()?;
     match wanted_key {
@@ -185,7 +187,7 @@ impl Read for DownloadReader {
 pub(crate) async fn read(
     client: impl Fn() -> Result<Client, Failure>,
     name: &str,
-    wanted: &Wanted,
+    wanted: &ReadFilter,
 ) -> Result<Database, Failure> {
     let shown = etcd_config::hide_url_passwords(name);
     let cannot = |why: &dyn std::fmt::Display| format!("cannot read {shown}: {why}");
@@ -213,12 +215,12 @@ pub(crate) async fn read(
 pub(crate) async fn parse(
     data: impl Read + Send + 'static,
     name: &str,
-    wanted: &Wanted,
+    wanted: &ReadFilter,
 ) -> Result<Database, Failure> {
     let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     let scratch = Scratch {
         directory: std::env::temp_dir(),
-        stays_free: MIN_FREE_BYTES,
+        min_free_bytes: MIN_FREE_BYTES,
     };
     let wanted = wanted.clone();
     progress(&format!("reading {name}"));
@@ -289,7 +291,7 @@ mod tests {
     fn only_a_pipe_gets_control_characters() {
         let key = serde_json::json!({
             "key": "k", "create_revision": 1, "mod_revision": 1, "version": 1, "value_bytes": 4,
-            "value": text::written(b"a\n\x1b\xff"),
+            "value": text::escape_bytes(b"a\n\x1b\xff"),
         });
         let key = serde_json::from_value(key).unwrap();
         let on = |is_terminal| {

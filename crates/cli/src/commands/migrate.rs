@@ -22,14 +22,14 @@ use etcd_api::requests::service::GetDiagnostic;
 use etcd_api::status::ServiceStatus;
 use etcd_conditions::Code;
 use etcd_keys::migration::{self, Comparison, Findings, MemberReport};
-use etcd_keys::{Database, Wanted, looks};
+use etcd_keys::{Database, ReadFilter, key_listing};
 use serde::Serialize;
 use serde_json::Value;
 
 pub(crate) use self::arguments::MigrateArgs;
 use self::members::Members;
 use self::preview::{Contents, Destination};
-use super::wait::Waiting;
+use super::wait::WaitSettings;
 use super::{keys, restore};
 use crate::client::Client;
 use crate::client::request::{Request, status_request};
@@ -72,7 +72,7 @@ struct Snapshot {
 pub(crate) async fn run(
     client: &Client,
     args: &MigrateArgs,
-    waiting: Waiting,
+    waiting: WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let members = Members::find(args).await?;
@@ -124,7 +124,7 @@ pub(crate) async fn run(
 }
 
 async fn read_service(client: &Client) -> Result<Database, Failure> {
-    keys::read(|| Ok(client.clone()), NOW, &Wanted::default()).await
+    keys::read(|| Ok(client.clone()), NOW, &ReadFilter::default()).await
 }
 
 /// Returns the revision, size and key count of this service's current data, or `None` if no member
@@ -133,8 +133,13 @@ async fn contents(client: &Client) -> Option<Contents> {
     let diagnostic = client.call(&GetDiagnostic {}).await.ok()?;
     let members = diagnostic.status.into_iter().map(|member| member.status);
     let newest = members.max_by_key(|member| member.header.revision)?;
-    let count =
-        async || Some(looks::counts(&read_service(client).await.ok()?).ok()?.keys);
+    let count = async || {
+        Some(
+            key_listing::counts(&read_service(client).await.ok()?)
+                .ok()?
+                .keys,
+        )
+    };
     Some(Contents {
         revision: newest.header.revision,
         database_bytes: newest.db_size,
@@ -258,7 +263,7 @@ async fn restore(
     client: &Client,
     import: &str,
     before: &ServiceStatus,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
 ) -> Result<(), Failure> {
     client.ask(&Request::of(&BeginMigration {})).await?;
     let command = Restore {

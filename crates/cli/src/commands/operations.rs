@@ -11,7 +11,7 @@ use etcd_api::operations::{
 use etcd_api::requests::operations::{GetOperation, ListOperations};
 
 use super::Context;
-use super::wait::{self, Look, Waiting};
+use super::wait::{self, PollResult, WaitSettings};
 use crate::arguments::flags::Wait;
 use crate::client::request::status_request;
 use crate::client::{Answer, Client};
@@ -121,7 +121,7 @@ pub(super) async fn wait_if(
 pub(super) async fn until_succeeded(
     client: &Client,
     id: &str,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
     let mut stage = (OperationStage::Working, Instant::now());
@@ -130,8 +130,8 @@ pub(super) async fn until_succeeded(
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         let progress = match progress(operation) {
             Ok(Some(progress)) => progress,
-            Ok(None) => return Ok(Look::Done(())),
-            Err(failure) => return Ok(Look::Failed(failure)),
+            Ok(None) => return Ok(PollResult::Done(())),
+            Err(failure) => return Ok(PollResult::Failed(failure)),
         };
         if stage.0 != progress.stage {
             stage = (progress.stage, Instant::now());
@@ -139,20 +139,20 @@ pub(super) async fn until_succeeded(
         let status: ServiceStatus = client.read(&status_request()).await?;
         let limit = match progress.stage {
             OperationStage::AwaitingClients => {
-                return Ok(Look::Failed(Failure::Paused(progress.waiting.unwrap_or_default())));
+                return Ok(PollResult::Failed(Failure::Paused(progress.waiting.unwrap_or_default())));
             }
             OperationStage::AwaitingQuorum => SERVING_TIMEOUT,
             OperationStage::Deploying => DEPLOYMENT_TIMEOUT,
             OperationStage::Working | OperationStage::Preparing => Duration::MAX,
         };
-        if waiting.at_most.is_none() && stage.1.elapsed() >= limit {
-            return Ok(Look::Failed(Failure::GaveUp(format!(
+        if waiting.time_limit.is_none() && stage.1.elapsed() >= limit {
+            return Ok(PollResult::Failed(Failure::GaveUp(format!(
                 "the change is accepted, but the members do not serve after {} s; see `status`. {}",
                 limit.as_secs(),
                 one_line(&status.headline())
             ))));
         }
-        Ok(Look::Waits(rows(&status, &progress)))
+        Ok(PollResult::Pending(rows(&status, &progress)))
     })
     .await?;
     if !waiting.json {
@@ -168,7 +168,7 @@ pub(super) async fn until_succeeded(
 pub(super) async fn until_members_stop(
     client: &Client,
     id: &str,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = &client.for_polling();
     // There is no time limit here: staging a large backup takes long, and `--timeout` applies only
@@ -178,16 +178,16 @@ pub(super) async fn until_members_stop(
         let operation = client.call(&GetOperation { id: id.to_owned() }).await?;
         Ok(match progress(operation) {
             Ok(Some(progress)) if progress.stage == OperationStage::Preparing => {
-                Look::Waits(phases::rows(
+                PollResult::Pending(phases::rows(
                     &client.read(&status_request()).await?,
                     &waiting.plan,
                 ))
             }
-            Ok(_) => Look::Done(()),
+            Ok(_) => PollResult::Done(()),
             Err(Failure::PlanHasErrors(errors)) => {
-                Look::Failed(Failure::NotRestored(errors.join("; ")))
+                PollResult::Failed(Failure::NotRestored(errors.join("; ")))
             }
-            Err(failure) => Look::Failed(failure),
+            Err(failure) => PollResult::Failed(failure),
         })
     })
     .await

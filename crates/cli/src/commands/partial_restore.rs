@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::client::request::Request;
 use crate::commands::backup::{import, is_elsewhere};
 use crate::commands::key_lines;
-use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
+use crate::commands::wait::{POLL_INTERVAL, RECONNECT_TIMEOUT};
 use crate::failure::Failure;
 use crate::output::progress::{Progress, Row};
 use crate::output::terminal::confirm;
@@ -95,7 +95,7 @@ pub(crate) async fn restore(
         dry_run: true,
         ..request.clone()
     });
-    let preview = key_lines::one(client, &dry_run, pick).await?;
+    let preview = key_lines::pick_line(client, &dry_run, pick).await?;
     let order = &preview.order;
     let mut summary = format_preview(&preview);
     summary.extend(notes.into_iter().map(|note| note + "\n"));
@@ -147,7 +147,7 @@ async fn until_ended(
     let (mut last_response, mut progress) =
         (Instant::now(), Progress::for_output(output));
     while restore.state == PartialState::Running {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let row = match client.call(&GetPartialRestore {}).await {
             Ok(now) if now.begun_at_ms != restore.begun_at_ms => {
                 let why = "another partial restore has begun since. `events` says how this one ended";
@@ -163,7 +163,7 @@ async fn until_ended(
                 Row::working("restore", phase, &restore.progress())
                     .with_count(restore.keys.writes(), restore.writes.unwrap_or_default())
             }
-            Err(why) if why.may_pass() && last_response.elapsed() < AWAY_FOR => {
+            Err(why) if why.may_pass() && last_response.elapsed() < RECONNECT_TIMEOUT => {
                 Row::scheduler_away(&why.to_string())
             }
             Err(why) => return Err(why),
@@ -186,7 +186,7 @@ fn format_preview(PrefixPreview { order, keys }: &PrefixPreview) -> String {
 }
 
 pub(crate) fn format_status(restore: &PartialRestore) -> String {
-    let state = restore.state.said();
+    let state = restore.state.status_phrase();
     let mut text = format!(
         "The restore of {} from backup {} {state}: {}.\n{}",
         scope(&restore.order),

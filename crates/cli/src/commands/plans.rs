@@ -93,7 +93,7 @@ pub(crate) struct Plan {
 }
 
 #[derive(Debug, Default, Args)]
-pub(crate) struct Part {
+pub(crate) struct PlanElementArgs {
     /// A phase or its id, for example agents.
     #[arg(value_parser = parse_name)]
     phase: Option<String>,
@@ -109,7 +109,7 @@ pub(crate) struct PlanPart {
     #[command(flatten)]
     plan: Plan,
     #[command(flatten)]
-    part: Part,
+    part: PlanElementArgs,
 }
 
 /// A control command that applies to a plan, a phase or a step.
@@ -209,7 +209,7 @@ pub(super) async fn show(plan: &str, context: &Context<'_>) -> Result<(), Failur
 
 pub(super) async fn control(
     plan: &str,
-    part: Part,
+    part: PlanElementArgs,
     verb: Verb,
     context: &Context<'_>,
 ) -> Result<(), Failure> {
@@ -270,7 +270,7 @@ pub(super) async fn send(
     Err(Failure::Refused(refusal))
 }
 
-impl Part {
+impl PlanElementArgs {
     fn describe(&self, plan: &str) -> String {
         match (&self.phase, &self.step) {
             (None, _) => format!(r#""{plan}" plan"#),
@@ -289,10 +289,10 @@ mod tests {
     #[test]
     fn parts_are_named_as_by_the_sdk() {
         let describe = |phase: Option<&str>, step: Option<&str>| {
-            let part = Part {
+            let part = PlanElementArgs {
                 phase: phase.map(Into::into),
                 step: step.map(Into::into),
-                ..Part::default()
+                ..PlanElementArgs::default()
             };
             part.describe("deploy")
         };

@@ -36,12 +36,12 @@ pub(crate) async fn run(args: &ReseedArgs, context: &Context<'_>) -> Result<(), 
     let pod = &args.request.pod;
     let status: ServiceStatus = client.read(&status_request()).await?;
     let conditions = &status.conditions;
-    let copies = candidates::of(conditions);
+    let copies = candidates::from_conditions(conditions);
     let newer = newer_than(copies, pod);
 
     let mut consequences = String::new();
     if !copies.is_empty() {
-        consequences = format!("{}\n", candidates::drawn(copies, Paint::Plain));
+        consequences = format!("{}\n", candidates::format_table(copies, Paint::Plain));
     }
     consequences.extend(newer.iter().map(|warning| format!("{warning}\n")));
     if let Some(waiting) = &status.waiting {

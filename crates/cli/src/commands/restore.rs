@@ -2,7 +2,7 @@
 
 mod arguments;
 
-use etcd_api::backup_id::{UserChoice, is_moment};
+use etcd_api::backup_id::{UserChoice, is_recovery_point};
 use etcd_api::backups::{Backup, RESTORE_IMPACT, RestoreCheck, name_some};
 use etcd_api::diagnostic::Diagnostic;
 use etcd_api::keys::{KeyCounts, KeyLine};
@@ -22,7 +22,7 @@ use crate::client::request::status_request;
 use crate::commands::backup::{count_request, get, import, is_elsewhere};
 use crate::commands::key_lines;
 use crate::commands::operations;
-use crate::commands::wait::Waiting;
+use crate::commands::wait::WaitSettings;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::output::terminal::{confirm, progress};
@@ -35,7 +35,7 @@ const PLAN: &str = "restore";
 async fn restore(
     client: &Client,
     args: &RestoreArgs,
-    waiting: Waiting,
+    waiting: WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let request = &args.request;
@@ -92,7 +92,7 @@ async fn restore(
                     .map(describe_contents),
             );
             notes += &leased_keys(counts.as_ref(), request.drop_leased_keys);
-            if is_moment(&backup.id) && !request.drop_leased_keys {
+            if is_recovery_point(&backup.id) && !request.drop_leased_keys {
                 // Counting the keys above made the scheduler build the recovery point, so its
                 // metadata is available.
                 notes +=
@@ -224,7 +224,7 @@ pub(crate) async fn start(
     client: &Client,
     request: &Restore,
     prints_remarks: bool,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
 ) -> Result<(Message, String), Failure> {
     let answer = client.ask(&Request::start(request)).await?;
     let (response, fields): (Message, serde_json::Value) =
@@ -329,7 +329,7 @@ fn describe_contents(counts: &KeyCounts) -> String {
 /// refuses it with a better message.
 async fn count_keys(client: &Client, id: &str) -> Option<KeyCounts> {
     let request = count_request(id);
-    let counts = key_lines::one(client, &request, |line| match line {
+    let counts = key_lines::pick_line(client, &request, |line| match line {
         KeyLine::Contents(counts) => Some(counts),
         _ => None,
     });

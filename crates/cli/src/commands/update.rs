@@ -9,7 +9,9 @@ use std::path::Path;
 
 use etcd_api::configurations::{ChangePreview, OptionChange};
 use etcd_api::requests::configurations::ChangeOptions;
-use etcd_config::load::{Origin, cleared, file_remarks, read_document, read_limited};
+use etcd_config::load::{
+    Origin, cleared, options_file_warnings, read_document, read_limited,
+};
 use serde_json::{Value, json};
 
 pub(crate) use self::arguments::{UpdateArgs, UpdateCommand, run};
@@ -154,7 +156,7 @@ pub(crate) fn read(path: &Path) -> Result<(String, Value), Failure> {
     })?;
     read_document(&bytes, &Origin::File(path.to_owned()))
         .inspect(|_| {
-            file_remarks(&bytes)
+            options_file_warnings(&bytes)
                 .iter()
                 .for_each(|line| eprintln!("{line}"))
         })

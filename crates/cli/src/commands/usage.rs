@@ -22,7 +22,7 @@ pub(crate) async fn show(
         KeyLine::Usage(usage) => Some(usage),
         _ => None,
     };
-    let usage = key_lines::one(client, &Request::of(request), pick).await?;
+    let usage = key_lines::pick_line(client, &Request::of(request), pick).await?;
     output.data(&usage, |it| format_usage(it, output.is_terminal))
 }
 

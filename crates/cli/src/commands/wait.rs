@@ -9,22 +9,22 @@ use crate::failure::Failure;
 use crate::output::progress::{Progress, Row};
 
 /// The time between two polls. It can be short, because the scheduler responds from memory.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a wait keeps retrying while the scheduler is unreachable. This is longer than a restart
 /// of the scheduler takes.
-pub(crate) const AWAY_FOR: Duration = Duration::from_secs(120);
+pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
 /// The settings of a `--wait`: which plan to show, the time limit and the output format.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitSettings {
     /// The name of the plan whose progress is shown.
     pub(crate) plan: String,
     /// The time limit of the wait, or `None` for no limit.
-    pub(crate) at_most: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     /// Whether `--json` is set, which suppresses the progress display and the final message, so
     /// that only the exit code reports the result.
     pub(crate) json: bool,
@@ -33,11 +33,11 @@ pub(crate) struct Waiting {
 }
 
 /// The result of one poll.
-pub(crate) enum Look<Done> {
+pub(crate) enum PollResult<Done> {
     /// The wait has succeeded.
     Done(Done),
     /// The wait continues. The rows show the progress and the waiting reasons.
-    Waits(Vec<Row>),
+    Pending(Vec<Row>),
     /// The awaited result will never come, so the wait ends with this error.
     Failed(Failure),
 }
@@ -51,9 +51,9 @@ pub(crate) enum Look<Done> {
 /// If the awaited work fails, the time limit is reached, the user presses Ctrl-C, or the scheduler
 /// stays unreachable.
 pub(crate) async fn until<Done>(
-    waiting: &Waiting,
+    waiting: &WaitSettings,
     unfinished_message: &str,
-    poll: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
+    poll: impl AsyncFnMut() -> Result<PollResult<Done>, Failure>,
 ) -> Result<Done, Failure> {
     let mut progress = Progress::new(waiting.json, waiting.verbose);
     let polling = async {
@@ -62,7 +62,7 @@ pub(crate) async fn until<Done>(
             _ = tokio::signal::ctrl_c() => Err(Failure::GaveUp(format!("interrupted; {unfinished_message}"))),
         }
     };
-    let ended = match waiting.at_most {
+    let ended = match waiting.time_limit {
         None => polling.await,
         Some(limit) => {
             let ended = tokio::time::timeout(limit, polling).await;
@@ -79,7 +79,7 @@ pub(crate) async fn until<Done>(
     tokio::spawn(async {
         if tokio::signal::ctrl_c().await.is_ok() {
             // Give a command with its own Ctrl-C handler the time to exit first.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             std::process::exit(INTERRUPTED);
         }
     });
@@ -93,23 +93,23 @@ pub(crate) async fn until<Done>(
 /// installs no handler for Ctrl-C.
 pub(crate) async fn poll_until_done<Done>(
     progress: &mut Progress,
-    mut poll: impl AsyncFnMut() -> Result<Look<Done>, Failure>,
+    mut poll: impl AsyncFnMut() -> Result<PollResult<Done>, Failure>,
 ) -> Result<Done, Failure> {
     let mut last_response = Instant::now();
     loop {
         let rows = match poll().await {
-            Ok(Look::Done(done)) => return Ok(done),
-            Ok(Look::Failed(failure)) => return Err(failure),
-            Ok(Look::Waits(rows)) => {
+            Ok(PollResult::Done(done)) => return Ok(done),
+            Ok(PollResult::Failed(failure)) => return Err(failure),
+            Ok(PollResult::Pending(rows)) => {
                 last_response = Instant::now();
                 rows
             }
-            Err(why) if why.may_pass() && last_response.elapsed() < AWAY_FOR => {
+            Err(why) if why.may_pass() && last_response.elapsed() < RECONNECT_TIMEOUT => {
                 vec![Row::scheduler_away(&in_one_line(&why.to_string()))]
             }
             Err(why) => return Err(why),
         };
         progress.show(rows);
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

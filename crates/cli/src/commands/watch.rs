@@ -8,9 +8,9 @@ use crate::client::Client;
 use crate::client::refusal::COMPLETE;
 use crate::client::request::status_request;
 use crate::commands::deployment;
-use crate::commands::wait::{AWAY_FOR, LOOK_AGAIN};
+use crate::commands::wait::{POLL_INTERVAL, RECONNECT_TIMEOUT};
 use crate::failure::Failure;
-use crate::output::news::{News, without_routine_reasons};
+use crate::output::plan_changes::{PlanChanges, without_routine_reasons};
 use crate::output::progress::{Progress, Row, SLOW_AFTER};
 use crate::output::{Output, phases, tree, utc};
 
@@ -36,7 +36,7 @@ pub(crate) async fn plan(
         (true, _) => Screen::Json { last: None },
         (false, true) => Screen::Live(Progress::for_output(output)),
         (false, false) => Screen::Lines {
-            news: News::default(),
+            news: PlanChanges::default(),
             complete_steps: 0,
             since: started,
         },
@@ -82,13 +82,13 @@ pub(crate) async fn plan(
                 return completed.as_ref().map_or(Ok(()), is_all_done);
             }
             Err(failure) => match &heard {
-                Some(at) if failure.may_pass() && at.elapsed() < AWAY_FOR => {
+                Some(at) if failure.may_pass() && at.elapsed() < RECONNECT_TIMEOUT => {
                     if let Screen::Live(progress) = &mut screen {
                         progress.show(vec![Row::scheduler_away(&failure.to_string())]);
                     }
                 }
                 // It may be restarting.
-                None if failure.may_pass() && started.elapsed() < AWAY_FOR => {
+                None if failure.may_pass() && started.elapsed() < RECONNECT_TIMEOUT => {
                     if !has_told {
                         let failure = failure.to_string();
                         let why = failure
@@ -96,7 +96,9 @@ pub(crate) async fn plan(
                             .next()
                             .unwrap_or_default()
                             .trim_end_matches([':', '.']);
-                        eprintln!("{why}. Waiting up to {AWAY_FOR:?} for the scheduler");
+                        eprintln!(
+                            "{why}. Waiting up to {RECONNECT_TIMEOUT:?} for the scheduler"
+                        );
                         has_told = true;
                     }
                 }
@@ -109,7 +111,7 @@ pub(crate) async fn plan(
                 "plan {name} is not complete after {seconds} s"
             )));
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -141,7 +143,7 @@ enum Screen {
     Live(Progress),
     /// A line for each change of status, and since when no step has been completed.
     Lines {
-        news: News,
+        news: PlanChanges,
         complete_steps: usize,
         since: Instant,
     },
@@ -183,9 +185,9 @@ impl Screen {
                 }
                 let lines = if is_last || output.verbose || since.elapsed() >= SLOW_AFTER
                 {
-                    news.of(name, plan)
+                    news.new_lines(name, plan)
                 } else {
-                    news.of(name, &without_routine_reasons(plan.clone()))
+                    news.new_lines(name, &without_routine_reasons(plan.clone()))
                 };
                 let at = utc::text(utc::now());
                 let lines = lines.iter().map(|line| format!("{at}  {line}\n"));

@@ -6,7 +6,7 @@ use super::table::{self, Cell};
 use super::{Paint, one_line};
 
 /// Returns the data copies, newest first, from the first condition that lists any.
-pub(crate) fn of(conditions: &[Condition]) -> &[Candidate] {
+pub(crate) fn from_conditions(conditions: &[Condition]) -> &[Candidate] {
     let mut lists = conditions.iter().map(|condition| &condition.candidates);
     lists
         .find(|list| !list.is_empty())
@@ -21,7 +21,7 @@ pub(crate) fn have_commands(candidates: &[Candidate]) -> bool {
         .any(|candidate| candidate.action.is_some())
 }
 
-pub(crate) fn drawn(candidates: &[Candidate], paint: Paint) -> String {
+pub(crate) fn format_table(candidates: &[Candidate], paint: Paint) -> String {
     let rows = candidates
         .iter()
         .map(|candidate| candidate.cells().map(|cell| Cell::plain(one_line(&cell))));

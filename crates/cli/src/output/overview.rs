@@ -52,17 +52,17 @@ pub(crate) fn status(
             && next.subject == Subject::Service
             && (next.impact == Verdict::Down || said.conditions.contains(next));
     }
-    let copies = candidates::of(conditions);
+    let copies = candidates::from_conditions(conditions);
     let has_two_clusters = conditions
         .iter()
         .any(|condition| condition.code == Code::OtherCluster);
     if candidates::have_commands(copies) || has_two_clusters {
-        text.push_str(&format!("\n{}", candidates::drawn(copies, paint)));
+        text.push_str(&format!("\n{}", candidates::format_table(copies, paint)));
     }
     if !status.pods.is_empty() {
         text.push_str(&format!(
             "\n{}",
-            rows::drawn(status, &mut said, paint, columns)
+            rows::format_table(status, &mut said, paint, columns)
         ));
     }
 

@@ -7,7 +7,7 @@ use console::{Style, TermTarget};
 use etcd_conditions::{Category, Code, Progress as WaitProgress};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::news::PrintedLines;
+use super::plan_changes::PrintedLines;
 use super::terminal::screen;
 use super::{Output, one_line, utc, wrap};
 

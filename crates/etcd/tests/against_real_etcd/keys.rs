@@ -7,7 +7,7 @@ use etcd_client::{
 };
 use etcd_keys::report::{KeyRemark, PrefixOrder, Tally};
 use etcd_keys::restoring::{Restore, Write};
-use etcd_keys::{Database, Scratch, Wanted};
+use etcd_keys::{Database, ReadFilter, Scratch};
 use fastrand::Rng;
 use tokio::runtime::Handle;
 
@@ -30,14 +30,14 @@ pub(crate) async fn start() -> (TestCluster, Client) {
 }
 
 async fn read(cluster: &TestCluster, prefix: &str) -> Database {
-    let wanted = Wanted {
+    let wanted = ReadFilter {
         prefix: prefix.into(),
         values: true,
-        ..Wanted::default()
+        ..ReadFilter::default()
     };
     let scratch = Scratch {
         directory: cluster.directory.path().to_owned(),
-        stays_free: 0,
+        min_free_bytes: 0,
     };
     Database::read(&mut &copied(cluster).await[..], &wanted, &scratch).unwrap()
 }
@@ -129,8 +129,8 @@ pub(crate) type Record = (Vec<u8>, [i64; 4], Vec<u8>);
 pub(crate) fn keys_in_file(database: &Database, at: i64) -> Vec<Record> {
     let mut seen = Vec::new();
     let result = database.keys(at, &mut |name, key| {
-        assert!(at < database.revision || key.now == key.then);
-        if let Some(it) = key.then {
+        assert!(at < database.revision || key.current == key.at_revision);
+        if let Some(it) = key.at_revision {
             let numbers = [it.create_revision, it.mod_revision, it.version, it.lease];
             seen.push((name.to_vec(), numbers, database.value(&it)?.unwrap()));
         }
@@ -227,7 +227,7 @@ async fn run_restore_pass(
         cluster: now,
         deletions: None,
     };
-    tokio::task::block_in_place(|| restore.carry_out(&mut transact, &mut |_| {}))
+    tokio::task::block_in_place(|| restore.write_to_cluster(&mut transact, &mut |_| {}))
 }
 
 fn keys_with_remark(tally: &Tally, why: KeyRemark) -> String {

@@ -7,7 +7,7 @@ use std::io::{Read, Seek, Write};
 use etcd_client::{Client, ConnectOptions, Permission};
 use etcd_keys::auth::AuthData;
 use etcd_keys::rewriting::{Leases, rewrite};
-use etcd_keys::{Database, Scratch, Wanted};
+use etcd_keys::{Database, ReadFilter, Scratch};
 use sha2::{Digest, Sha256};
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +31,7 @@ async fn snapshot(client: &mut Client) -> Vec<u8> {
 }
 
 fn users_of(snapshot: &[u8], scratch: &Scratch) -> AuthData {
-    Database::read(&mut &snapshot[..], &Wanted::default(), scratch)
+    Database::read(&mut &snapshot[..], &ReadFilter::default(), scratch)
         .unwrap()
         .auth
 }
@@ -51,7 +51,7 @@ async fn revoked_access_is_named_and_stays_revoked_in_a_rewritten_snapshot() {
     let url = cluster.members[0].client_url.clone();
     let scratch = Scratch {
         directory: cluster.directory.path().to_owned(),
-        stays_free: 0,
+        min_free_bytes: 0,
     };
     let read = |prefix| Permission::read(prefix).with_prefix();
     // Add enough users that their bbolt bucket gets its own pages.

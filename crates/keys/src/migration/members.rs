@@ -47,7 +47,7 @@ impl MemberReading {
         found.extend(
             differing
                 .take(MAX_LISTED_DIFFERENCES)
-                .map(|name| text::written(name.as_bytes())),
+                .map(|name| text::escape_bytes(name.as_bytes())),
         );
         found
     }

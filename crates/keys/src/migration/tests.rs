@@ -10,7 +10,7 @@ use super::*;
 use crate::pages::sample::with_leaves;
 use crate::reading::StoredKey;
 use crate::report::User;
-use crate::{Scratch, Wanted};
+use crate::{ReadFilter, Scratch};
 
 const COPY: usize = 3;
 
@@ -102,7 +102,7 @@ impl Data {
         let file = with_leaves(&leaves.collect::<Vec<_>>());
         let scratch = Scratch {
             directory: std::env::temp_dir(),
-            stays_free: 0,
+            min_free_bytes: 0,
         };
         let users = self.users.iter().map(|(name, role)| User {
             name: name.clone(),
@@ -111,7 +111,7 @@ impl Data {
         Database {
             leases: self.leases.clone().into_iter().collect(),
             users: users.collect(),
-            ..Database::read(&mut &file[..], &Wanted::default(), &scratch).unwrap()
+            ..Database::read(&mut &file[..], &ReadFilter::default(), &scratch).unwrap()
         }
     }
 

@@ -497,7 +497,7 @@ async fn describe_service(call: &Call<'_>) -> Answer {
     let service = installed(call)?;
     // A repository that is away does not keep anybody from changing options.
     let packages = packages(call.gateway).await.unwrap_or_default();
-    let ways = versions::ways(&packages, &service.package());
+    let ways = versions::update_paths(&packages, &service.package());
     Ok(render::merged(service_of(&service), &ways))
 }
 
@@ -522,7 +522,7 @@ async fn update(call: &Call<'_>) -> Answer {
         None => (before.package(), before.source.clone()),
         Some(_) => find(call, before.package().name()).await?,
     };
-    versions::judge(&before.package(), &package)?;
+    versions::validate_version_change(&before.package(), &package)?;
     let app = rendered(call, &package, &options, None, &source)?;
     let after = Service::new(package, source, options, app);
     if after.id() != before.id() {

@@ -18,7 +18,7 @@ pub(super) fn all(offered: &Offered, package: &Package) -> Value {
 
 /// Returns the versions to which a service of this package may be upgraded or downgraded, in
 /// Cosmos' JSON format.
-pub(super) fn ways(offered: &Offered, package: &Package) -> Value {
+pub(super) fn update_paths(offered: &Offered, package: &Package) -> Value {
     let versions = |leads: fn(&Package, &Package) -> bool| -> Vec<&str> {
         let reached = offered.iter().filter(|(it, _)| leads(package, it));
         reached.map(|(it, _)| it.version()).collect()
@@ -30,7 +30,10 @@ pub(super) fn ways(offered: &Offered, package: &Package) -> Value {
 }
 
 /// Rejects a version change that neither package declares as an upgrade or downgrade path.
-pub(super) fn judge(from: &Package, to: &Package) -> Result<(), Problem> {
+pub(super) fn validate_version_change(
+    from: &Package,
+    to: &Package,
+) -> Result<(), Problem> {
     if from.version() == to.version() || from.upgrades_to(to) || from.downgrades_to(to) {
         return Ok(());
     }
@@ -56,8 +59,9 @@ mod tests {
         .map(Package);
         let offered = [&three, &two, &one].map(|it| (it.clone(), String::new()));
         let expected = json!({"upgradesTo": ["3", "2"], "downgradesTo": []});
-        assert_eq!(ways(&offered, &one), expected);
-        let allowed = [&one, &two, &three].map(|to| judge(&three, to).is_ok());
+        assert_eq!(update_paths(&offered, &one), expected);
+        let allowed =
+            [&one, &two, &three].map(|to| validate_version_change(&three, to).is_ok());
         assert_eq!(allowed, [false, true, true]);
     }
 }

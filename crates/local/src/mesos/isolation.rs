@@ -20,7 +20,7 @@ const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 const REQUIRED_CONTROLLERS: [&str; 5] = ["blkio", "cpu", "devices", "freezer", "memory"];
 
 /// The directory in which Debian installs the CNI plugins.
-pub(crate) const PLUGINS: &str = "/usr/lib/cni";
+pub(crate) const CNI_PLUGIN_DIRECTORY: &str = "/usr/lib/cni";
 /// The subdirectory of an agent's directory that holds its CNI network configuration.
 const CNI_CONFIG_DIRECTORY: &str = "networks";
 
@@ -79,7 +79,7 @@ impl Isolation {
             flags.iter().map(|flag| (*flag).to_owned()).collect();
         if self == Isolation::Linux {
             flags.push(format!("--cgroups_root={}", cgroup_name(agent)));
-            flags.push(format!("--network_cni_plugins_dir={PLUGINS}"));
+            flags.push(format!("--network_cni_plugins_dir={CNI_PLUGIN_DIRECTORY}"));
             let networks = directory.join(CNI_CONFIG_DIRECTORY);
             flags.push(path_flag("network_cni_config_dir", &networks));
         }
@@ -96,9 +96,7 @@ impl Isolation {
         let networks = directory.join(CNI_CONFIG_DIRECTORY);
         fs::create_dir_all(&networks).or_cannot("create", &networks)?;
         let ipam_directory = directory.join("container-addresses");
-        let text = network
-            .for_containers(*agent.ip(), &ipam_directory)
-            .to_string();
+        let text = network.cni_config(*agent.ip(), &ipam_directory).to_string();
         let file = networks.join("virtual.conf");
         fs::write(&file, text).or_cannot("write", file)
     }

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::LIBRARY_SHA256;
 use crate::cache::fresh_directory;
-use crate::commands::{make_environment, run};
+use crate::commands::{create_venv, run};
 use crate::error::OrCannot;
 
 const PACKAGE: &str = "mesos.scheduler===1.11.0.linux-x86_64";
@@ -34,7 +34,7 @@ const SEARCH_DEPTH: usize = 20;
 pub(super) fn download_library(scratch: &Path, target: &Path) -> Result<()> {
     let log = scratch.join("command.log");
     let environment = scratch.join("venv");
-    make_environment(&environment, &log)?;
+    create_venv(&environment, &log)?;
     let pip = environment.join("bin/pip");
     let mut command = Command::new(&pip);
     command.args(["install", "--quiet", PIP]);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::commands::{run, shown};
-use crate::mesos::PLUGINS;
+use crate::commands::{format_command_line, run};
+use crate::mesos::CNI_PLUGIN_DIRECTORY;
 use crate::programs::{Need, is_on_path, missing_packages};
 
 /// The time limit: enough for 200 MB over a slow network.
@@ -80,7 +80,7 @@ pub fn ensure_firewall(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
 
 /// Installs what gives hosts and containers networks of their own.
 pub fn ensure_networks(scratch: &Path, progress: &dyn Fn(&str)) -> Result<()> {
-    let plugin = format!("{PLUGINS}/bridge");
+    let plugin = format!("{CNI_PLUGIN_DIRECTORY}/bridge");
     let programs = [
         ("ip", "iproute2"),
         (&*plugin, "containernetworking-plugins"),
@@ -176,7 +176,7 @@ fn command_for_others(names: &[&str]) -> String {
     command
         .args(["apt-get", "install", "-y", "--no-install-recommends"])
         .args(names);
-    shown(&command)
+    format_command_line(&command)
 }
 
 #[cfg(test)]

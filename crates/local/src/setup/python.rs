@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::cache::fill_once;
-use crate::commands::{make_environment, run};
+use crate::commands::{create_venv, run};
 use crate::error::OrCannot;
 
 /// What to install, with fixed versions.
@@ -275,7 +275,7 @@ fn ensure(
 
 fn install(packages: &Packages, environment: &Path) -> Result<()> {
     let log = environment.join("install.log");
-    make_environment(environment, &log)?;
+    create_venv(environment, &log)?;
     let python = |code: &str| {
         let mut command = Command::new(environment.join("bin/python"));
         command.args(["-W", "ignore", "-c", code]);

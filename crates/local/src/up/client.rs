@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use etcd_api::requests::ApiRequest;
 use etcd_api::requests::tls::GetCaCertificates;
 
-use super::env::OF_OTHER_CLUSTERS;
+use super::env::OTHER_CLUSTER_VARIABLES;
 use super::install;
 use crate::layout::Layout;
 
@@ -54,7 +54,7 @@ fn issue(layout: &Layout, programs: &Path, service: &str) -> Result<()> {
     let run = |words: &[&str]| -> Result<Output> {
         let token = layout.token()?;
         let mut command = Command::new(programs.join("dcos-etcd"));
-        for variable in OF_OTHER_CLUSTERS {
+        for variable in OTHER_CLUSTER_VARIABLES {
             command.env_remove(variable);
         }
         command

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use etcd_launch::write_program;
+use etcd_launch::write_executable;
 
 use super::env::quoted;
 use crate::commands::run;
@@ -42,7 +42,7 @@ pub(super) fn install(
         quoted(client.as_os_str()),
     );
     let wrapper = directory.join("dcos");
-    write_program(&wrapper, script).or_cannot("write", &wrapper)?;
+    write_executable(&wrapper, script).or_cannot("write", &wrapper)?;
     let mut command = Command::new(wrapper);
     command
         .args(["package", "install", "etcd", "--cli", "--yes"])

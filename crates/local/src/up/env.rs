@@ -14,7 +14,7 @@ use crate::programs::HelperProgram;
 /// Environment variables to unset, because they point `dcos-etcd` or `etcdctl` at another cluster,
 /// or are valid only for another cluster. For example, `ETCDFW_URL` takes precedence over
 /// `DCOS_URL`, so a command meant for the local cluster would go to the other one.
-pub(super) const OF_OTHER_CLUSTERS: [&str; 15] = [
+pub(super) const OTHER_CLUSTER_VARIABLES: [&str; 15] = [
     "ETCDFW_URL",
     "ETCDFW_TOKEN",
     "ETCDFW_CA_FILE",
@@ -63,7 +63,7 @@ pub(super) fn write(
         "unset {}\nexport DCOS_URL=http://{}\nexport DCOS_ACS_TOKEN={}\n{name}\
          export MESOS_MASTER={}\n{client}{refresh}\n\
          export PATH={}:{}:\"$PATH\"\n",
-        OF_OTHER_CLUSTERS.join(" "),
+        OTHER_CLUSTER_VARIABLES.join(" "),
         layout.gateway_address(),
         layout.token()?,
         layout.master_address(),
@@ -73,7 +73,7 @@ pub(super) fn write(
     let directory = dcos_client::directory(layout);
     std::fs::create_dir_all(&directory)?;
     let script = wrapper_script(&layout.with_names()?, etcdctl);
-    etcd_launch::write_program(&directory.join("etcdctl"), script)?;
+    etcd_launch::write_executable(&directory.join("etcdctl"), script)?;
     layout.write_private(&layout.root().join("env"), &text)
 }
 
@@ -147,9 +147,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join("it's etcdctl");
         let script = "#!/bin/sh\necho \"$ETCDCTL_ENDPOINTS,$ETCDCTL_CACERT,$*\"\n";
-        etcd_launch::write_program(&program, script).unwrap();
+        etcd_launch::write_executable(&program, script).unwrap();
         let wrapper = wrapper_script(&["env".into()], &program);
-        etcd_launch::write_program(&directory.path().join("etcdctl"), wrapper).unwrap();
+        etcd_launch::write_executable(&directory.path().join("etcdctl"), wrapper)
+            .unwrap();
         let check = |line: &str, expected: &str| {
             let text = format!(
                 "PATH={}:$PATH; timeout 60 {line}; echo $ETCDCTL_ENDPOINTS",

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use etcd_config::load::{Origin, file_remarks, read_document};
+use etcd_config::load::{Origin, options_file_warnings, read_document};
 use etcd_universe::release::{self, Parts, VERSION};
 use etcd_universe::{Package, render, schema};
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ fn forget_old_programs(release: &Path) {
 pub(super) fn read_options(path: &Path) -> Result<Value> {
     let text = fs::read(path).or_cannot("read", path)?;
     let (_, options) = read_document(&text, &Origin::File(path.to_owned()))?;
-    for line in file_remarks(&text) {
+    for line in options_file_warnings(&text) {
         eprintln!("{line}");
     }
     // Files for the scheduler may have lists where DC/OS wants text.

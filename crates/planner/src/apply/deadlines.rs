@@ -77,7 +77,7 @@ pub(super) fn record_pass(
     of_service: Option<WaitingReason>,
 ) {
     let of_plans = PlanName::ALL.into_iter().filter_map(|plan| {
-        let reason = changes::of(plan).preparing(model)?;
+        let reason = changes::of(plan).activity_outside_steps(model)?;
         Some((Subject::Plan(plan.to_string()), reason))
     });
     let reasons: Vec<(Subject, WaitingReason)> = of_pods
@@ -184,7 +184,7 @@ fn progress(model: &Model, subject: &Subject) -> ProgressMark {
             Some(_) => 0,
             None => model
                 .seen(pod)
-                .disk_room
+                .disk_space_report
                 .map_or(0, |report| report.data_bytes),
         };
     }

@@ -12,7 +12,7 @@ use crate::model::Model;
 use crate::model::evidence::ClientCheckError;
 use crate::model::observation::{MonotonicTime, Observation};
 use crate::model::observed::{HashRound, Probe};
-use crate::places::spare_copy;
+use crate::placement::spare_copy;
 
 impl Model {
     /// Applies an observation to the model. `at` is when the observation began, and `now` is when
@@ -126,18 +126,20 @@ impl Model {
     /// For a member that is not being stopped, the request also expires in time for the next
     /// attempt to defragment it.
     fn forget_leader_moves(&mut self) {
-        for (index, asked_at) in self.seen_of_all(|seen| seen.leader_move) {
+        for (index, asked_at) in
+            self.seen_by_slot(|seen| seen.leader_transfer_requested_at)
+        {
             let has_moved = quorum::leader(self).is_some()
                 && !quorum::leads(self, &self.state, index);
             let is_stopping = self
                 .state
                 .slots()
                 .get(index)
-                .is_some_and(crate::model::state::Slot::is_told_to_stop);
+                .is_some_and(crate::model::state::Slot::is_stop_requested);
             let has_expired =
                 !is_stopping && self.clock.since(asked_at) >= DEFRAGMENT_AGAIN_AFTER;
             if has_moved || has_expired {
-                self.see(index, |seen| seen.leader_move = None);
+                self.update_seen(index, |seen| seen.leader_transfer_requested_at = None);
             }
         }
     }

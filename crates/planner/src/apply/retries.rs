@@ -10,10 +10,10 @@ use etcd_launch::SlotName;
 
 use crate::health::member_status;
 use crate::model::Model;
-use crate::model::effect::{Effect, Operation, Outcome};
+use crate::model::effect::{Effect, OfferOperation, Outcome};
 use crate::model::event::{OperationStatus, OperationVerdict};
 use crate::model::offer::OperationId;
-use crate::model::retries::{Attempts, Call, OperationKind, Retries, Streak};
+use crate::model::retries::{Attempts, Call, FailureStreak, OperationKind, Retries};
 use crate::model::state::{Placement, PlacementStage, ResizeStage, Slot};
 
 /// If a call is not repeated within this time after its backoff ends, it is no longer needed and
@@ -67,17 +67,19 @@ fn call_of(effect: &Effect) -> Option<Call> {
 
 /// Returns the kind and placement of the operation that is an ACCEPT's main purpose. For example,
 /// an ACCEPT that reserves may also unreserve and launch.
-fn main_operation(operations: &[Operation]) -> Option<(OperationKind, &Placement)> {
+fn main_operation(operations: &[OfferOperation]) -> Option<(OperationKind, &Placement)> {
     let kinds = operations.iter().map(|operation| match operation {
-        Operation::Reserve(placement) | Operation::CreateVolume(placement) => {
+        OfferOperation::Reserve(placement) | OfferOperation::CreateVolume(placement) => {
             (OperationKind::Reserve, placement)
         }
-        Operation::Launch(order) => (OperationKind::Launch, &order.placement),
-        Operation::ReserveMore { placement, .. } => (OperationKind::Grow, &**placement),
-        Operation::UnreserveSurplus { placement, .. } => {
+        OfferOperation::Launch(order) => (OperationKind::Launch, &order.placement),
+        OfferOperation::ReserveMore { placement, .. } => {
+            (OperationKind::Grow, &**placement)
+        }
+        OfferOperation::UnreserveSurplus { placement, .. } => {
             (OperationKind::Shrink, &**placement)
         }
-        Operation::ResizeVolume { placement, .. } => {
+        OfferOperation::ResizeVolume { placement, .. } => {
             (OperationKind::ResizeVolume, &**placement)
         }
     });
@@ -86,18 +88,20 @@ fn main_operation(operations: &[Operation]) -> Option<(OperationKind, &Placement
 
 /// Returns the ID under which Mesos reports an operation's status, and the name of the ACL that the
 /// operation needs. Returns `None` for a launch, which is answered with a task status.
-fn feedback(operation: &Operation) -> Option<(OperationId, &'static str)> {
+fn feedback(operation: &OfferOperation) -> Option<(OperationId, &'static str)> {
     Some(match operation {
-        Operation::Reserve(placement) => {
+        OfferOperation::Reserve(placement) => {
             (placement.reserve_operation(), "reserve_resources")
         }
-        Operation::CreateVolume(placement) => {
+        OfferOperation::CreateVolume(placement) => {
             (placement.create_operation(), "create_volumes")
         }
-        Operation::ReserveMore { id, .. } => (id.clone(), "reserve_resources"),
-        Operation::UnreserveSurplus { id, .. } => (id.clone(), "unreserve_resources"),
-        Operation::ResizeVolume { id, .. } => (id.clone(), "resize_volumes"),
-        Operation::Launch(_) => return None,
+        OfferOperation::ReserveMore { id, .. } => (id.clone(), "reserve_resources"),
+        OfferOperation::UnreserveSurplus { id, .. } => {
+            (id.clone(), "unreserve_resources")
+        }
+        OfferOperation::ResizeVolume { id, .. } => (id.clone(), "resize_volumes"),
+        OfferOperation::Launch(_) => return None,
     })
 }
 
@@ -156,7 +160,7 @@ pub(super) fn record_issued(model: &mut Model, effect: &Effect) {
     } else if is_repeated {
         retries.streaks.insert(
             *pod,
-            Streak {
+            FailureStreak {
                 since: attempts.last_at,
                 last_at: now,
             },
@@ -252,7 +256,7 @@ pub(super) fn forget_finished(model: &mut Model) {
                     retries
                         .streaks
                         .entry(pod)
-                        .or_insert(Streak { since, last_at });
+                        .or_insert(FailureStreak { since, last_at });
                 }
                 unused_for < OPERATION_EXPIRES_AFTER && is_open
             }

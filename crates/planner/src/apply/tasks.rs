@@ -164,7 +164,7 @@ impl Model {
             }
         }
         let mut ended = Vec::new();
-        let states = self.seen_of_all(|seen| Some(seen.task.as_ref()?.state));
+        let states = self.seen_by_slot(|seen| Some(seen.task.as_ref()?.state));
         for slot in self.state.slots_mut().values_mut() {
             let is_out_of_reach = states
                 .get(&slot.name())
@@ -343,16 +343,17 @@ impl Model {
             words: status.words,
             report,
         };
-        self.see(index, |seen| seen.task = Some(task));
+        self.update_seen(index, |seen| seen.task = Some(task));
     }
 
     /// What was seen of a pod while its task ran is outdated.
     fn forget_task(&mut self, index: SlotName, now: Timestamp) {
         // The next launch is told how far the member has come.
         reached::write_down(self, now);
-        self.see(index, |seen| {
-            (seen.task, seen.leader_move, seen.drained) = (None, None, None);
-            (seen.disk_room, seen.health) = (None, None);
+        self.update_seen(index, |seen| {
+            (seen.task, seen.leader_transfer_requested_at, seen.drained) =
+                (None, None, None);
+            (seen.disk_space_report, seen.health) = (None, None);
         });
         // Offers from before say nothing about a place that was in use.
         let unseen = VolumeSeen {

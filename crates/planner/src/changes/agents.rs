@@ -7,7 +7,7 @@
 
 mod deletion;
 
-pub use deletion::{HostNeeded, judge_deletion};
+pub use deletion::{HostNeeded, validate_host_deletion};
 use etcd_launch::SlotName;
 
 use crate::changes::replacement::ReplaceRefusal;
@@ -46,7 +46,7 @@ pub enum AgentRefusal {
 
 /// What happens to a pod when its agent is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Drained {
+pub enum DrainOutcome {
     /// The pod gets a new member on another agent.
     Moves,
     /// No other agent can take the pod, so its etcd stops until an operator resumes it.
@@ -91,7 +91,10 @@ fn is_awaited_on(state: &PersistedState, former: &Volume, host: &Hostname) -> bo
 /// # Errors
 ///
 /// If the host has no pod, or a member on it still responds.
-pub fn judge_gone(model: &Model, host: &Hostname) -> Result<Vec<SlotName>, AgentRefusal> {
+pub fn validate_agent_gone(
+    model: &Model,
+    host: &Hostname,
+) -> Result<Vec<SlotName>, AgentRefusal> {
     let model = &assess(model);
     let state = &model.state;
     let retained = state
@@ -167,10 +170,10 @@ pub(crate) fn is_given_up(model: &Model, index: SlotName) -> bool {
 /// # Errors
 ///
 /// If the agent has no pod, another change has to finish first, or a pod can neither move nor stop.
-pub fn judge_drain(
+pub fn validate_drain(
     model: &Model,
     host: &Hostname,
-) -> Result<Vec<(SlotName, Drained)>, AgentRefusal> {
+) -> Result<Vec<(SlotName, DrainOutcome)>, AgentRefusal> {
     let pods = require_pods_on(model, host)?.into_iter();
     if let Some(busy) = blocking_change(&model.state, host) {
         return Err(AgentRefusal::NotItsTurn(busy));
@@ -182,10 +185,10 @@ pub fn judge_drain(
             Ok(_)
                 | Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced)
         ) {
-            return Ok((pod, Drained::Moves));
+            return Ok((pod, DrainOutcome::Moves));
         }
         match pause::judge(model, pod) {
-            Ok(()) => Ok((pod, Drained::Stops)),
+            Ok(()) => Ok((pod, DrainOutcome::Stops)),
             Err(why) => Err(AgentRefusal::Stays {
                 pod,
                 why: why.to_string(),
@@ -196,7 +199,12 @@ pub fn judge_drain(
 }
 
 fn validate_move(model: &Model, pod: SlotName) -> Result<NewPlace, ReplaceRefusal> {
-    replacement::validate(&assess(model), pod, HOW_TO_DRAIN, ReplaceCause::Operator)
+    replacement::validate(
+        &assess(model),
+        pod,
+        DRAIN_REPLACE_OPTIONS,
+        ReplaceCause::Operator,
+    )
 }
 
 /// Returns the membership change that has to finish before `host` can be drained, if any. A member
@@ -227,25 +235,28 @@ pub(super) fn leaves_agent(index: SlotName, slot: &Slot) -> bool {
     index.is_leaving() || request.is_some_and(|it| it.how.place == NewPlace::Elsewhere)
 }
 
-pub(super) const HOW_TO_DRAIN: ReplaceOptions = ReplaceOptions {
+pub(super) const DRAIN_REPLACE_OPTIONS: ReplaceOptions = ReplaceOptions {
     place: NewPlace::Elsewhere,
     force: false,
 };
 
 /// Requests that each pod on an agent moves or stops. The quorum guard decides when that happens.
 pub(crate) fn drain(model: &mut Model, host: &Hostname, by: &str, now: Timestamp) {
-    let drained = judge_drain(model, host).unwrap_or_default();
+    let drained = validate_drain(model, host).unwrap_or_default();
     for (index, drained) in drained {
         let is_new = validate_move(model, index).is_ok();
         let Some(slot) = model.state.slots_mut().get_mut(index) else {
             continue;
         };
         match drained {
-            Drained::Moves if !is_new => {}
-            Drained::Moves => {
-                replacement::request(slot, HOW_TO_DRAIN, ReplaceCause::Drain, now)
-            }
-            Drained::Stops => slot.pause(Initiator::Operator(by.to_owned()), now),
+            DrainOutcome::Moves if !is_new => {}
+            DrainOutcome::Moves => replacement::request(
+                slot,
+                DRAIN_REPLACE_OPTIONS,
+                ReplaceCause::Drain,
+                now,
+            ),
+            DrainOutcome::Stops => slot.pause(Initiator::Operator(by.to_owned()), now),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::model::evidence::AuthState;
 use crate::model::retries::Call;
 use crate::model::state::PersistedState;
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Brings the cluster to what the target wants.
 pub(crate) fn switch(draft: &mut Draft<'_>) {
@@ -97,7 +97,7 @@ pub(crate) fn difference(model: &Model) -> Option<AuthState> {
 
 /// Whether all members check certificates, and no client is left that has none.
 fn is_ready(draft: &Draft<'_>, is_repair: bool) -> bool {
-    let checks = launch_config::with_launch_configs(&draft.state)
+    let checks = launch_config::voter_launch_configs(&draft.state)
         .all(|(_, it)| it.tuning.client_cert_auth && it.tls == TlsStage::On);
     let is_healthy = |voter| draft.status(voter).is_serving();
     // A member that is about to restart still serves with its old options.

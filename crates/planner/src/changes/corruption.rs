@@ -17,7 +17,7 @@ use crate::model::Model;
 use crate::model::alarm::AlarmKind;
 use crate::model::observed::HashRound;
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceMethod, ReplaceOptions};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// Older hashes say nothing about an alarm that is raised now.

@@ -8,11 +8,11 @@ use crate::members::{giving_up, removal};
 use crate::model::state::{PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
-pub(crate) struct Plan;
+pub(crate) struct DecommissionPlan;
 
-impl Procedure for Plan {
+impl Procedure for DecommissionPlan {
     /// Who has left does not leave again.
     fn repeat(&self, _: &mut Slots, _: SlotName) {}
 }

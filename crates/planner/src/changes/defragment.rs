@@ -17,14 +17,14 @@
 
 use etcd_launch::SlotName;
 
-use crate::floor::{guard, stopping};
 use crate::health::defragmenting::{DEFRAGMENT_AGAIN_AFTER, UnsafeVersion};
 use crate::health::{alarms, defragmenting, quorum};
 use crate::model::effect::{CompactionScope, Effect, Outcome};
 use crate::model::overrides::PlanName;
 use crate::model::state::{Failures, PersistedState, RoundEnd, Stage, Step};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::{guard, stopping};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 mod asking;
@@ -34,8 +34,8 @@ mod obstacles;
 mod reclaim;
 mod schedule;
 
+pub(crate) use asking::{MaintenancePlan, ask};
 pub use asking::{MaintenanceRefusal, judge};
-pub(crate) use asking::{Plan, ask};
 pub(crate) use disk_room::note as note_disk_room;
 use full_database::{compact, finish, is_compacted, unsteady_room};
 use obstacles::has_to_wait;
@@ -86,7 +86,11 @@ pub(crate) fn maintain(draft: &mut Draft<'_>) {
 /// an earlier release may have begun it, or the member may have changed its version since.
 fn unsafe_automatic_step(draft: &Draft<'_>) -> Option<UnsafeVersion> {
     let round = draft.state.maintenance().open()?;
-    let automatic = [reclaim::BY_OPTION, schedule::BY_SCHEDULE, schedule::BY_CRON];
+    let automatic = [
+        reclaim::AUTOMATIC_REQUESTER,
+        schedule::BY_SCHEDULE,
+        schedule::BY_CRON,
+    ];
     if !automatic.contains(&round.by.as_str()) {
         return None;
     }

@@ -4,19 +4,19 @@
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 
-use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{Approval, PhaseName, PlanName, PlanPart};
 use crate::model::state::{PersistedState, Slots};
 use crate::model::target::Target;
 use crate::procedure::Procedure;
+use crate::quorum_guard::plan_order;
 use crate::waiting::WaitingReason;
 
-pub(crate) struct Plan;
+pub(crate) struct DeployPlan;
 
-impl Procedure for Plan {
-    fn awaits(
+impl Procedure for DeployPlan {
+    fn awaited_approval(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,

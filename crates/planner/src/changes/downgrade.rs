@@ -18,7 +18,7 @@ use crate::model::effect::Effect;
 use crate::model::programs::EtcdVersion;
 use crate::model::retries::Call;
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// Asks etcd to downgrade, and returns what members still have to do for it.

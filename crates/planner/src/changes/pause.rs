@@ -7,12 +7,12 @@
 
 use etcd_launch::SlotName;
 
-use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::observed::TaskState;
 use crate::model::state::{Slot, StopCause};
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a pod cannot be paused.

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use crate::changes::agents::{self, HOW_TO_DRAIN};
+use crate::changes::agents::{self, DRAIN_REPLACE_OPTIONS};
 use crate::changes::{pause, replacement};
-use crate::floor::plan_order;
 use crate::model::Model;
 use crate::model::offer::{AgentFacts, AgentId};
 use crate::model::state::{Initiator, ReplaceCause, Slot};
-use crate::turn::draft::Draft;
+use crate::quorum_guard::plan_order;
+use crate::reconcile::draft::Draft;
 
 /// How long before a maintenance window the scheduler stops a member that cannot move.
 const STOP_LEAD_TIME: Duration = Duration::from_secs(60);
@@ -81,7 +81,7 @@ pub fn leaves_in_time(model: &Model, agent: &AgentId) -> bool {
                 agent.is_to_be_empty(calendar) || agent.unavailable_from > Some(calendar);
             let will_leave = is_ahead
                 && !was_resumed
-                && agents::judge_drain(model, &agent.hostname).is_ok();
+                && agents::validate_drain(model, &agent.hostname).is_ok();
             slot.paused().is_some() || !is_held && (is_moving || will_leave)
         })
 }
@@ -117,7 +117,7 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
         && replacement::validate(
             draft.model,
             index,
-            HOW_TO_DRAIN,
+            DRAIN_REPLACE_OPTIONS,
             ReplaceCause::Maintenance,
         )
         .is_ok()
@@ -125,7 +125,12 @@ fn move_or_pause(draft: &mut Draft<'_>, index: SlotName, agent: &AgentFacts) -> 
         draft
             .slot_mut(index)
             .note(|notes| notes.left_for = Some(window_start));
-        replacement::request_now(draft, index, HOW_TO_DRAIN, ReplaceCause::Maintenance);
+        replacement::request_now(
+            draft,
+            index,
+            DRAIN_REPLACE_OPTIONS,
+            ReplaceCause::Maintenance,
+        );
         return true;
     }
     // If the member has already left for this window and its move was not given up, an operator has

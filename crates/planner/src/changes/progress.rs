@@ -6,12 +6,12 @@ use etcd_launch::SlotName;
 
 use super::update::rolling;
 use super::volumes::retained;
-use super::{decommission, left_undone, replacement};
-use crate::floor::plan_order;
+use super::{decommission, replacement, undone_steps};
 use crate::members::launch_config;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::{Slot, Stage, UpdateFailure};
+use crate::quorum_guard::plan_order;
 
 /// Whether a procedure has anything left to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
     let mut wanted = (0..model.target.members).map(SlotName::of);
     let is_over = match plan {
         PlanName::Deploy => {
-            wanted.all(|pod| has_been_deployed(model, pod) || is_at_rest(model, pod))
+            wanted.all(|pod| has_been_deployed(model, pod) || is_pod_steady(model, pod))
         }
         PlanName::Recovery => model.pods().all(|pod| !awaits_recovery(model, pod)),
         PlanName::Decommission => {
@@ -48,7 +48,7 @@ pub(crate) fn work(model: &Assessment<'_>, plan: PlanName) -> Work {
         {
             true
         }
-        PlanName::Update if procedure.preparing(model).is_some() => false,
+        PlanName::Update if procedure.activity_outside_steps(model).is_some() => false,
         PlanName::Update
         | PlanName::RollingRestart
         | PlanName::SwitchTls
@@ -75,14 +75,15 @@ fn is_round_over(model: &Assessment<'_>) -> bool {
     round.space.is_none()
         && round.steps.iter().all(|(pod, step)| {
             matches!(step.stage, Stage::Done { .. })
-                || left_undone::is_skipped(&model.state, round, *pod, step)
+                || undone_steps::is_skipped(&model.state, round, *pod, step)
         })
 }
 
 /// Whether the pod has ever had a healthy voter. Returns false while a cluster that was adopted
 /// from its volumes has not served yet.
 pub(crate) fn has_been_deployed(model: &Assessment<'_>, pod: SlotName) -> bool {
-    plan_order::is_deployed(&model.state, pod) && !model.state.cluster().is_unknown()
+    plan_order::is_deployed(&model.state, pod)
+        && !model.state.cluster().is_identity_unknown()
 }
 
 /// Whether the pod's task has to start, stop or be replaced. A task that was asked to stop for a
@@ -96,7 +97,7 @@ pub(crate) fn needs_launch(slot: &Slot) -> bool {
 
 /// Whether the pod has exactly one member, and that member serves and has no pending restart or
 /// replacement.
-pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
+pub(crate) fn is_pod_steady(model: &Assessment<'_>, pod: SlotName) -> bool {
     let slots = model.state.slots();
     slots.get(pod).is_some_and(|slot| !needs_launch(slot))
         && model.status(pod).is_serving()
@@ -107,7 +108,7 @@ pub(crate) fn is_at_rest(model: &Assessment<'_>, pod: SlotName) -> bool {
 /// stopped the cluster.
 pub(crate) fn needs_recovery(model: &Assessment<'_>, pod: SlotName) -> bool {
     plan_order::plan_of(&model.state, pod) == PlanName::Recovery
-        && !is_at_rest(model, pod)
+        && !is_pod_steady(model, pod)
         && !model.state.is_stopped()
 }
 

@@ -5,7 +5,6 @@ use etcd_conditions::{Action, Pod, Remedy, explanation};
 use etcd_launch::SlotName;
 
 use crate::changes::volumes::readers;
-use crate::floor::{guard, plan_order, relaunch, stopping};
 use crate::health::{assess, certificates, planned, quorum};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -13,7 +12,8 @@ use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{
     MembersPhase, NewPlace, ReplaceCause, ReplaceOptions, RestartRequest, StopCause,
 };
-use crate::turn::draft::Draft;
+use crate::quorum_guard::{guard, plan_order, relaunch, stopping};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a restart would never end.
@@ -178,7 +178,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
         stopping::stop(draft, pod, StopCause::Restart);
     }
     let mut all = asked.iter().copied();
-    let begun = all.find(|index| draft.slot(*index).is_told_to_stop());
+    let begun = all.find(|index| draft.slot(*index).is_stop_requested());
     // A healthy member may be unable to stop until one that is down has been restarted.
     // Without a quorum none is healthy, and only one that hangs may stop.
     let rank = |index: &SlotName| {
@@ -201,7 +201,7 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>) {
 /// done one by one in any case.
 fn is_held(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let slot = draft.slot(index);
-    if slot.is_told_to_stop() || slot.is_deployed() {
+    if slot.is_stop_requested() || slot.is_deployed() {
         return false;
     }
     let Some(reason) = plan_order::obstacle_to_repair(&draft.state, index) else {

@@ -3,8 +3,8 @@
 
 pub mod disk_space;
 pub(crate) mod jobs;
-pub(crate) mod judging;
 pub mod preview;
+pub(crate) mod validation;
 
 pub(crate) mod saving;
 pub mod staging;
@@ -12,7 +12,10 @@ pub mod staging;
 use etcd_config::DeployStrategy;
 use etcd_launch::SlotName;
 pub use jobs::report as volume_report;
-pub use judging::{RestoreRefusal, judge, judge_member, judge_unsaved};
+pub use validation::{
+    RestoreRefusal, validate_backup_restore, validate_reseed,
+    validate_restore_without_saving,
+};
 
 use super::lifecycle::rollback;
 use crate::model::Model;
@@ -23,14 +26,14 @@ use crate::model::target::Target;
 use crate::procedure::Procedure;
 use crate::waiting::{RestoreStep, WaitingReason};
 
-pub(crate) struct Plan;
+pub(crate) struct RestorePlan;
 
-impl Procedure for Plan {
+impl Procedure for RestorePlan {
     fn is_idle(&self, state: &PersistedState) -> bool {
         state.restore().is_none()
     }
 
-    fn is_left(
+    fn has_work_left(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -40,7 +43,7 @@ impl Procedure for Plan {
         Some(saves || lacks_data(model, state, index))
     }
 
-    fn judge(
+    fn validate_plan_command(
         &self,
         model: &Model,
         told: &PlanCommand,
@@ -52,7 +55,7 @@ impl Procedure for Plan {
         })
     }
 
-    fn carry_out(&self, model: &mut Model, told: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, model: &mut Model, told: &PlanCommand) -> bool {
         rollback::begin(
             &mut model.state,
             &format!("{} stopped the restore", told.by),
@@ -64,7 +67,7 @@ impl Procedure for Plan {
         DeployStrategy::Parallel
     }
 
-    fn preparing(&self, model: &Model) -> Option<WaitingReason> {
+    fn activity_outside_steps(&self, model: &Model) -> Option<WaitingReason> {
         let restore = model.state.restore()?;
         let stages = model.state.cluster().is_formed();
         let backup = || restore.what.clone();

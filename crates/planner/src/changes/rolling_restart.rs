@@ -7,9 +7,9 @@ use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::state::{PersistedState, RollingRestart, Slot};
 use crate::procedure::Procedure;
 
-pub(crate) struct Plan;
+pub(crate) struct RollingRestartPlan;
 
-impl Procedure for Plan {
+impl Procedure for RollingRestartPlan {
     fn is_idle(&self, state: &PersistedState) -> bool {
         state.rolling_restart().is_none()
     }
@@ -21,7 +21,7 @@ impl Procedure for Plan {
         launches.any(|(restart, launch)| launch.issued < restart.since)
     }
 
-    fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, model: &mut Model, command: &PlanCommand) -> bool {
         let state = &mut model.state;
         let is_whole = command.part.phase.is_none();
         match command.verb {

@@ -5,7 +5,7 @@ use etcd_launch::SlotName;
 
 use crate::changes::update;
 use crate::model::Model;
-pub use crate::places::placing::fit::{AgentTotals, Misfit};
+pub use crate::placement::placing::fit::{AgentTotals, Misfit};
 
 /// What a rollout does to one pod's member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Prerequisite {
 
 /// Whether clients see an outage during a rollout in which nothing fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Outage {
+pub enum RolloutOutage {
     /// A quorum serves throughout.
     #[default]
     None,
@@ -73,7 +73,7 @@ pub enum Outage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rollout {
     /// The members that restart or are replaced, including added ones. They are sorted by
-    /// [`Circumstances::restart_order`], and then by pod.
+    /// [`PreviewContext::restart_order`], and then by pod.
     pub members: Vec<MemberChange>,
     /// What the rollout waits for, in the order in which the waits occur.
     pub prerequisites: Vec<Prerequisite>,
@@ -90,7 +90,7 @@ pub struct Rollout {
     /// members' health and the leader do not change. If false, only the general [`ORDER_RULE`] is
     /// known.
     pub is_order_known: bool,
-    pub outage: Outage,
+    pub outage: RolloutOutage,
     /// Why the agents cannot hold the members, if they cannot. The other fields describe the
     /// rollout after these problems are solved.
     pub misfits: Vec<Misfit>,
@@ -112,7 +112,7 @@ pub const ORDER_RULE: &str =
 /// The inputs of a rollout preview that only a running scheduler has, in addition to the target,
 /// the persisted state and the list of agents.
 #[derive(Clone, Debug)]
-pub struct Circumstances {
+pub struct PreviewContext {
     /// The number of members in the target that is being replaced.
     pub previous_members: u16,
     /// The result of [`restart_order`](crate::restart_order) for the live model, which has the
@@ -124,7 +124,7 @@ pub struct Circumstances {
 
 /// What the rollout of the model's target will do if nothing fails.
 #[must_use]
-pub fn preview(model: &Model, circumstances: &Circumstances) -> Rollout {
+pub fn preview(model: &Model, circumstances: &PreviewContext) -> Rollout {
     update::preview::dry_run(model, circumstances)
 }
 
@@ -132,7 +132,7 @@ pub fn preview(model: &Model, circumstances: &Circumstances) -> Rollout {
 /// state. The members are sorted by pod, since the restart order is unknown.
 #[must_use]
 pub fn predict(model: &Model) -> Rollout {
-    let unknown = Circumstances {
+    let unknown = PreviewContext {
         previous_members: u16::MAX,
         restart_order: Vec::new(),
         totals: AgentTotals::new(),

@@ -22,16 +22,16 @@ use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::state::{Authority, PersistedState, Rotation, RotationStage, Slot};
 use crate::model::time::Timestamp;
-use crate::procedure::{Next, Procedure};
-use crate::turn::draft::Draft;
+use crate::procedure::{PodAction, Procedure};
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// Mesos may lose the message.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-pub(crate) struct Plan;
+pub(crate) struct RotateCaPlan;
 
-impl Procedure for Plan {
+impl Procedure for RotateCaPlan {
     /// After the first exchange, the plan is complete.
     fn is_idle(&self, state: &PersistedState) -> bool {
         *state.authority() == Authority::default()
@@ -45,7 +45,7 @@ impl Procedure for Plan {
         })
     }
 
-    fn is_left(
+    fn has_work_left(
         &self,
         _: &Assessment<'_>,
         state: &PersistedState,
@@ -55,24 +55,24 @@ impl Procedure for Plan {
     }
 
     /// A restarted member trusts other CAs. The next one waits until the peers have connected to it.
-    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> PodAction {
         let (model, state) = (draft.model, &draft.state);
         let unconfirmed = state
             .slots()
             .values()
             .filter(|slot| !self.is_due(model, state, slot))
-            .find_map(|slot| links::unconfirmed(model, slot.name()));
+            .find_map(|slot| links::unconfirmed_link_cause(model, slot.name()));
         if model.status(index).is_serving()
             && let Some(why) = unconfirmed
         {
             draft.wait(index, WaitingReason::WaitingForOthers { why });
-            return Next::Wait;
+            return PodAction::Wait;
         }
-        Next::Restart(None)
+        PodAction::Restart(None)
     }
 
     /// The new authority is in use, and clients need it before the old one is forgotten.
-    fn awaits(
+    fn awaited_approval(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -91,11 +91,11 @@ impl Procedure for Plan {
         }
     }
 
-    fn needs_all(&self) -> bool {
+    fn requires_all_members(&self) -> bool {
         true
     }
 
-    fn judge(
+    fn validate_plan_command(
         &self,
         model: &Model,
         told: &PlanCommand,
@@ -107,7 +107,7 @@ impl Procedure for Plan {
         begins(&model.state, told).then_some(Ok(()))
     }
 
-    fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, model: &mut Model, command: &PlanCommand) -> bool {
         let state = &mut model.state;
         if begins(state, command) {
             begin(state.authority_mut(), &command.by, model.clock);
@@ -170,9 +170,9 @@ pub(crate) fn go_on(draft: &mut Draft<'_>) {
         return;
     }
     let is_ready = |index: &SlotName| {
-        !Plan.is_due(draft.model, &draft.state, draft.slot(*index))
+        !RotateCaPlan.is_due(draft.model, &draft.state, draft.slot(*index))
             && member_list::is_settled(draft, *index)
-            && links::unconfirmed(draft.model, *index).is_none()
+            && links::unconfirmed_link_cause(draft.model, *index).is_none()
     };
     if !draft.slot_names().iter().all(is_ready) {
         return;

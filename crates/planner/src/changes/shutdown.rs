@@ -7,20 +7,20 @@
 use etcd_launch::SlotName;
 
 use crate::changes::verification;
-use crate::floor::stopping;
 use crate::health::{assess, certificates, quorum, quorum_loss};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::effect::{Effect, Outcome};
-use crate::model::member_status::{MemberStatus, Operation};
+use crate::model::member_status::{MemberStatus, PlannedWork};
 use crate::model::offer::Hostname;
 use crate::model::state::{
     Goal, Lifecycle, OperationResult, PersistedState, Shutdown, ShutdownStage, Slot,
     StopCause,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{WaitingReason, listed};
 
 /// Why a request to stop the cluster is refused or fails.
@@ -278,12 +278,12 @@ pub(crate) fn finish_start(draft: &mut Draft<'_>) {
         matches!(
             model.status(pod),
             MemberStatus::OutOfService {
-                operation: Operation::Start | Operation::Stop
+                operation: PlannedWork::Start | PlannedWork::Stop
             }
         )
     };
     let serves = |pod| {
-        model.status(pod).is_serving() && !model.state.slots()[pod].is_told_to_stop()
+        model.status(pod).is_serving() && !model.state.slots()[pod].is_stop_requested()
     };
     if model.state.is_restoring()
         || model.pods().any(serves) && !model.pods().any(is_starting)
@@ -310,7 +310,7 @@ pub(crate) fn starts_unchanged(draft: &Draft<'_>, pod: SlotName) -> bool {
         .slot(pod)
         .launch_config()
         .map(|config| &config.program);
-    let cannot_start = launch_config::failing(draft, pod).is_some()
+    let cannot_start = launch_config::repeated_start_failure(draft, pod).is_some()
         || programs
             .is_some_and(|programs| model.observed.why_not_at_hand(programs).is_some())
         || certificates::unusable_files(model, pod).is_some()

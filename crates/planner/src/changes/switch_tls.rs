@@ -16,13 +16,13 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::{PersistedState, Slot, Slots};
 use crate::model::target::LaunchConfig;
-use crate::procedure::{Next, Procedure};
-use crate::turn::draft::Draft;
+use crate::procedure::{PodAction, Procedure};
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
-pub(crate) struct Plan;
+pub(crate) struct SwitchTlsPlan;
 
-impl Procedure for Plan {
+impl Procedure for SwitchTlsPlan {
     /// Other changes of the options come first.
     fn is_due(&self, model: &Model, state: &PersistedState, slot: &Slot) -> bool {
         let own = slot.launch_config();
@@ -36,7 +36,7 @@ impl Procedure for Plan {
                 .any(|slot| update::differs(model, slot))
     }
 
-    fn is_left(
+    fn has_work_left(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -60,32 +60,36 @@ impl Procedure for Plan {
     }
 
     /// A member whose new peer port accepts nobody still serves, through the ports of the others.
-    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, index: SlotName) -> PodAction {
         let (model, state) = (draft.model, &draft.state);
         let next = self.launch_config(model, state, draft.slot(index));
         let scheme = next.as_ref().map(|next| next.tls.peer_scheme());
-        let switched: Vec<SlotName> = launch_config::with_launch_configs(state)
+        let switched: Vec<SlotName> = launch_config::voter_launch_configs(state)
             .filter(|(_, own)| Some(own.tls.peer_scheme()) == scheme)
             .map(|(pod, _)| pod)
             .collect();
         if !switched.contains(&index)
             && let Some(why) = switched
                 .iter()
-                .find_map(|pod| links::unconfirmed(model, *pod))
+                .find_map(|pod| links::unconfirmed_link_cause(model, *pod))
         {
             draft.wait(index, WaitingReason::WaitingForOthers { why });
-            return Next::Wait;
+            return PodAction::Wait;
         }
-        Next::Restart(next.map(Box::new))
+        PodAction::Restart(next.map(Box::new))
     }
 
-    fn held_back(&self, draft: &Draft<'_>, _index: SlotName) -> Option<WaitingReason> {
+    fn operator_hold(
+        &self,
+        draft: &Draft<'_>,
+        _index: SlotName,
+    ) -> Option<WaitingReason> {
         update::why_stopped(draft)
     }
 
     /// Whether every member accepts both schemes from clients, and an operator has to say that
     /// no client uses the old one.
-    fn awaits(
+    fn awaited_approval(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -104,20 +108,22 @@ impl Procedure for Plan {
         model.state.overrides_mut().tls_approved = Some(model.target_id.clone());
     }
 
-    fn needs_all(&self) -> bool {
+    fn requires_all_members(&self) -> bool {
         true
     }
 
     fn repeat(&self, slots: &mut Slots, step: SlotName) {
-        update::Plan.repeat(slots, step);
+        update::UpdatePlan.repeat(slots, step);
     }
 }
 
 /// The last member of a round may begin the next with the same restart, because a rollback undoes both. Without
 /// rollbacks, a member that failed there could return only through the stage that it has skipped.
 fn has_to_prove_stage(model: &Model, slot: &Slot) -> bool {
-    let (Some(proven), Some(own)) = (launch_config::proven(slot), slot.launch_config())
-    else {
+    let (Some(proven), Some(own)) = (
+        launch_config::last_working_config(slot),
+        slot.launch_config(),
+    ) else {
         return false;
     };
     let is_turning_back = own.tls.towards(model.target.tls) == proven.tls;

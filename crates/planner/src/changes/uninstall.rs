@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use crate::floor::stopping;
 use crate::health::quorum_loss::is_agent_lost;
 use crate::members::giving_up;
 use crate::model::Model;
@@ -14,12 +13,13 @@ use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, Hostname};
 use crate::model::retries::Call;
 use crate::model::state::{
-    Decision, Goal, OperationResult, PersistedState, Placement, StopCause, Uninstall,
-    Volume,
+    Goal, OperationResult, PersistedState, Placement, ReleaseDecision, StopCause,
+    Uninstall, Volume,
 };
 use crate::model::time::Timestamp;
-use crate::places::giving_back;
-use crate::turn::draft::Draft;
+use crate::placement::giving_back;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// How long lost agents are waited for. Only a running agent can unreserve its resources.
@@ -96,7 +96,7 @@ pub(crate) fn remove_service(draft: &mut Draft<'_>) {
     for volume in draft.state.left_volumes_mut() {
         // While it was kept, its offers were declined.
         draft.wants_declined_offers |= !volume.is_given_up();
-        volume.disown(Some(Decision::Discard));
+        volume.disown(Some(ReleaseDecision::Discard));
     }
     giving_back::give_back_places(draft);
     leave_lost_agents(draft);

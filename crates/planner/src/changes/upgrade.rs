@@ -19,7 +19,7 @@ use crate::model::retries::Call;
 use crate::model::target::LaunchConfig;
 use crate::model::versions;
 use crate::model::versions::Way;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// An older snapshot is taken again before the first member is changed, since it lacks
@@ -49,7 +49,7 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
         Some(Ok(way)) => way,
         None => Way::Members,
     };
-    if launch_config::has_begun(&draft.state, target) {
+    if launch_config::any_voter_has_etcd(&draft.state, target) {
         let why = to.and_then(|to| downgrade::not_ready(draft.model, next, to));
         return why.map(|why| WaitingReason::BeforeAnotherEtcd { why });
     }
@@ -57,7 +57,8 @@ pub(crate) fn obstacle(draft: &mut Draft<'_>, next: SlotName) -> Option<WaitingR
     // are down. So may an entry that a newer member wrote in an earlier attempt, which
     // has left its snapshot.
     let was_attempted = way == Way::Members && has_snapshot_for(draft, to);
-    let needs_to_finish = was_attempted && launch_config::failing(draft, next).is_some();
+    let needs_to_finish =
+        was_attempted && launch_config::repeated_start_failure(draft, next).is_some();
     if (needs_a_patch(draft, next) || needs_to_finish) && !has_quorum(draft) {
         return None;
     }
@@ -103,7 +104,7 @@ pub(crate) fn waits_for_alarms(draft: &Draft<'_>, index: SlotName) -> bool {
     let target = &draft.model.target.program;
     let own = draft.slot(index).launch_config().map(|it| &it.program);
     own.is_some_and(|own| !own.has_same_etcd(target))
-        && !launch_config::has_begun(&draft.state, target)
+        && !launch_config::any_voter_has_etcd(&draft.state, target)
         && !alarms::raised(draft.model).is_empty()
 }
 
@@ -213,7 +214,7 @@ fn needs_a_patch(draft: &Draft<'_>, index: SlotName) -> bool {
     let is_patch = draft.model.target.program.version.is_some_and(|to| {
         !running.is_empty() && running.iter().all(|it| it.has_same_minor(to))
     });
-    is_patch && launch_config::failing(draft, index).is_some()
+    is_patch && launch_config::repeated_start_failure(draft, index).is_some()
 }
 
 fn has_quorum(draft: &Draft<'_>) -> bool {
@@ -229,7 +230,7 @@ fn can_only_go_on(draft: &Draft<'_>, index: SlotName) -> bool {
     let Some(own) = draft.slot(index).launch_config().map(|it| &it.program) else {
         return false;
     };
-    let mut others = launch_config::with_launch_configs(&draft.state)
+    let mut others = launch_config::voter_launch_configs(&draft.state)
         .filter(|(other, _)| *other != index);
     needs_a_patch(draft, index)
         || draft.model.observed.why_not_at_hand(own).is_some()
@@ -239,7 +240,7 @@ fn can_only_go_on(draft: &Draft<'_>, index: SlotName) -> bool {
 /// Members with the same launch configuration must report the same version. After an upgrade that was
 /// replaced by another one they may differ.
 fn differing_versions(draft: &Draft<'_>) -> Option<Cause> {
-    let mut launch_configs = launch_config::with_launch_configs(&draft.state)
+    let mut launch_configs = launch_config::voter_launch_configs(&draft.state)
         .map(|(_, launch_config)| launch_config);
     let first = launch_configs.next()?;
     if !launch_configs

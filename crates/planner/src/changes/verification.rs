@@ -8,8 +8,8 @@ use crate::model::effect::{Effect, EffectKind};
 use crate::model::observed::{Observed, Verification};
 use crate::model::offer::{AgentId, Bundle, Megabytes, Offer, TaskId};
 use crate::model::target::Target;
-use crate::places::placing;
-use crate::turn::draft::Draft;
+use crate::placement::placing;
+use crate::reconcile::draft::Draft;
 
 /// The archive, its snapshot and the restored data are on the disk at the same time.
 const COPIES: u64 = 3;

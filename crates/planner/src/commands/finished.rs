@@ -3,9 +3,9 @@
 use etcd_launch::SlotName;
 
 use crate::changes::{self, decommission};
-use crate::floor::plan_order;
 use crate::model::overrides::{Interruption, PlanName};
-use crate::turn::draft::Draft;
+use crate::quorum_guard::plan_order;
+use crate::reconcile::draft::Draft;
 
 /// The same for plans that go through all members, once every member is done.
 fn forget_finished_changes(draft: &mut Draft<'_>, wanted: &[SlotName]) {

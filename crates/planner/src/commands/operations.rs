@@ -4,15 +4,15 @@
 //! All other results are derived from the persisted state and the members' health, so a scheduler
 //! that takes over arrives at the same results.
 
+pub mod blocking;
 mod goals;
-pub mod in_the_way;
 mod overlaps;
 
 use std::cmp::Ordering;
 
 use etcd_launch::SlotName;
-pub use goals::{Progress, Stage, progress};
-pub use overlaps::{Overlap, Relation, Setback, overlaps};
+pub use goals::{GoalStage, Progress, progress};
+pub use overlaps::{FailureMode, Overlap, Relation, overlaps};
 
 use crate::changes::agents;
 use crate::model::Model;
@@ -24,7 +24,7 @@ use crate::model::state::{
     UpdateGoal, describe_update,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Records the operation for a command that has been applied to `state`, and ends the operations
 /// that the command cancels or supersedes. `before` is the state before the command.
@@ -385,7 +385,7 @@ pub fn record_start(
         announced.unwrap_or_else(|| (operations.next_id(now), source.to_owned()));
     for operation in operations.running_mut() {
         if operation.id == id {
-            operation.deliver(update.clone());
+            operation.begin_announced_update(update.clone());
         } else if let Some(result) =
             interrupted_by_update(&operation.goal, &update, &author, id)
         {

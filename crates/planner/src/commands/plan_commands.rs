@@ -41,21 +41,23 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
     let (state, part) = (&model.state, &command.part);
     let releases =
         command.verb == PlanVerb::Continue && !release::selected(model, part).is_empty();
-    if releases || adoption::is_asked_for_minority(model, command) {
+    if releases || adoption::requests_minority_adoption(model, command) {
         return Ok(());
     }
     let plan = view(model, part.plan);
     let steps = selected_steps(&plan, part)?;
     let procedure = changes::of(part.plan);
-    if let Some(judged) = procedure.judge(model, command) {
+    if let Some(judged) = procedure.validate_plan_command(model, command) {
         return judged;
     }
     let is_complete = steps.iter().all(|step| step.status == Status::Complete);
     let is_interrupted = state.overrides().interruption(part).is_some();
     let something_to_do = match command.verb {
         // `start` does not say that clients are ready. Only `continue` does.
-        PlanVerb::Start => !procedure.needs_all() || !held_below(state, part).is_empty(),
-        PlanVerb::ForceComplete if procedure.needs_all() => {
+        PlanVerb::Start => {
+            !procedure.requires_all_members() || !held_below(state, part).is_empty()
+        }
+        PlanVerb::ForceComplete if procedure.requires_all_members() => {
             return Err(PlanRefusal::NeedsAll);
         }
         PlanVerb::Stop | PlanVerb::ForceComplete => !is_complete,
@@ -82,7 +84,7 @@ pub fn judge(model: &Model, command: &PlanCommand) -> Result<(), PlanRefusal> {
 /// gets an answer.
 pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp) {
     let part = &command.part;
-    if adoption::is_asked_for_minority(model, command) {
+    if adoption::requests_minority_adoption(model, command) {
         model.state.allow_minority_adoption(now);
         return;
     }
@@ -96,7 +98,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
     };
     let pods: Vec<SlotName> = steps.iter().map(|step| step.pod).collect();
     let procedure = changes::of(part.plan);
-    if procedure.carry_out(model, command) {
+    if procedure.execute_plan_command(model, command) {
         return;
     }
     // The other plans do not repeat steps that are complete.
@@ -114,7 +116,7 @@ pub(crate) fn carry_out(model: &mut Model, command: &PlanCommand, now: Timestamp
             restart(&mut model.state, part.plan, &pods);
             model.state.overrides_mut().resume(part);
         }
-        PlanVerb::Start if procedure.needs_all() => {
+        PlanVerb::Start if procedure.requires_all_members() => {
             resume(&mut model.state, part);
         }
         PlanVerb::Start => {
@@ -205,7 +207,7 @@ fn held_below(state: &PersistedState, part: &PlanPart) -> Vec<PlanPart> {
 
 /// Whether this part waits for an operator's approval.
 fn awaits_approval(model: &Assessment<'_>, part: &PlanPart) -> bool {
-    let awaited = changes::of(part.plan).awaits(model, &model.state);
+    let awaited = changes::of(part.plan).awaited_approval(model, &model.state);
     part.step.is_none() && awaited.is_some()
 }
 
@@ -255,7 +257,7 @@ fn force(state: &mut PersistedState, plan: PlanName, pods: &[SlotName]) {
         // A forced restart that has not begun is dropped. Maintenance restarts no pod.
         let is_for_restart = plan != PlanName::Maintenance;
         if let Some(slot) = state.slots_mut().get_mut(*pod).filter(|_| is_for_restart)
-            && !slot.is_told_to_stop()
+            && !slot.is_stop_requested()
         {
             slot.clear_restart();
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_launch::volume_jobs::KeptData;
 use etcd_launch::{LogPosition, SlotName};
 
-use super::{Access, KnownCopy, Location, Volume, idle};
+use super::{Access, CopyVolume, KnownCopy, Location, idle};
 use crate::health::{links, quorum_loss};
 use crate::model::Model;
 use crate::model::inventory::{Reader, StoredBackup, StoredBackups};
@@ -16,7 +16,7 @@ use crate::model::time::Timestamp;
 
 /// A volume on a listed agent counts as unreadable if no executor has reported it for this long. With its default
 /// flags, Mesos has noticed a dead host by then.
-pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const VOLUME_READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The scheduler stops trying to read or save a volume after this many consecutive failures.
 pub(crate) const READER_ATTEMPTS: u32 = 3;
@@ -45,7 +45,10 @@ pub(super) fn all(model: &Model) -> Vec<KnownCopy> {
 /// Returns the position of a member's last Raft entry: the end of its WAL as its executor reports
 /// it, or else the commit position that its etcd reports.
 pub(crate) fn last_entry(model: &Model, pod: SlotName) -> Option<LogPosition> {
-    let end_of_wal = model.seen(pod).disk_room.and_then(|report| report.log_end);
+    let end_of_wal = model
+        .seen(pod)
+        .disk_space_report
+        .and_then(|report| report.log_end);
     let committed = model.readings(pod).map(|readings| readings.committed());
     end_of_wal.or(committed)
 }
@@ -74,7 +77,7 @@ fn with_cluster_info(copy: KnownCopy, holds: Option<Holds>) -> KnownCopy {
     }
 }
 
-fn set_aside(volume: Volume, access: Access, kept: &KeptData) -> KnownCopy {
+fn set_aside(volume: CopyVolume, access: Access, kept: &KeptData) -> KnownCopy {
     KnownCopy {
         cluster: Some(kept.owner.cluster_id),
         member: Some(kept.owner.member_id),
@@ -93,8 +96,8 @@ fn with_damage(access: Access, kept: &KeptData) -> Access {
     }
 }
 
-fn volume(pod: SlotName, placement: &Placement, is_retained: bool) -> Volume {
-    Volume {
+fn volume(pod: SlotName, placement: &Placement, is_retained: bool) -> CopyVolume {
+    CopyVolume {
         pod,
         reservation: placement.reservation_id.clone(),
         host: placement.hostname.clone(),
@@ -103,7 +106,7 @@ fn volume(pod: SlotName, placement: &Placement, is_retained: bool) -> Volume {
 }
 
 fn has_no_wal(model: &Model, pod: SlotName) -> bool {
-    let report = model.seen(pod).disk_room;
+    let report = model.seen(pod).disk_space_report;
     report.is_some_and(|report| report.has_no_log)
 }
 
@@ -183,8 +186,8 @@ fn runs_etcd(model: &Model, slot: &Slot) -> bool {
 /// Returns the access state of a volume whose agent is up but that no executor has reported yet:
 /// `Reading` until the timeout, and `Unreadable` afterwards.
 fn unread(model: &Model, wanted_since: Timestamp) -> Access {
-    let since = wanted_since.max(model.inventory.grown_at);
-    if model.clock.since(since) < READ_WITHIN {
+    let since = wanted_since.max(model.inventory.last_discovery_at);
+    if model.clock.since(since) < VOLUME_READ_TIMEOUT {
         Access::Reading
     } else {
         Access::Unreadable("no executor has started there".to_owned())
@@ -272,7 +275,7 @@ fn on_idle_volume(model: &Model, pod: SlotName, row: &state::Volume) -> Vec<Know
 /// Returns the cluster ID and start time from the labels of the Mesos task on a volume. Returns
 /// `None` if the persisted state already identifies the cluster.
 fn label_on(model: &Model, volume: &ReservationId) -> Option<Holds> {
-    if !model.state.cluster().is_unknown() {
+    if !model.state.cluster().is_identity_unknown() {
         return None;
     }
     let mut tasks = model.inventory.labels.tasks().iter();
@@ -296,7 +299,7 @@ fn idle_access(model: &Model, placement: &Placement, reader: Option<&Reader>) ->
     }
     match reader {
         Some(reader) if reader.has_listed => Access::Readable,
-        _ if !idle::are_awaited(model) => Access::NotRead,
+        _ if !idle::must_be_read(model) => Access::NotRead,
         Some(reader) if reader.failures.in_a_row >= READER_ATTEMPTS => {
             Access::Unreadable(reader.failures.last.clone().unwrap_or_default())
         }

@@ -38,7 +38,7 @@ pub(super) fn is_idle(slot: &Slot) -> bool {
 
 /// Whether the next cluster may have to start from an idle volume, because no current voter has the
 /// data.
-pub(crate) fn are_candidates(model: &Model) -> bool {
+pub(crate) fn may_be_recovery_source(model: &Model) -> bool {
     let state = &model.state;
     match state.lifecycle() {
         _ if state.uninstall().is_some() => false,
@@ -70,17 +70,17 @@ pub(crate) fn is_outage_lasting(model: &Model) -> bool {
 }
 
 /// Whether the ranking of copies is incomplete until the idle volumes have been read.
-pub(crate) fn are_awaited(model: &Model) -> bool {
-    are_candidates(model) || outage(model).is_some()
+pub(crate) fn must_be_read(model: &Model) -> bool {
+    may_be_recovery_source(model) || outage(model).is_some()
 }
 
 /// Whether readers are launched on the idle volumes now.
 pub(crate) fn need_readers(model: &Model) -> bool {
-    are_candidates(model) || is_outage_lasting(model)
+    may_be_recovery_source(model) || is_outage_lasting(model)
 }
 
 /// Whether, during an outage, Mesos lists volumes of this service that the persisted state does not
 /// have. If the outage lasts, these become retained volumes and are read.
-pub(crate) fn are_some_unknown(model: &Model) -> bool {
+pub(crate) fn has_untracked_volumes(model: &Model) -> bool {
     model.inventory.has_unknown_volumes && outage(model).is_some()
 }

@@ -7,7 +7,7 @@
 //! * Within one cluster, the last Raft entry decides, as in an election.
 //! * Raft positions of different clusters cannot be compared, so the order in which the scheduler
 //!   has replaced the clusters decides. If the scheduler has lost its state, only the hosts' clocks
-//!   may be left, which [`Ranking::rests_on_clocks`] reports.
+//!   may be left, which [`Ranking::relies_on_host_clocks`] reports.
 //! * A copy that is known to exist is in the list even if it cannot be read. Leaving it out would
 //!   make an older copy look like the newest.
 
@@ -17,7 +17,7 @@ pub(crate) mod idle;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-pub(crate) use collect::{READ_WITHIN, READER_ATTEMPTS, last_entry};
+pub(crate) use collect::{READER_ATTEMPTS, VOLUME_READ_TIMEOUT, last_entry};
 use etcd_launch::{ClusterId, LogPosition, MemberId, SlotName, SupersededIdentity};
 
 use crate::model::Model;
@@ -43,15 +43,15 @@ pub(crate) struct KnownCopy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Location {
     /// The volume's live data directory, which etcd would start from.
-    InPlace(Volume),
+    InPlace(CopyVolume),
     /// A directory on the volume to which a former member's data was moved.
-    SetAside(Volume),
+    SetAside(CopyVolume),
     /// A backup or a recovery point, by its ID.
     Backup(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Volume {
+pub(crate) struct CopyVolume {
     /// The member slot that has the volume, or the pod that has left it.
     pub(crate) pod: SlotName,
     pub(crate) reservation: ReservationId,
@@ -76,7 +76,7 @@ pub(crate) enum Access {
 }
 
 impl KnownCopy {
-    pub(crate) fn volume(&self) -> Option<&Volume> {
+    pub(crate) fn volume(&self) -> Option<&CopyVolume> {
         match &self.location {
             Location::InPlace(volume) | Location::SetAside(volume) => Some(volume),
             Location::Backup(_) => None,
@@ -84,7 +84,7 @@ impl KnownCopy {
     }
 
     /// Returns the copy's volume if the copy is that volume's live data directory.
-    pub(crate) fn in_place(&self) -> Option<&Volume> {
+    pub(crate) fn in_place(&self) -> Option<&CopyVolume> {
         match &self.location {
             Location::InPlace(volume) => Some(volume),
             Location::SetAside(_) | Location::Backup(_) => None,
@@ -176,7 +176,8 @@ impl Ranking {
         for backup in backups {
             let is_behind = |copy: &KnownCopy| {
                 cluster_order(copy) > cluster_order(&backup)
-                    || copy.cluster == backup.cluster && has_less_than(copy, &backup)
+                    || copy.cluster == backup.cluster
+                        && is_older_than_backup(copy, &backup)
             };
             let rank_index = sorted.iter().position(is_behind).unwrap_or(sorted.len());
             sorted.insert(rank_index, backup);
@@ -220,7 +221,7 @@ impl Ranking {
 
     /// Whether the order of the two newest clusters is based only on the hosts' clocks, or on no
     /// evidence at all.
-    pub(crate) fn rests_on_clocks(&self) -> bool {
+    pub(crate) fn relies_on_host_clocks(&self) -> bool {
         let known = self.recency.iter().filter(|(cluster, _)| cluster.is_some());
         let mut known: Vec<Recency> = known.map(|(_, recency)| *recency).collect();
         known.sort();
@@ -239,7 +240,7 @@ impl Ranking {
 /// A higher term is enough: a backup has only committed entries, so a longer WAL of an earlier term
 /// ends with entries that were never committed. A higher index is enough too, because a backup of
 /// etcd 3.4 records no term.
-fn has_less_than(copy: &KnownCopy, backup: &KnownCopy) -> bool {
+fn is_older_than_backup(copy: &KnownCopy, backup: &KnownCopy) -> bool {
     match (copy.position, backup.position) {
         (Some(own), Some(saved)) => saved.index > own.index || saved.term > own.term,
         (None, Some(_)) => true,
@@ -250,7 +251,7 @@ fn has_less_than(copy: &KnownCopy, backup: &KnownCopy) -> bool {
 /// Whether this cluster's data is set aside on a volume whose live data belongs to another cluster
 /// that has had a leader, which proves that this cluster was replaced.
 fn is_replaced(copies: &[KnownCopy], cluster: Option<ClusterId>) -> bool {
-    let has_successor = |volume: &Volume| {
+    let has_successor = |volume: &CopyVolume| {
         copies.iter().any(|copy| {
             copy.in_place() == Some(volume)
                 && copy.cluster != cluster

@@ -3,8 +3,8 @@ use super::*;
 const OLD: ClusterId = ClusterId(0xa);
 const NEW: ClusterId = ClusterId(0xb);
 
-fn volume(pod: u16) -> Volume {
-    Volume {
+fn volume(pod: u16) -> CopyVolume {
+    CopyVolume {
         pod: SlotName::of(pod),
         reservation: ReservationId(format!("r-{pod}")),
         host: Hostname(format!("host-{pod}")),
@@ -73,14 +73,14 @@ fn between_clusters_positions_mean_nothing() {
 
     let late_clock = used_at(99, long.clone());
     let by_history = ranked(&[short.clone(), late_clock.clone()], &[OLD, NEW]);
-    assert!(!by_history.rests_on_clocks());
+    assert!(!by_history.relies_on_host_clocks());
 
     let kept = copy(Location::SetAside(volume(0)), OLD, 9, 800);
     let by_kept_data = ranked(&[used_at(1, short.clone()), late_clock, kept], &[]);
-    assert!(!by_kept_data.rests_on_clocks());
+    assert!(!by_kept_data.relies_on_host_clocks());
 
     let by_clocks = ranked(&[used_at(2, short), used_at(1, long.clone())], &[]);
-    assert!(by_clocks.rests_on_clocks());
+    assert!(by_clocks.relies_on_host_clocks());
 
     ranked(&[used_at(2, backup(NEW, 2, 5)), used_at(1, long)], &[]);
 }

@@ -11,7 +11,7 @@ use crate::model::observed::MemberAnswer;
 use crate::model::retries::Call;
 use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Whether a member reports its own data as corrupt, or corrupt data of an unknown
 /// member.

@@ -145,7 +145,7 @@ pub(crate) fn disputed_majority(
         let answer = current(model, source).filter(|answer| {
             answer.linearizable
                 && !answer.members.is_empty()
-                && !model.state.cluster().is_unknown()
+                && !model.state.cluster().is_identity_unknown()
         })?;
         let disputed = disputed_pods(model, answer);
         (!disputed.is_empty() && is_majority(model, &unlisted(model, answer)))

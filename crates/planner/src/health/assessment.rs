@@ -13,7 +13,7 @@ use crate::model::state::Slot;
 
 /// The kill is repeated if a task still runs after this long, since the first kill may not have
 /// reached the agent.
-pub(crate) const KILL_AGAIN_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A member that keeps failing and returning counts as down once its replacement has waited this long.
 const STABILITY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,8 +36,8 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
     // The kill of a failed member is overdue sooner than that of a healthy member, because a failed
     // member has no clients to drain.
     let is_late =
-        |since| status.is_fault() && model.clock.since(since) >= KILL_AGAIN_AFTER;
-    let ignores_kill = slot.is_told_to_stop()
+        |since| status.is_fault() && model.clock.since(since) >= KILL_RETRY_INTERVAL;
+    let ignores_kill = slot.is_stop_requested()
         && slot.runs()
         && !model.is_unreachable(pod)
         && (model.history(pod).stopping_since.is_some_and(is_late)
@@ -56,7 +56,7 @@ fn health(model: &Model, pod: SlotName, slot: &Slot) -> MemberHealth {
         // A member that was asked to stop and is hung or unreachable is down even if it still
         // serves, because the quorum guard has counted it as down since the kill.
         is_down: ignores_kill
-            || slot.is_told_to_stop() && is_unreachable
+            || slot.is_stop_requested() && is_unreachable
             || !status.is_serving()
                 && (is_out || has_lasted && !awaits_quorum(model, pod) && !is_unprobed),
         ignores_kill,

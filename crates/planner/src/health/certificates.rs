@@ -15,7 +15,7 @@ pub(crate) fn has_expired(model: &Model, pod: SlotName) -> bool {
     // last saw it.
     certificate.is_some_and(|certificate| {
         certificate.expires < model.to_calendar(model.clock)
-            && !clocks::is_in_future_there(model, pod, certificate.expires)
+            && !clocks::is_in_future_on_host(model, pod, certificate.expires)
     }) && model.state.slots().get(pod).is_some_and(|slot| slot.runs())
         && answers::current(model, pod).is_none()
 }

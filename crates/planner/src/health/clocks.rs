@@ -22,7 +22,7 @@ fn readings(model: &Model, pod: SlotName) -> Option<(Timestamp, Timestamp)> {
 
 /// Whether `moment` is further in the future than the maximum clock skew, according to the clock of
 /// the pod's host.
-pub(crate) fn is_in_future_there(
+pub(crate) fn is_in_future_on_host(
     model: &Model,
     pod: SlotName,
     moment: Timestamp,

@@ -45,7 +45,7 @@ use super::witness_table::{
     ExecutorAnswer, MesosAnswer, PeersAnswer, ProbeAnswer, WitnessTable,
 };
 use crate::model::finding::{
-    Doubt, Finding, ProbeResult, Reason, Standing, StopReason, Witness,
+    Finding, HealthUncertainty, ProbeResult, Reason, Standing, StopReason, WitnessKind,
 };
 use crate::model::member_status::Symptom;
 
@@ -56,7 +56,7 @@ pub(super) const RETURN_GRACE: Duration = Duration::from_secs(10);
 pub(super) fn derive(table: &WitnessTable) -> Finding {
     let mut finding = Finding {
         reason: reason(table),
-        standing: Standing::Unconfirmed(Doubt::NoWitness),
+        standing: Standing::Unconfirmed(HealthUncertainty::NoWitness),
         probe: probe_result(table),
         fails_executor: table
             .executor()
@@ -111,52 +111,56 @@ fn reason(table: &WitnessTable) -> Reason {
 fn standing(table: &WitnessTable, finding: Finding) -> Standing {
     let ruled_out_by = match finding.reason {
         Reason::ServesScheduler | Reason::RejectsScheduler => {
-            return Standing::Up(Witness::Probe);
+            return Standing::Up(WitnessKind::Probe);
         }
-        Reason::ServesExecutor => return Standing::Up(Witness::Executor),
+        Reason::ServesExecutor => return Standing::Up(WitnessKind::Executor),
         Reason::Stopped(StopReason::NotRunning) if table.is_agent_unregistered() => {
-            return Standing::Unconfirmed(Doubt::AgentUnregistered);
+            return Standing::Unconfirmed(HealthUncertainty::AgentUnregistered);
         }
-        Reason::Stopped(_) => return Standing::Down(Witness::Mesos),
-        Reason::AnswersWithoutQuorum => Some(Witness::Probe),
-        Reason::Unresponsive => Some(Witness::Executor),
-        Reason::NotStarted => Some(Witness::Mesos),
+        Reason::Stopped(_) => return Standing::Down(WitnessKind::Mesos),
+        Reason::AnswersWithoutQuorum => Some(WitnessKind::Probe),
+        Reason::Unresponsive => Some(WitnessKind::Executor),
+        Reason::NotStarted => Some(WitnessKind::Mesos),
         Reason::AgentUnreachable | Reason::Silent => None,
     };
-    if table.peers() == Some(PeersAnswer::FollowIt) {
-        return Standing::Up(Witness::Peers);
+    if table.peers() == Some(PeersAnswer::FollowAsLeader) {
+        return Standing::Up(WitnessKind::Peers);
     }
     if table.has_served_without_gap() {
-        return Standing::Up(Witness::Executor);
+        return Standing::Up(WitnessKind::Executor);
     }
     if table.is_agent_unregistered() {
-        return Standing::Unconfirmed(Doubt::AgentUnregistered);
+        return Standing::Unconfirmed(HealthUncertainty::AgentUnregistered);
     }
     if table
         .agent_returned_ago
         .is_some_and(|age| age < RETURN_GRACE)
     {
-        return Standing::Unconfirmed(Doubt::AgentReturned);
+        return Standing::Unconfirmed(HealthUncertainty::AgentReturned);
     }
     if awaits_first_probe(table, finding) {
-        return Standing::Unconfirmed(Doubt::NotProbedYet);
+        return Standing::Unconfirmed(HealthUncertainty::NotProbedYet);
     }
     if let Some(witness) = ruled_out_by {
         return Standing::Down(witness);
     }
     match (table.executor(), table.peers(), table.mesos()) {
         (Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle), _, _) => {
-            Standing::Down(Witness::Executor)
+            Standing::Down(WitnessKind::Executor)
         }
-        (_, Some(PeersAnswer::MissIt), _) => Standing::Down(Witness::Peers),
+        (_, Some(PeersAnswer::CannotReachMember), _) => {
+            Standing::Down(WitnessKind::Peers)
+        }
         (_, Some(PeersAnswer::Connected), _) => {
-            Standing::Unconfirmed(Doubt::PeersConnected)
+            Standing::Unconfirmed(HealthUncertainty::PeersConnected)
         }
-        (_, Some(PeersAnswer::LinksOpen), _) => Standing::Unconfirmed(Doubt::NoWitness),
+        (_, Some(PeersAnswer::LinksOpen), _) => {
+            Standing::Unconfirmed(HealthUncertainty::NoWitness)
+        }
         (_, _, Some(MesosAnswer::Unreachable { is_credible: true })) => {
-            Standing::Down(Witness::Mesos)
+            Standing::Down(WitnessKind::Mesos)
         }
-        _ => Standing::Unconfirmed(Doubt::NoWitness),
+        _ => Standing::Unconfirmed(HealthUncertainty::NoWitness),
     }
 }
 

@@ -13,14 +13,14 @@ use crate::health::{answers, assess, defragmenting, member_status, planned, quor
 use crate::model::assessment::{Assessment, MemberHealth};
 use crate::model::evidence::ClientCheckError;
 use crate::model::interruptions::Interruptions;
-use crate::model::member_status::Operation;
+use crate::model::member_status::PlannedWork;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::observed::Probe;
-use crate::model::seen::Seen;
+use crate::model::seen::SlotObservations;
 use crate::model::state::{EndKind, PersistedState, Slot};
 use crate::model::time::{Stopwatch, Timestamp};
 use crate::model::{Model, interruptions};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Two crashes count as part of the same crash series if they are less than this far apart.
 pub(crate) const CRASH_SERIES_ENDS_AFTER: Duration = Duration::from_secs(300);
@@ -54,7 +54,7 @@ pub(crate) fn record_probe(model: &mut Model, pod: SlotName, probe: Probe) {
     // On a busy machine some answers arrive too late, so a briefly missed probe does not reset
     // `healthy_since`.
     if status.gap() != Some(Gap::MissedProbe) {
-        model.see(pod, |seen| {
+        model.update_seen(pod, |seen| {
             track_since(&mut seen.probes.healthy_since, status.is_serving(), at)
         });
     }
@@ -69,7 +69,7 @@ pub(crate) fn record_discarded_probe(model: &mut Model, pod: SlotName, at: Times
     if !model.runs(pod) {
         return;
     }
-    model.see(pod, |seen| {
+    model.update_seen(pod, |seen| {
         let probes = &mut seen.probes;
         (probes.last, probes.answering_since) = (None, None);
         let silent_since = *probes.silent_since.get_or_insert(at);
@@ -86,7 +86,7 @@ fn track_since(since: &mut Option<Timestamp>, holds: bool, now: Timestamp) {
 }
 
 /// Drops a member's probe results. They are outdated once its etcd process has ended.
-fn forget_answers(seen: &mut Seen) {
+fn forget_answers(seen: &mut SlotObservations) {
     let probes = &mut seen.probes;
     (probes.last, probes.answering_since, probes.healthy_since) = (None, None, None);
 }
@@ -174,7 +174,7 @@ pub(crate) fn record_pause(model: &mut Model, since: Timestamp) {
 pub(crate) fn record_phase(model: &mut Model, pod: SlotName, phase: &Phase) {
     let now = model.clock;
     if let Phase::Crashed { exit, .. } = phase {
-        model.see(pod, forget_answers);
+        model.update_seen(pod, forget_answers);
         record_crash(model, pod, exit);
     } else if let Some(history) = model.history_mut(pod) {
         history.progress_at = Some(now);
@@ -210,8 +210,8 @@ pub(crate) fn record_task_end(
     kind: EndKind,
     reason: &str,
 ) {
-    model.see(pod, forget_answers);
-    model.see(pod, |seen| seen.probes.silent_since = None);
+    model.update_seen(pod, forget_answers);
+    model.update_seen(pod, |seen| seen.probes.silent_since = None);
     let slot = model.state.slots().get(pod);
     if kind != EndKind::Asked && !slot.is_some_and(planned::was_never_sent) {
         record_crash(model, pod, reason);
@@ -336,7 +336,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         .collect();
     for (pod, MemberHealth { status, .. }) in assessment.members {
         count_downtime(model, pod, counting.contains(&pod));
-        let is_stopping = model.state.slots()[pod].is_told_to_stop();
+        let is_stopping = model.state.slots()[pod].is_stop_requested();
         if status.is_fault() || is_formed && is_stopping && is_start_abandoned(model, pod)
         {
             model.observed.failed_pods.insert(pod);
@@ -417,12 +417,12 @@ pub(crate) fn record_downtime(draft: &mut Draft<'_>) {
         let slot = draft.slot(pod);
         // A requested stop explains the downtime only if the agent is reachable, since a task on a
         // lost agent cannot be stopped.
-        let is_stopped = (slot.restart().is_some() || slot.is_told_to_stop())
+        let is_stopped = (slot.restart().is_some() || slot.is_stop_requested())
             && draft.is_reachable(pod);
         let is_started = draft.state.cluster().shutdown().is_some()
             && model.status(pod)
                 == MemberStatus::OutOfService {
-                    operation: Operation::Start,
+                    operation: PlannedWork::Start,
                 };
         let counts = (slot.is_deployed() || draft.state.cluster().is_formed())
             && slot.votes()

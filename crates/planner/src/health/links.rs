@@ -176,7 +176,7 @@ fn failed_link(
         return None;
     }
     let slot = model.state.slots().get(to)?;
-    if slot.is_told_to_stop() || slot.has_moved() {
+    if slot.is_stop_requested() || slot.has_moved() {
         return None;
     }
     let peer_url = slot.membership().enrolled()?.peer_url.clone();
@@ -197,7 +197,7 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure
         slots
             .iter()
             .filter(|(pod, slot)| {
-                !slot.is_told_to_stop()
+                !slot.is_stop_requested()
                     && !planned::is_being_removed(model, *pod)
                     && !planned::is_restarted_by_executor(model, *pod)
             })
@@ -211,7 +211,10 @@ pub(crate) fn failed(model: &Assessment<'_>) -> impl Iterator<Item = LinkFailure
 /// Checks that every other healthy voter has connected to member `to` since that member's launch.
 /// Returns the cause if a connection is not confirmed, or `None` if all are or the member is not
 /// running.
-pub(crate) fn unconfirmed(model: &Assessment<'_>, to: SlotName) -> Option<Cause> {
+pub(crate) fn unconfirmed_link_cause(
+    model: &Assessment<'_>,
+    to: SlotName,
+) -> Option<Cause> {
     let launched = model.running(to)?.issued;
     let mut others = model
         .pods()

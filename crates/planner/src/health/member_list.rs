@@ -11,7 +11,7 @@ use crate::model::assessment::Assessment;
 use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::state::Membership;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// etcd refuses a membership change unless its peers have been connected for five seconds

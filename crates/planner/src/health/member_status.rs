@@ -12,7 +12,7 @@ use crate::health::witness_table::WitnessTable;
 use crate::health::{alarms, answers, finding, member_list, planned, quorum};
 use crate::model::Model;
 use crate::model::finding::{Finding, ProbeResult, Reason};
-use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use crate::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
 use crate::model::observed::MemberAnswer;
 use crate::model::state::Slot;
 use crate::model::time::Timestamp;
@@ -27,7 +27,7 @@ const ELECTION_GRACE: Duration = Duration::from_secs(8);
 
 /// The longest that the planner waits for a member's first probe after the scheduler has started or
 /// resumed. Every member has been probed by then.
-pub const FIRST_PROBE: Duration = Duration::from_secs(10);
+pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After a fault has lasted this long, a replacement or restart no longer waits for the member to return.
 pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
@@ -48,7 +48,9 @@ pub(super) fn of_finding(model: &Model, pod: SlotName, finding: Finding) -> Memb
     let since = slot.down_since().map_or(since, |down| down.min(since));
     match planned::operation(model, pod, slot) {
         Some(
-            operation @ (Operation::Bootstrap | Operation::Pause | Operation::Shutdown),
+            operation @ (PlannedWork::Bootstrap
+            | PlannedWork::Pause
+            | PlannedWork::Shutdown),
         ) => MemberStatus::OutOfService { operation },
         Some(operation) if has_failed_before(model, pod, slot, operation) => {
             MemberStatus::Failing {
@@ -121,7 +123,7 @@ fn has_failed_before(
     model: &Model,
     pod: SlotName,
     slot: &Slot,
-    operation: Operation,
+    operation: PlannedWork,
 ) -> bool {
     // Unlike `failed_pods`, the downtime is persisted, so this check also works after a scheduler
     // restart.
@@ -130,7 +132,7 @@ fn has_failed_before(
         launch.is_some_and(|(launch, since)| since <= launch.issued)
             && !planned::is_new_cluster(model)
     };
-    let is_relaunch = matches!(operation, Operation::Start | Operation::Join)
+    let is_relaunch = matches!(operation, PlannedWork::Start | PlannedWork::Join)
         && (slot.failures().in_a_row > 0 || was_down_at_launch());
     is_relaunch || model.observed.failed_pods.contains(&pod)
 }
@@ -169,7 +171,7 @@ fn unplanned_status(
     if answered.is_none() && model.is_unreachable(pod) {
         return unobserved(Gap::AgentUnreachable);
     }
-    if slot.is_told_to_stop() {
+    if slot.is_stop_requested() {
         return failing(Symptom::DoesNotStop);
     }
     match answered {
@@ -187,7 +189,7 @@ fn unplanned_status(
     if matches!(phase, Some(Phase::Crashed { .. } | Phase::Refused(_))) {
         return failing(Symptom::Crashed);
     }
-    if !is_probed && is_within(FIRST_PROBE) {
+    if !is_probed && is_within(FIRST_PROBE_TIMEOUT) {
         return unobserved(Gap::NotProbedYet);
     }
     // Only a member that has answered before gets the grace period for a missed probe. A member

@@ -46,7 +46,7 @@ pub(crate) fn awaits_tasks(model: &Model) -> bool {
     };
     state.uninstall().is_none()
         && state.known_cluster().is_some()
-        && other_clusters::awaits_list(model)
+        && other_clusters::awaits_task_list(model)
         && answers::all(model).any(|(_, answer)| answer.members.iter().any(is_unknown))
 }
 

@@ -35,7 +35,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why member launches are blocked while the persisted state may be outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Hold {
+pub(crate) enum LaunchHold {
     /// The Mesos master has not listed the tasks yet, so their cluster ID labels are not known.
     AwaitingList,
     /// A cluster with this unknown ID has tasks, and may have replaced the cluster in the persisted
@@ -56,7 +56,7 @@ pub fn needs_task_list(model: &Model) -> bool {
     if model.session().is_none() {
         return false;
     }
-    if awaits_list(model) {
+    if awaits_task_list(model) {
         return true;
     }
     if is_old && newer_members::tasks(model).next().is_some() {
@@ -67,7 +67,7 @@ pub fn needs_task_list(model: &Model) -> bool {
 
 /// Whether the task list is outdated, and the scheduler is still waiting for the master to send a
 /// new one.
-pub(crate) fn awaits_list(model: &Model) -> bool {
+pub(crate) fn awaits_task_list(model: &Model) -> bool {
     let since = model.inventory.labels.outdated_since();
     since.is_some_and(|since| model.clock.since(since) < TASK_LIST_TIMEOUT)
 }
@@ -82,7 +82,7 @@ fn is_state_in_doubt(model: &Assessment<'_>) -> bool {
 
 /// Returns the stray tasks that must not be killed for now, because they belong to clusters that
 /// the persisted state has never known, and that state may be outdated.
-pub(crate) fn spared<'m>(
+pub(crate) fn spared_tasks<'m>(
     model: &'m Assessment<'_>,
 ) -> impl Iterator<Item = &'m LabelledTask> {
     tasks_of_unknown_clusters(model).filter(|_| is_state_in_doubt(model))
@@ -91,16 +91,17 @@ pub(crate) fn spared<'m>(
 /// Whether a task that belongs to no pod must not be killed. Until the master has listed the tasks,
 /// any stray task may be a voter that is newer than the persisted state.
 pub(crate) fn is_spared(model: &Assessment<'_>, task_id: &TaskId) -> bool {
-    let may_be_newer_voter = awaits_list(model) && model.state.uninstall().is_none();
-    may_be_newer_voter || spared(model).any(|task| task.task_id == *task_id)
+    let may_be_newer_voter = awaits_task_list(model) && model.state.uninstall().is_none();
+    may_be_newer_voter || spared_tasks(model).any(|task| task.task_id == *task_id)
 }
 
-pub(crate) fn hold(model: &Assessment<'_>) -> Option<Hold> {
-    let later = spared(model).filter(|task| may_be_later(model, task));
+pub(crate) fn launch_hold(model: &Assessment<'_>) -> Option<LaunchHold> {
+    let later = spared_tasks(model).filter(|task| may_be_later(model, task));
     if let Some(newest) = later.max_by_key(|task| task.started_ms) {
-        return Some(Hold::LaterCluster(newest.cluster_id));
+        return Some(LaunchHold::LaterCluster(newest.cluster_id));
     }
-    (awaits_list(model) && is_state_in_doubt(model)).then_some(Hold::AwaitingList)
+    (awaits_task_list(model) && is_state_in_doubt(model))
+        .then_some(LaunchHold::AwaitingList)
 }
 
 fn tasks_of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTask> {
@@ -113,7 +114,7 @@ fn tasks_of_unknown_clusters(model: &Model) -> impl Iterator<Item = &LabelledTas
         // adoption, its data has already been ranked with the other volumes. Otherwise the volume
         // was given up knowingly, unless the task is reachable and has started since.
         let is_accounted_for = is_on_former_volume
-            && (state.cluster().is_unknown()
+            && (state.cluster().is_identity_unknown()
                 || !task.is_reachable
                 || !may_be_later(model, task));
         !is_accounted_for && !knows_cluster(state, task.cluster_id)
@@ -126,7 +127,7 @@ fn knows_cluster(state: &PersistedState, cluster: ClusterId) -> bool {
     let is_current = state.cluster().id() == Some(cluster);
     let is_in_slot = state.slots().values().any(|slot| {
         slot.superseded().iter().any(is_of_cluster)
-            || slot.noted_cluster() == Some(cluster)
+            || slot.found_cluster_id() == Some(cluster)
     });
     let mut left = state.left_volumes().iter();
     let is_on_former_volume = left.any(|volume| volume.has_had_member_of(cluster));
@@ -159,6 +160,6 @@ fn cluster_chosen_at(state: &PersistedState) -> Option<Timestamp> {
 /// Whether tasks exist that the persisted state has never known: tasks of a later cluster, or
 /// additional members of its own cluster.
 pub(crate) fn is_state_outdated(model: &Assessment<'_>) -> bool {
-    matches!(hold(model), Some(Hold::LaterCluster(_)))
+    matches!(launch_hold(model), Some(LaunchHold::LaterCluster(_)))
         || super::newer_members::tasks(model).next().is_some()
 }

@@ -10,7 +10,7 @@ use etcd_launch::{Phase, SlotName};
 
 use crate::health::{alarms, answers, defragmenting, witness_table};
 use crate::model::Model;
-use crate::model::member_status::{MemberStatus, Operation};
+use crate::model::member_status::{MemberStatus, PlannedWork};
 use crate::model::observed::{MesosLink, TaskState};
 use crate::model::state::{
     EndKind, Launch, ReplaceCause, ShutdownStage, Slot, StopCause,
@@ -19,7 +19,7 @@ use crate::model::time::Timestamp;
 
 /// How long an agent may take to fetch the binaries, and the executor to check the volume, before a
 /// start is overdue.
-pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a stopped member may wait to be launched again before that counts as a fault.
 const RELAUNCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,7 +94,7 @@ pub(crate) fn is_subscribing(model: &Model) -> bool {
 /// been down from its beginning, without having failed.
 pub(super) fn is_new_cluster(model: &Model) -> bool {
     let since = model.state.cluster().since();
-    since.is_some_and(|since| is_recent(model, since, STARTS_WITHIN))
+    since.is_some_and(|since| is_recent(model, since, MEMBER_START_TIMEOUT))
 }
 
 /// Whether the member was launched recently, and has not served since that launch.
@@ -102,28 +102,36 @@ pub(super) fn is_new_launch(model: &Model, pod: SlotName) -> bool {
     let launch = model.running(pod);
     launch.is_some_and(|launch| {
         model.history(pod).served_in != Some(launch.generation)
-            && is_recent(model, launch.issued, STARTS_WITHIN + load_time(model))
+            && is_recent(
+                model,
+                launch.issued,
+                MEMBER_START_TIMEOUT + load_time(model),
+            )
     })
 }
 
 /// Returns the planned work that explains why this member does not serve, or `None` if the outage
 /// is unplanned.
-pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Operation> {
+pub(super) fn operation(
+    model: &Model,
+    pod: SlotName,
+    slot: &Slot,
+) -> Option<PlannedWork> {
     let state = &model.state;
     if !state.cluster().is_formed() {
-        return Some(Operation::Bootstrap);
+        return Some(PlannedWork::Bootstrap);
     }
     if state.is_stopped() {
-        return Some(Operation::Shutdown);
+        return Some(PlannedWork::Shutdown);
     }
     if model.is_unreachable(pod) || state.volume_fault(pod).is_some() {
         return None;
     }
     if slot.paused().is_some() || slot.running().is_some_and(|launch| launch.paused) {
-        return Some(Operation::Pause);
+        return Some(PlannedWork::Pause);
     }
     if defragmenting::busy(model, state, model.clock) == Some(pod) {
-        return Some(Operation::Defragmentation);
+        return Some(PlannedWork::Defragmentation);
     }
     let has_just_left =
         |limit| is_recent(model, witness_table::unavailable_since(model, pod), limit);
@@ -132,21 +140,21 @@ pub(super) fn operation(model: &Model, pod: SlotName, slot: &Slot) -> Option<Ope
         // had no data to lose.
         let is_planned = is_being_removed(model, pod)
             || !slot.is_deployed() && slot.failures().in_a_row == 0;
-        return is_planned.then_some(Operation::Removal);
+        return is_planned.then_some(PlannedWork::Removal);
     }
     if is_being_removed(model, pod) && has_just_left(MESOS_RESPONSE_TIMEOUT) {
-        return Some(Operation::Removal);
+        return Some(PlannedWork::Removal);
     }
     let starting = if slot.membership().has_vote() {
-        Operation::Start
+        PlannedWork::Start
     } else {
-        Operation::Join
+        PlannedWork::Join
     };
     let Some(launch) = slot.running() else {
         return awaits_launch(model, slot).then_some(starting);
     };
     if launch.stop_asked.is_some() {
-        return (!is_stop_overdue(model, pod)).then_some(Operation::Stop);
+        return (!is_stop_overdue(model, pod)).then_some(PlannedWork::Stop);
     }
     // If the slot has no member, the running task belongs to a former member and is about to be
     // stopped.
@@ -178,10 +186,10 @@ pub(crate) fn is_restarting(slot: &Slot, status: MemberStatus) -> bool {
     match status {
         MemberStatus::Serving
         | MemberStatus::OutOfService {
-            operation: Operation::Stop,
+            operation: PlannedWork::Stop,
         } => is_stopped,
         MemberStatus::OutOfService {
-            operation: Operation::Start,
+            operation: PlannedWork::Start,
         } => is_stopped || launch.follows_stop,
         _ => false,
     }
@@ -214,7 +222,7 @@ fn awaits_launch(model: &Model, slot: &Slot) -> bool {
     // Allow more time during an update, since resizing the reservation takes several rounds of
     // offers.
     let limit = if slot.updating().is_some() {
-        STARTS_WITHIN
+        MEMBER_START_TIMEOUT
     } else {
         RELAUNCH_TIMEOUT
     };
@@ -247,7 +255,9 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         return !alarms::is_corrupt(answer) && is_within(PROGRESS_TIMEOUT);
     }
     let task = model.task(pod);
-    let report = seen.disk_room.filter(|report| report.at > launch.issued);
+    let report = seen
+        .disk_space_report
+        .filter(|report| report.at > launch.issued);
     let runs_etcd = report.and_then(|report| report.etcd?.open_files).is_some();
     match model.phase(pod) {
         Some(Phase::Crashed { .. } | Phase::Refused(_)) => false,
@@ -261,7 +271,7 @@ fn is_starting(model: &Model, pod: SlotName, launch: &Launch) -> bool {
         {
             is_within(PROGRESS_TIMEOUT)
         }
-        _ => is_within(STARTS_WITHIN),
+        _ => is_within(MEMBER_START_TIMEOUT),
     }
 }
 
@@ -277,7 +287,7 @@ pub(crate) fn database_bytes(model: &Model) -> u64 {
     // The size on disk is only a fallback, since it includes the preallocated WAL.
     let on_disk = || {
         seen()
-            .filter_map(|seen| Some(seen.disk_room?.data_bytes))
+            .filter_map(|seen| Some(seen.disk_space_report?.data_bytes))
             .max()
     };
     in_use.or_else(on_disk).unwrap_or_default()

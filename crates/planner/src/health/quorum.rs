@@ -8,7 +8,7 @@ use crate::health::{answers, assess, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::PersistedState;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::StopWouldCostQuorum;
 
 /// Whether a member's etcd has answered without a break for at least this long.
@@ -102,7 +102,7 @@ impl Draft<'_> {
 /// Whether a pod's member was told to stop, or an operator has paused it.
 pub(crate) fn is_going_down(state: &PersistedState, index: SlotName) -> bool {
     let slot = state.slots().get(index);
-    slot.is_some_and(|slot| slot.paused().is_some() || slot.is_told_to_stop())
+    slot.is_some_and(|slot| slot.paused().is_some() || slot.is_stop_requested())
 }
 
 /// Whether the cluster still accepts writes while this pod is stopped.

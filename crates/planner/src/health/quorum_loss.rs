@@ -10,7 +10,7 @@ use etcd_launch::SlotName;
 use crate::health::{answers, certificates, links, member_status, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{Doubt, Finding, ProbeResult, Reason, Standing};
+use crate::model::finding::{Finding, HealthUncertainty, ProbeResult, Reason, Standing};
 use crate::model::member_status::{Gap, Symptom};
 use crate::model::offer::AgentId;
 use crate::model::state::{PersistedState, Slot, VolumeFault};
@@ -215,7 +215,7 @@ pub(crate) fn voters_with_data(state: &PersistedState) -> Vec<SlotName> {
 }
 
 fn is_unregistered_and_silent(finding: Finding) -> bool {
-    finding.standing == Standing::Unconfirmed(Doubt::AgentUnregistered)
+    finding.standing == Standing::Unconfirmed(HealthUncertainty::AgentUnregistered)
         && finding.probe == ProbeResult::NoAnswer
 }
 

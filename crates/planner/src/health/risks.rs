@@ -10,14 +10,14 @@ use crate::waiting::ServiceFault;
 
 /// Returns the most urgent fault that needs an operator even if all members answer: an unmanaged
 /// member that is down, a failed peer link, or deleted data files.
-pub(crate) fn first(model: &Assessment<'_>) -> Option<ServiceFault> {
+pub(crate) fn most_urgent_fault(model: &Assessment<'_>) -> Option<ServiceFault> {
     if !has_members(model) {
         None
     } else if unmanaged_down(model).next().is_some() {
         Some(ServiceFault::UnmanagedMemberDown)
     } else if links::failed(model).next().is_some() {
         Some(ServiceFault::PeerLinkDown)
-    } else if on_deleted_files(model).next().is_some() {
+    } else if pods_with_deleted_data(model).next().is_some() {
         Some(ServiceFault::DataDeleted)
     } else {
         None
@@ -45,7 +45,7 @@ pub(crate) fn unmanaged_down<'m>(
 }
 
 /// Returns the pods whose etcd runs on deleted data files, and would lose its data when it exits.
-pub(crate) fn on_deleted_files(model: &Model) -> impl Iterator<Item = SlotName> {
+pub(crate) fn pods_with_deleted_data(model: &Model) -> impl Iterator<Item = SlotName> {
     model
         .pods()
         .filter(|pod| links::is_data_deleted(model, *pod))

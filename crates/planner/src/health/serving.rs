@@ -7,23 +7,23 @@ use etcd_launch::health::ProcessState;
 use super::witness_table::WitnessTable;
 use super::{finding, links};
 use crate::model::Model;
-use crate::model::finding::{Doubt, Finding, Reason, Standing};
+use crate::model::finding::{Finding, HealthUncertainty, Reason, Standing};
 use crate::model::observed::TaskState;
 
 /// Whether a member serves clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Serving {
     /// The member has just served a read that a quorum confirmed.
-    Seen(Witness),
+    Seen(ServingWitness),
     /// The member was observed not to serve. The text gives operators the reason.
-    Absent(String),
+    NotServing(String),
     /// The member may or may not serve. The text tells operators why this is unknown.
     NotKnown(String),
 }
 
 /// Who has seen that a member serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Witness {
+pub enum ServingWitness {
     /// The scheduler, whose probe has returned the member's full status.
     Scheduler,
     /// The scheduler, although etcd then rejected its read for lack of authentication.
@@ -36,10 +36,10 @@ pub enum Witness {
 pub fn of_member(model: &Model, pod: SlotName) -> Serving {
     let finding = finding::derive(&WitnessTable::of(model, pod));
     match finding.reason {
-        Reason::ServesScheduler => Serving::Seen(Witness::Scheduler),
-        Reason::RejectsScheduler => Serving::Seen(Witness::Refused),
-        Reason::ServesExecutor => Serving::Seen(Witness::Executor),
-        _ if finding.is_ruled_out() => Serving::Absent(describe(model, pod, finding)),
+        Reason::ServesScheduler => Serving::Seen(ServingWitness::Scheduler),
+        Reason::RejectsScheduler => Serving::Seen(ServingWitness::Refused),
+        Reason::ServesExecutor => Serving::Seen(ServingWitness::Executor),
+        _ if finding.is_ruled_out() => Serving::NotServing(describe(model, pod, finding)),
         _ => Serving::NotKnown(describe(model, pod, finding)),
     }
 }
@@ -58,7 +58,8 @@ pub(crate) fn describe(model: &Model, pod: SlotName, finding: Finding) -> String
             format!("agent {} unreachable", placement.hostname)
         }
         Reason::Silent
-            if finding.standing == Standing::Unconfirmed(Doubt::AgentUnregistered)
+            if finding.standing
+                == Standing::Unconfirmed(HealthUncertainty::AgentUnregistered)
                 && let Some(placement) = model.placement(pod) =>
         {
             format!(

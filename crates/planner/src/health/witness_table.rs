@@ -9,7 +9,7 @@ use etcd_launch::{Phase, SlotName};
 
 use super::expiry::Source;
 use super::finding::RETURN_GRACE;
-use super::member_status::{self, FIRST_PROBE};
+use super::member_status::{self, FIRST_PROBE_TIMEOUT};
 use super::{answers, certificates, links, quorum};
 use crate::model::Model;
 use crate::model::finding::StopReason;
@@ -73,12 +73,12 @@ pub(super) enum ExecutorAnswer {
 pub(super) enum PeersAnswer {
     /// The member is the leader of a serving follower. This proves that it works, because a
     /// follower serves a linearizable read only after its leader has confirmed the read.
-    FollowIt,
+    FollowAsLeader,
     Connected,
     /// The peers' links to the member are open, but the member could still be frozen: the leader's
     /// executor may be too old to report that.
     LinksOpen,
-    MissIt,
+    CannotReachMember,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,10 +162,10 @@ impl WitnessTable {
     pub(super) fn peers(&self) -> Option<PeersAnswer> {
         let statement = self.peers?;
         let source = match statement.answer {
-            PeersAnswer::FollowIt => Source::Probe,
-            PeersAnswer::Connected | PeersAnswer::LinksOpen | PeersAnswer::MissIt => {
-                Source::HealthReport
-            }
+            PeersAnswer::FollowAsLeader => Source::Probe,
+            PeersAnswer::Connected
+            | PeersAnswer::LinksOpen
+            | PeersAnswer::CannotReachMember => Source::HealthReport,
         };
         unexpired(statement, source)
     }
@@ -231,12 +231,13 @@ fn is_first_probe_due(model: &Model, pod: SlotName) -> bool {
         return true;
     };
     let observing_since = started.max(model.observed.host.resumed_at());
-    launch.issued <= observing_since && model.clock.since(observing_since) < FIRST_PROBE
+    launch.issued <= observing_since
+        && model.clock.since(observing_since) < FIRST_PROBE_TIMEOUT
 }
 
 fn executor(model: &Model, pod: SlotName) -> Option<Statement<ExecutorAnswer>> {
     let seen = model.seen(pod);
-    let report = seen.disk_room?;
+    let report = seen.disk_space_report?;
     if report.etcd?.serves {
         // Ignore a report from before the probes began to fail, since it may be the last one from a
         // host that has died.
@@ -278,7 +279,11 @@ fn served_without_gap(
 /// report. The age is that of the oldest report used.
 fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
     let Some(member_id) = model.state.slots().get(pod)?.membership().member_id() else {
-        return Some(statement_at(model, model.clock, PeersAnswer::MissIt));
+        return Some(statement_at(
+            model,
+            model.clock,
+            PeersAnswer::CannotReachMember,
+        ));
     };
     let serving = || answers::all(model).filter(|(_, answer)| answer.linearizable);
     if quorum::leader(model) == Some(member_id)
@@ -288,7 +293,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         return Some(statement_at(
             model,
             model.readings(follower)?.at,
-            PeersAnswer::FollowIt,
+            PeersAnswer::FollowAsLeader,
         ));
     }
     let (mut oldest, mut is_connected, mut is_frozen) = (None, false, false);
@@ -311,7 +316,7 @@ fn peers(model: &Model, pod: SlotName) -> Option<Statement<PeersAnswer>> {
         })
     };
     let answer = if !is_connected || is_frozen {
-        PeersAnswer::MissIt
+        PeersAnswer::CannotReachMember
     } else if serving().any(|(peer, _)| {
         quorum::leads(model, &model.state, peer) && has_current_executor(peer)
     }) {

@@ -6,12 +6,12 @@
 
 use etcd_launch::SlotName;
 
-use crate::floor::stopping;
 use crate::health::member_list;
 use crate::members::joining;
 use crate::model::observed::MemberSeen;
-use crate::model::state::{Enrolled, Membership, Slot, StopCause, UnmanagedMember};
-use crate::turn::draft::Draft;
+use crate::model::state::{EnrolledMember, Membership, Slot, StopCause, UnmanagedMember};
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 
 /// Updates a pod's record from a member list that is newer than the scheduler's last
 /// change.
@@ -89,7 +89,7 @@ pub(crate) fn stop_former_members(draft: &mut Draft<'_>) {
 
 /// The membership of a pod whose member was added by hand.
 fn membership_of(member: &MemberSeen, peer_url: String) -> Membership {
-    let enrolled = Enrolled {
+    let enrolled = EnrolledMember {
         member_id: member.member_id,
         peer_url,
         launched: false,

@@ -8,7 +8,7 @@ use etcd_launch::SlotName;
 use crate::health::quorum;
 use crate::members::giving_up::{abandon_placement, avoid, is_data_needed, lose_member};
 use crate::model::state::{EndKind, PlacementStage};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// After a member has been healthy for this long, its count of failed launches is reset.
@@ -16,7 +16,7 @@ pub(crate) const STEADY_AFTER: Duration = Duration::from_secs(60);
 
 /// Handles each slot whose task has ended or whose agent was marked as gone, and gives up its
 /// reservation or its member where necessary.
-pub(crate) fn settle(draft: &mut Draft<'_>) {
+pub(crate) fn handle_ended_launches(draft: &mut Draft<'_>) {
     for pod in draft.slot_names() {
         let slot = draft.slot_mut(pod);
         if slot

@@ -2,14 +2,14 @@
 
 use etcd_launch::SlotName;
 
-use crate::floor::stopping;
 use crate::model::offer::AgentId;
 use crate::model::state::{
     AvoidedAgent, Departure, LossCause, MembersPhase, Membership, PlacementStage,
     ReplaceCause, VolumeFault, back_off,
 };
-use crate::places::placing::AVOIDED_IS_FORGOTTEN_AFTER;
-use crate::turn::draft::Draft;
+use crate::placement::placing::AVOIDED_IS_FORGOTTEN_AFTER;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 
 /// The back-off step for an agent on which a place could not be reserved: 16 seconds, so
 /// that other agents can make offers.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, SlotName, SupersededIdentity};
 
-use crate::floor::plan_order;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::peer_url::{self, is_same_address};
 use crate::members::removal::DueRemovals;
@@ -15,9 +14,10 @@ use crate::model::effect::Effect;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
 use crate::model::retries::Call;
-use crate::model::state::{Enrolled, Membership, PlacementStage};
-use crate::places::placing;
-use crate::turn::draft::Draft;
+use crate::model::state::{EnrolledMember, Membership, PlacementStage};
+use crate::placement::placing;
+use crate::quorum_guard::plan_order;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// The agent of a pod that waits to join offers its volume again every few seconds.
@@ -247,7 +247,7 @@ fn take_note_of_member_list(
                 slot.supersede(is_adopted.then_some(SupersededIdentity::ANY));
 
                 // A task that does not stop still has the volume.
-                if !(slot.runs() && slot.is_told_to_stop()) {
+                if !(slot.runs() && slot.is_stop_requested()) {
                     slot.forget_launch();
                 }
             }
@@ -283,7 +283,7 @@ fn after_adding(
             // Offers of its agent were declined while it could not be launched, so they are
             // requested again.
             draft.wants_declined_offers = true;
-            Some(Membership::Learner(Enrolled {
+            Some(Membership::Learner(EnrolledMember {
                 member_id: seen.member_id,
                 peer_url,
                 launched: false,
@@ -377,8 +377,8 @@ fn add(draft: &mut Draft<'_>, index: SlotName, peer_url: String) {
 
 /// Makes a learner a voter once it reports that it has caught up. etcd's own check asks for 90% of the
 /// Raft index, which says little when the index is high, as after a restore.
-fn promote(draft: &mut Draft<'_>, index: SlotName, enrolled: &Enrolled) {
-    if draft.slot(index).is_told_to_stop() {
+fn promote(draft: &mut Draft<'_>, index: SlotName, enrolled: &EnrolledMember) {
+    if draft.slot(index).is_stop_requested() {
         // The others would need the vote of a member that goes down.
         return;
     }

@@ -19,8 +19,8 @@
 use etcd_launch::SlotName;
 
 use super::launch_config::{
-    failed, lacks_approval, launch_config_of_new_members, not_older_than_others, proven,
-    tls_of_new_members,
+    failed_update_pod, lacks_approval, last_working_config, launch_config_of_new_members,
+    not_older_than_others, tls_of_new_members,
 };
 use crate::model::Model;
 use crate::model::state::{PersistedState, Slot};
@@ -57,7 +57,7 @@ fn config_after_failed_update(
     slot: &Slot,
     has_run: bool,
 ) -> Option<LaunchConfig> {
-    let (failed_pod, _) = failed(model, state)?;
+    let (failed_pod, _) = failed_update_pod(model, state)?;
     if has_run {
         return None;
     }
@@ -65,13 +65,13 @@ fn config_after_failed_update(
         // All members that restore the same backup must get the same launch configuration.
         let slots = || state.slots().values();
         return slots()
-            .find_map(proven)
+            .find_map(last_working_config)
             .or_else(|| slots().find_map(Slot::launch_config))
             .cloned();
     }
     if slot.updating().is_none()
         && state.cluster().is_formed()
-        && let Some(previous) = proven(&state.slots()[failed_pod])
+        && let Some(previous) = last_working_config(&state.slots()[failed_pod])
     {
         return Some(for_new_member(model, state, previous));
     }
@@ -99,7 +99,7 @@ fn config_for_unapproved_restore(
         .slots()
         .values()
         .filter(awaits_update)
-        .find_map(proven)?;
+        .find_map(last_working_config)?;
     Some(for_new_member(model, state, previous))
 }
 
@@ -118,7 +118,7 @@ fn config_of_voter_with_same_resources(
             .placement()
             .is_some_and(|placement| placement.needs == needs)
     })?;
-    Some(for_new_member(model, state, proven(voter)?))
+    Some(for_new_member(model, state, last_working_config(voter)?))
 }
 
 /// Returns the previous launch configuration for a new member, while exactly one other member, the
@@ -154,7 +154,7 @@ fn config_during_canary(
         .slots()
         .values()
         .filter(awaits_update)
-        .find_map(proven)?;
+        .find_map(last_working_config)?;
     Some(for_new_member(model, state, previous))
 }
 

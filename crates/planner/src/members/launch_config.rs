@@ -8,12 +8,12 @@ use crate::model::Model;
 use crate::model::programs::Programs;
 use crate::model::state::{EndKind, PersistedState, Slot, UpdateFailure};
 use crate::model::target::LaunchConfig;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// After this many failed starts in a row, a launch configuration counts as failed without waiting
 /// for the timeout.
-pub(crate) const FAILED_STARTS: u32 = 3;
+pub(crate) const MAX_FAILED_STARTS: u32 = 3;
 
 /// Returns the failure of this slot's update to the current target, or `None` if that update has
 /// not failed on this slot.
@@ -27,7 +27,10 @@ pub(crate) fn update_failure<'r>(
 
 /// Returns why a member cannot run with its launch configuration, if repeated crashes or failed
 /// launches show that before the timeout.
-pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
+pub(crate) fn repeated_start_failure(
+    draft: &Draft<'_>,
+    index: SlotName,
+) -> Option<Cause> {
     let slot = draft.slot(index);
     let report = draft
         .model
@@ -37,7 +40,7 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
     // applies.
     let has_failed = slot.last_end().is_some_and(|end| end.kind != EndKind::Gone);
     match report.map(|report| &report.phase) {
-        Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= FAILED_STARTS => {
+        Some(Phase::Crashed { exit, crashes, .. }) if *crashes >= MAX_FAILED_STARTS => {
             let health = links::report(draft.model, index);
             let fatal =
                 health.and_then(|(_, report)| report.diagnostics.exit_reason.as_ref());
@@ -47,7 +50,7 @@ pub(crate) fn failing(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
                 fatal_line: fatal.cloned(),
             })
         }
-        _ if slot.failures().in_a_row >= FAILED_STARTS && has_failed => {
+        _ if slot.failures().in_a_row >= MAX_FAILED_STARTS && has_failed => {
             Some(Cause::LaunchesKeepFailing {
                 count: slot.failures().in_a_row,
                 last: slot.failures().last.clone().unwrap_or_default(),
@@ -66,7 +69,7 @@ pub(crate) fn is_switching_tls(slot: &Slot) -> bool {
 
 /// Returns the newest launch configuration with which the slot's member has served, or `None` if
 /// none is known.
-pub(crate) fn proven(slot: &Slot) -> Option<&LaunchConfig> {
+pub(crate) fn last_working_config(slot: &Slot) -> Option<&LaunchConfig> {
     let has_failed = slot
         .update_failure()
         .is_some_and(|failure| !failure.is_rolled_back());
@@ -100,7 +103,7 @@ pub(crate) fn lacks_approval(model: &Model, state: &PersistedState) -> bool {
 }
 
 /// Returns the pod on which the update to the current target has failed, and the reason.
-pub(crate) fn failed<'r>(
+pub(crate) fn failed_update_pod<'r>(
     model: &Model,
     state: &'r PersistedState,
 ) -> Option<(SlotName, &'r str)> {
@@ -111,17 +114,17 @@ pub(crate) fn failed<'r>(
 /// Whether the update to the current target has failed, and waits for an operator.
 #[must_use]
 pub fn has_failed_update(model: &Model) -> bool {
-    failed(model, &model.state).is_some()
+    failed_update_pod(model, &model.state).is_some()
 }
 
 /// Whether the launch configuration of any voter already has the etcd binary of `etcd`.
-pub(crate) fn has_begun(state: &PersistedState, etcd: &Programs) -> bool {
-    with_launch_configs(state)
+pub(crate) fn any_voter_has_etcd(state: &PersistedState, etcd: &Programs) -> bool {
+    voter_launch_configs(state)
         .any(|(_, launch_config)| launch_config.program.has_same_etcd(etcd))
 }
 
 /// Returns each voter whose launch configuration is known, with that configuration.
-pub(crate) fn with_launch_configs(
+pub(crate) fn voter_launch_configs(
     state: &PersistedState,
 ) -> impl Iterator<Item = (SlotName, &LaunchConfig)> {
     let voters = state.slots().iter().filter(|(_, slot)| slot.votes());
@@ -143,7 +146,7 @@ pub(crate) fn not_older_than_others(
         let version = launch_config.program.version;
         version.map(|version| (version.major, version.minor))
     };
-    let others = with_launch_configs(state).filter(|(other, _)| *other != index);
+    let others = voter_launch_configs(state).filter(|(other, _)| *other != index);
     let oldest = others
         .map(|(_, launch_config)| launch_config)
         .filter(|launch_config| minor(launch_config).is_some())
@@ -161,7 +164,7 @@ pub(crate) fn not_older_than_others(
 /// way to the target's stage. Every voter is in this stage or the one before it.
 pub(crate) fn tls_of_new_members(model: &Model, state: &PersistedState) -> TlsStage {
     let goal = model.target.tls;
-    let stages = with_launch_configs(state).map(|(_, launch_config)| launch_config.tls);
+    let stages = voter_launch_configs(state).map(|(_, launch_config)| launch_config.tls);
     let furthest = match goal {
         TlsStage::Off => stages.min(),
         _ => stages.max(),
@@ -178,9 +181,11 @@ pub(crate) fn launch_config_of_new_members(
 ) -> LaunchConfig {
     let wanted = model.target.launch_config(tls_of_new_members(model, state));
     let is_formed = state.cluster().is_formed();
-    let others = with_launch_configs(state).map(|(_, launch_config)| launch_config);
+    let others = voter_launch_configs(state).map(|(_, launch_config)| launch_config);
     match others.min_by_key(|launch_config| launch_config.program.version) {
-        Some(others) if is_formed && !has_begun(state, &wanted.program) => others.clone(),
+        Some(others) if is_formed && !any_voter_has_etcd(state, &wanted.program) => {
+            others.clone()
+        }
         _ => wanted,
     }
 }

@@ -5,11 +5,10 @@ use etcd_launch::{
     ClusterStart, DataHistory, FORMAT, InitialMember, LaunchSpec, SlotName,
 };
 
-use crate::floor::plan_order;
-use crate::health::other_clusters::{self, Hold};
+use crate::health::other_clusters::{self, LaunchHold};
 use crate::health::{member_list, quorum};
 use crate::members::{launch_choice, peer_url};
-use crate::model::effect::{LaunchOrder, Operation};
+use crate::model::effect::{LaunchOrder, OfferOperation};
 use crate::model::offer::{ExecutorId, OfferId, TaskId};
 use crate::model::retries::OperationKind;
 use crate::model::state::{
@@ -18,22 +17,23 @@ use crate::model::state::{
 };
 use crate::model::target::{Needs, Network};
 use crate::model::time::Timestamp;
-use crate::places::{amounts, lent_memory, reserving, surplus, volume_size};
-use crate::turn::draft::{Draft, DraftAccept};
+use crate::placement::{amounts, lent_memory, reserving, surplus, volume_size};
+use crate::quorum_guard::plan_order;
+use crate::reconcile::draft::{Draft, DraftAccept};
 use crate::waiting::{Cause, WaitingReason};
 
 /// Launches every pod that has a member id, an offer of its reserved resources, and no
 /// running task.
 pub(crate) fn launch_pods(draft: &mut Draft<'_>) {
-    let hold = other_clusters::hold(draft.model);
+    let hold = other_clusters::launch_hold(draft.model);
     for index in draft.slot_names() {
         if !is_to_be_launched(draft, index) {
             continue;
         }
         if let Some(hold) = hold {
             let reason = match hold {
-                Hold::AwaitingList => WaitingReason::AwaitingTaskList,
-                Hold::LaterCluster(cluster) => {
+                LaunchHold::AwaitingList => WaitingReason::AwaitingTaskList,
+                LaunchHold::LaterCluster(cluster) => {
                     WaitingReason::LaterClusterRuns { cluster }
                 }
             };
@@ -119,7 +119,7 @@ pub(crate) fn is_to_be_launched(draft: &Draft<'_>, index: SlotName) -> bool {
         && slot.membership().enrolled().is_some()
         && !slot.runs()
         && !draft.accept_in_flight(index)
-        && !reserving::is_asked(slot)
+        && !reserving::has_pending_request(slot)
         && plan_order::obstacle_to_launch(&draft.state, index).is_none()
 }
 
@@ -221,7 +221,7 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
     amounts::take_up(draft, index);
     let last = draft.slot(index).launch();
     if last.is_some_and(|last| last.lent_mem > lent_mem) {
-        surplus::set_over(draft, index, Some(draft.now()));
+        surplus::set_surplus_since(draft, index, Some(draft.now()));
     }
     let Some(mut placement) = draft.slot(index).placement().cloned() else {
         return;
@@ -276,7 +276,9 @@ fn launch(draft: &mut Draft<'_>, index: SlotName, offer_id: OfferId) {
         agent_id,
         operations: Vec::new(),
     });
-    accept.operations.push(Operation::Launch(Box::new(order)));
+    accept
+        .operations
+        .push(OfferOperation::Launch(Box::new(order)));
 }
 
 fn launch_spec(

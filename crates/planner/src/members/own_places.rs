@@ -11,7 +11,7 @@ use crate::model::state::{
     Membership, PersistedState, PlacementStage, RestoreSource, Slot,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// A requested reservation counts as refused if two offers lack it and this time has

@@ -14,8 +14,8 @@ use crate::health::{member_list, quorum};
 use crate::members::launch_config;
 use crate::model::effect::Effect;
 use crate::model::finding::ProbeResult;
-use crate::model::state::Enrolled;
-use crate::turn::draft::Draft;
+use crate::model::state::EnrolledMember;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 impl Draft<'_> {
@@ -40,7 +40,10 @@ pub(crate) fn is_same_address(one: &str, other: &str) -> bool {
 }
 
 /// The new peer URL of a member, if etcd's member list must be changed for it.
-fn outdated<'d>(draft: &'d Draft<'_>, index: SlotName) -> Option<(&'d Enrolled, String)> {
+fn outdated<'d>(
+    draft: &'d Draft<'_>,
+    index: SlotName,
+) -> Option<(&'d EnrolledMember, String)> {
     let slot = draft.slot(index);
     let enrolled = slot.membership().enrolled()?;
     let wanted = draft.peer_url(index)?;
@@ -94,7 +97,7 @@ fn known_to_others(draft: &Draft<'_>, index: SlotName) -> Option<String> {
 pub(crate) fn delays_launch(draft: &mut Draft<'_>, index: SlotName) -> bool {
     let goal = draft.model.target.tls;
     let is_switching =
-        launch_config::with_launch_configs(&draft.state).any(|(_, it)| it.tls != goal);
+        launch_config::voter_launch_configs(&draft.state).any(|(_, it)| it.tls != goal);
     let others = draft.count_without(index);
     let changes = is_switching || draft.slot(index).has_moved();
     if !changes || others.voters == 1 || !draft.slot(index).votes() {

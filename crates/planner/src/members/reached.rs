@@ -17,7 +17,7 @@ use etcd_launch::{LogPosition, SlotName};
 use crate::model::Model;
 use crate::model::evidence::RevisionSeen;
 use crate::model::observed::MemberAnswer;
-use crate::model::state::Reached;
+use crate::model::state::WalHighWaterMark;
 use crate::model::time::Timestamp;
 
 /// How old the recorded position may become while members write. If the scheduler
@@ -73,7 +73,7 @@ pub(crate) fn note_answer(
         term: answer.raft_term,
         index: answer.raft_index,
     };
-    let reached = Reached {
+    let reached = WalHighWaterMark {
         member_id: answer.member_id,
         position,
         at: now,
@@ -84,7 +84,7 @@ pub(crate) fn note_answer(
         .filter(|it| it.member_id == answer.member_id);
     let mut newest = known.unwrap_or(reached);
     newest.position = newest.position.or_later(position);
-    model.see(index, |seen| seen.reached = Some(newest));
+    model.update_seen(index, |seen| seen.reached = Some(newest));
     let recorded = model.state.slots().get(index);
     let due = match recorded.and_then(|slot| Some((slot.reached()?, slot.reached_at()?)))
     {
@@ -102,7 +102,7 @@ pub(crate) fn note_answer(
 
 /// Records the newest positions of all members, in one change of the state.
 pub(crate) fn write_down(model: &mut Model, now: Timestamp) {
-    for (index, reached) in model.seen_of_all(|seen| seen.reached) {
+    for (index, reached) in model.seen_by_slot(|seen| seen.reached) {
         if let Some(slot) = model.state.slots_mut().get_mut(index)
             && slot.membership().member_id() == Some(reached.member_id)
         {

@@ -7,7 +7,7 @@ use etcd_launch::SlotName;
 
 use crate::model::effect::Effect;
 use crate::model::offer::{AgentId, TaskId};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Delay between two requests about the same tasks. It doubles from the first value to
 /// the last, as in the SDK. A new leading master answers only for agents that have

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 
-use crate::floor::{draining, guard, stopping};
 use crate::health::member_list;
 use crate::model::observed::MemberSeen;
 use crate::model::overrides::PlanName;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::{draining, guard, stopping};
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 

@@ -14,23 +14,23 @@ use crate::model::time::Timestamp;
 
 /// An existing service that a scheduler without persisted state has found on Mesos.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct FoundService {
     /// The service's framework, to which no scheduler is connected. If Mesos has removed that
     /// framework, this is the new scheduler's own.
     pub framework_id: FrameworkId,
     /// The framework ID in the labels of the service's reservations.
     pub reserved_as: Option<FrameworkId>,
     pub framework_user: String,
-    pub places: Vec<PlaceFound>,
+    pub reservations: Vec<FoundReservation>,
     /// The service's tasks that have not ended.
-    pub tasks: Vec<TaskFound>,
+    pub tasks: Vec<FoundTask>,
     /// The probe responses of the service's members.
     pub answers: Vec<MemberAnswer>,
 }
 
 /// A reservation that was found on an agent with this service's labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlaceFound {
+pub struct FoundReservation {
     /// The pod for which the reservation was made.
     pub pod: PodIndex,
     /// The reservation and its volume. If Mesos cannot reach the agent, the address, host name and
@@ -43,7 +43,11 @@ pub struct PlaceFound {
 ///
 /// Mesos does not show how the reservation is split between etcd and the executor, so the
 /// executor's share is taken from `wanted`.
-pub fn needs_found(reserved: &Bundle, volume: Megabytes, wanted: &Needs) -> Needs {
+pub fn needs_of_found_reservation(
+    reserved: &Bundle,
+    volume: Megabytes,
+    wanted: &Needs,
+) -> Needs {
     let executor_cpus = MilliCpus(wanted.executor_cpus.0.min(reserved.cpus.0));
     let executor_mem = Megabytes(wanted.executor_mem.0.min(reserved.mem.0));
     let has_ports = [wanted.client_port, wanted.peer_port]
@@ -71,7 +75,7 @@ pub fn needs_found(reserved: &Bundle, volume: Megabytes, wanted: &Needs) -> Need
 
 /// A task of the service that was found during an adoption, and has not ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskFound {
+pub struct FoundTask {
     pub reservation_id: ReservationId,
     pub task_id: TaskId,
     pub executor_id: ExecutorId,
@@ -87,7 +91,7 @@ pub struct TaskFound {
 pub enum NotAdopted {
     HasScheduler(FrameworkId),
     SeveralFrameworks(String),
-    AgentsAway(String),
+    AgentsNotRegistered(String),
     VolumesMissing {
         volumes: String,
         /// The service's framework, if some of its members are still running.
@@ -98,9 +102,9 @@ pub enum NotAdopted {
         what: &'static str,
         principal: String,
     },
-    PlacesUnknown,
+    MemberVolumesUnknown,
     SeveralClusters,
-    NoAuthorities(FrameworkId),
+    CasMissing(FrameworkId),
     MoreMembers(u16),
     OtherEtcd {
         running: EtcdVersion,

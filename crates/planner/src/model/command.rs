@@ -1,4 +1,4 @@
-//! What operators ask for. `commands/judging.rs` accepts or refuses it, and `apply/commands.rs` changes the state for it.
+//! What operators ask for. `commands/validation.rs` accepts or refuses it, and `apply/commands.rs` changes the state for it.
 
 use std::collections::BTreeSet;
 use std::fmt;

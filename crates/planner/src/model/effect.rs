@@ -35,7 +35,7 @@ pub enum Effect {
         /// The agent that made the offer.
         agent_id: AgentId,
         /// The operations, in order.
-        operations: Vec<Operation>,
+        operations: Vec<OfferOperation>,
     },
     /// ACCEPT an offer to give back a place: DESTROY its volume, if it has one, and
     /// UNRESERVE its resources.
@@ -257,7 +257,7 @@ pub enum Effect {
 
 /// One operation of an ACCEPT.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum OfferOperation {
     /// RESERVE the resources of the place, with its labels.
     Reserve(Placement),
     /// CREATE the volume of the place.
@@ -334,7 +334,7 @@ impl Effect {
             return None;
         };
         match operations.as_slice() {
-            [Operation::Launch(order)] if order.spec.generation.is_reader() => {
+            [OfferOperation::Launch(order)] if order.spec.generation.is_reader() => {
                 Some(order)
             }
             _ => None,
@@ -412,14 +412,14 @@ impl Effect {
             Effect::Accept { operations, .. } => {
                 let launches = operations
                     .iter()
-                    .any(|operation| matches!(operation, Operation::Launch(_)));
+                    .any(|operation| matches!(operation, OfferOperation::Launch(_)));
                 let reserves = operations
                     .iter()
-                    .any(|operation| matches!(operation, Operation::Reserve(_)));
+                    .any(|operation| matches!(operation, OfferOperation::Reserve(_)));
                 match operations.as_slice() {
-                    [Operation::ReserveMore { .. }] => EffectKind::Grow,
-                    [Operation::UnreserveSurplus { .. }] => EffectKind::Shrink,
-                    [Operation::ResizeVolume { .. }] => EffectKind::ResizeVolume,
+                    [OfferOperation::ReserveMore { .. }] => EffectKind::Grow,
+                    [OfferOperation::UnreserveSurplus { .. }] => EffectKind::Shrink,
+                    [OfferOperation::ResizeVolume { .. }] => EffectKind::ResizeVolume,
                     _ if reserves && launches => EffectKind::ReserveAndLaunch,
                     _ if reserves => EffectKind::Reserve,
                     _ => EffectKind::Launch,
@@ -636,26 +636,28 @@ impl fmt::Display for Effect {
     }
 }
 
-impl fmt::Display for Operation {
+impl fmt::Display for OfferOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Operation::Reserve(_) => f.write_str("reserve"),
-            Operation::CreateVolume(_) => f.write_str("create volume"),
-            Operation::ReserveMore { amount, .. } => write!(f, "reserve {amount} more"),
-            Operation::UnreserveSurplus { amount, .. } => {
+            OfferOperation::Reserve(_) => f.write_str("reserve"),
+            OfferOperation::CreateVolume(_) => f.write_str("create volume"),
+            OfferOperation::ReserveMore { amount, .. } => {
+                write!(f, "reserve {amount} more")
+            }
+            OfferOperation::UnreserveSurplus { amount, .. } => {
                 write!(f, "release {amount}")
             }
-            Operation::ResizeVolume { placement, to, .. } => {
+            OfferOperation::ResizeVolume { placement, to, .. } => {
                 write!(
                     f,
                     "resize the volume from {} to {to}",
                     placement.needs.volume
                 )
             }
-            Operation::Launch(order) if order.spec.generation.is_reader() => {
+            OfferOperation::Launch(order) if order.spec.generation.is_reader() => {
                 f.write_str("launch a reader")
             }
-            Operation::Launch(order) => match order.spec.start {
+            OfferOperation::Launch(order) => match order.spec.start {
                 etcd_launch::ClusterStart::New => f.write_str("launch as new"),
                 etcd_launch::ClusterStart::Existing => f.write_str("launch as existing"),
             },

@@ -53,15 +53,15 @@ pub(crate) enum StopReason {
 pub(crate) enum Standing {
     /// This witness has current proof that the member serves clients, or is the leader of members
     /// that do.
-    Up(Witness),
+    Up(WitnessKind),
     /// This witness reports the member as down, and no witness sees it serve.
-    Down(Witness),
+    Down(WitnessKind),
     /// The scheduler does not see the member serve, but no other witness confirms that it is down.
-    Unconfirmed(Doubt),
+    Unconfirmed(HealthUncertainty),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Witness {
+pub(crate) enum WitnessKind {
     Probe,
     Executor,
     Peers,
@@ -69,7 +69,7 @@ pub(crate) enum Witness {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum HealthUncertainty {
     /// The scheduler has just started or resumed, and has not probed the member yet.
     NotProbedYet,
     /// The member's agent has only just become reachable again.
@@ -97,7 +97,7 @@ pub(crate) enum ProbeResult {
 impl Finding {
     pub(crate) const ABSENT: Finding = Finding {
         reason: Reason::Stopped(StopReason::NoSlot),
-        standing: Standing::Down(Witness::Mesos),
+        standing: Standing::Down(WitnessKind::Mesos),
         probe: ProbeResult::NotProbed,
         fails_executor: false,
         since: Timestamp(0),
@@ -142,7 +142,7 @@ impl Finding {
         let has_own_fault = matches!(self.probe, ProbeResult::Faulty(symptom) if symptom != Symptom::WrongIdentity);
         let is_reached_by_others = matches!(
             self.standing,
-            Standing::Up(_) | Standing::Unconfirmed(Doubt::PeersConnected)
+            Standing::Up(_) | Standing::Unconfirmed(HealthUncertainty::PeersConnected)
         );
         is_reached_by_others
             && !has_own_fault

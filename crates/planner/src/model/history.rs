@@ -11,7 +11,7 @@ use crate::model::Model;
 use crate::model::evidence::ClientCheckError;
 use crate::model::interruptions::Interruptions;
 use crate::model::observed::{MemberAnswer, Probe};
-use crate::model::seen::{Restarts, Seen};
+use crate::model::seen::{Restarts, SlotObservations};
 use crate::model::time::{Stopwatch, Timestamp};
 
 /// The latest probe of the member on one reservation, and since when that member has been
@@ -24,7 +24,7 @@ pub(crate) struct ProbeHistory {
     pub(crate) silent_since: Option<Timestamp>,
 }
 
-impl Seen {
+impl SlotObservations {
     /// Returns the latest probe of the slot's etcd, whether it succeeded or failed.
     ///
     /// A probe alone does not establish whether a member serves, so layers other than `health/` use
@@ -102,7 +102,7 @@ impl Model {
     /// Returns each pod's latest probe, for the state that is published to the API. No decision may
     /// be based on these probes.
     pub fn probes_to_publish(&self) -> BTreeMap<SlotName, Probe> {
-        self.seen_of_all(|seen| seen.last_probe().cloned())
+        self.seen_by_slot(|seen| seen.last_probe().cloned())
     }
 
     /// Returns each member's response to its latest probe, however old. Use these only for

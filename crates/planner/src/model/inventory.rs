@@ -9,7 +9,7 @@ use etcd_launch::{ClusterId, LogPosition, MemberId, PodGeneration, PodIndex, Slo
 use super::backup_proof::KnownBackups;
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::state::{Failures, Holds};
-use super::task_list::Labels;
+use super::task_list::TaskListCache;
 use super::time::Timestamp;
 
 /// The best backup of one cluster.
@@ -92,7 +92,7 @@ pub(crate) struct Inventory {
     /// The volumes that the scheduler has asked Mesos to destroy.
     pub(crate) destroyed: BTreeSet<ReservationId>,
     /// The service's tasks as the master lists them, with the cluster ID in each task's labels.
-    pub(crate) labels: Labels,
+    pub(crate) labels: TaskListCache,
     /// The target for which an operator has allowed the update to continue even if a trial cannot
     /// fetch the new etcd.
     pub(crate) waived_trials: Option<super::state::TargetId>,
@@ -103,7 +103,7 @@ pub(crate) struct Inventory {
     pub(crate) needed_count: Option<u16>,
     /// When the scheduler last discovered another volume or agent. The timeout for reading unread
     /// volumes counts from this time.
-    pub(crate) grown_at: Timestamp,
+    pub(crate) last_discovery_at: Timestamp,
     /// Whether the master's last agent list showed a volume of this service that is not in the
     /// persisted state.
     pub(crate) has_unknown_volumes: bool,

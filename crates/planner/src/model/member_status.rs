@@ -13,7 +13,7 @@ pub enum MemberStatus {
     Serving,
     /// The member does not serve because of planned work, which has stopped it or has not started
     /// it yet.
-    OutOfService { operation: Operation },
+    OutOfService { operation: PlannedWork },
     /// The member was observed not to serve.
     Failing {
         symptom: Symptom,
@@ -32,7 +32,7 @@ pub enum MemberStatus {
 
 /// The planned work that keeps a member out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum PlannedWork {
     /// The cluster has not formed yet.
     Bootstrap,
     /// The member is being placed on an agent, added as a learner, or promoted.
@@ -79,7 +79,7 @@ pub enum Symptom {
     /// A different member answers at this member's address.
     WrongIdentity,
     /// The member has failed, and this planned work has not brought it back yet.
-    Recovering(Operation),
+    Recovering(PlannedWork),
 }
 
 /// Why it is not known whether a member serves.
@@ -108,7 +108,7 @@ impl Gap {
 impl MemberStatus {
     /// The status of a pod that has no member slot.
     pub(crate) const ABSENT: MemberStatus = MemberStatus::OutOfService {
-        operation: Operation::Join,
+        operation: PlannedWork::Join,
     };
 
     /// Whether the member is a healthy voter, and so counts for the quorum.
@@ -175,16 +175,16 @@ impl fmt::Display for MemberStatus {
     }
 }
 
-impl fmt::Display for Operation {
+impl fmt::Display for PlannedWork {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Operation::Bootstrap | Operation::Join => "is no voter yet",
-            Operation::Start => "does not serve yet",
-            Operation::Stop => "is stopping",
-            Operation::Removal => "is leaving the cluster",
-            Operation::Pause => "is paused",
-            Operation::Shutdown => "is stopped",
-            Operation::Defragmentation => "is being defragmented",
+            PlannedWork::Bootstrap | PlannedWork::Join => "is no voter yet",
+            PlannedWork::Start => "does not serve yet",
+            PlannedWork::Stop => "is stopping",
+            PlannedWork::Removal => "is leaving the cluster",
+            PlannedWork::Pause => "is paused",
+            PlannedWork::Shutdown => "is stopped",
+            PlannedWork::Defragmentation => "is being defragmented",
         })
     }
 }
@@ -205,7 +205,7 @@ impl fmt::Display for Symptom {
             Symptom::NoReads => "does not confirm reads",
             Symptom::Corrupt => "has corrupt data",
             Symptom::WrongIdentity => "answers with the IDs of another member",
-            Symptom::Recovering(Operation::Join) => "is joining after a failure",
+            Symptom::Recovering(PlannedWork::Join) => "is joining after a failure",
             Symptom::Recovering(operation) => {
                 return write!(formatter, "has failed, and {operation}");
             }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use etcd_launch::{EtcdVersion, SlotName};
 
-use super::adoption::PlaceFound;
+use super::adoption::FoundReservation;
 use super::backup_proof::{BackupChecks, BackupProof};
 use super::evidence::{AuthState, ClientCheckError};
 use super::inventory::StoredBackups;
@@ -76,7 +76,7 @@ pub enum Observation {
     /// The best backup of each of the service's clusters in the backup store.
     Backups(StoredBackups),
     /// The reservations of this service's framework that the master lists on its agents.
-    Reservations(Vec<PlaceFound>),
+    Reservations(Vec<FoundReservation>),
     /// The etcd version that the update was heading for when the pre-update snapshot was taken. The
     /// persisted state identifies that update only by its target ID.
     SnapshotPrecedes(EtcdVersion),

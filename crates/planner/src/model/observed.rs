@@ -18,7 +18,7 @@ use crate::model::offer::{
 use crate::model::programs::{EtcdVersion, Programs};
 use crate::model::refusal::OfferRefusal;
 use crate::model::revisions::RevisionLog;
-use crate::model::seen::Seen;
+use crate::model::seen::SlotObservations;
 use crate::model::state::Placement;
 use crate::model::time::Timestamp;
 
@@ -48,7 +48,7 @@ pub struct Observed {
     /// When the master was last asked for its agents, and those that it only remembers.
     pub(crate) recovered_agents: Option<(Timestamp, BTreeSet<AgentId>)>,
     /// What was seen of each slot. [`Model::seen`](super::Model::seen) finds it by name.
-    pub slots: BTreeMap<ReservationId, Seen>,
+    pub slots: BTreeMap<ReservationId, SlotObservations>,
     /// Pods that have not served since a fault. By name, since a successor has another reservation.
     pub(crate) failed_pods: BTreeSet<SlotName>,
     /// When the first pod last reported that it has lost its link to the member.

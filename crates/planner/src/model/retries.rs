@@ -93,7 +93,7 @@ impl Attempts {
         self.operations.clear();
     }
 
-    pub(crate) fn is_beyond_routine(&self, call: Call) -> bool {
+    pub(crate) fn exceeds_normal_attempts(&self, call: Call) -> bool {
         self.count > call.policy().1
     }
 
@@ -107,13 +107,13 @@ impl Attempts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Retries {
     pub(crate) calls: BTreeMap<Call, Attempts>,
-    pub(crate) streaks: BTreeMap<SlotName, Streak>,
+    pub(crate) streaks: BTreeMap<SlotName, FailureStreak>,
 }
 
 /// A period in which a pod's Mesos operations keep failing. It begins when an operation has to be
 /// retried, and ends when one succeeds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Streak {
+pub(crate) struct FailureStreak {
     pub(crate) since: Timestamp,
     pub(crate) last_at: Timestamp,
 }
@@ -127,7 +127,7 @@ impl Retries {
             return Some(attempts?.backoff_ends_at(call));
         };
         let backoff = attempts
-            .filter(|attempts| attempts.is_beyond_routine(call))
+            .filter(|attempts| attempts.exceeds_normal_attempts(call))
             .map(|attempts| attempts.backoff_ends_at(call));
         let streak = self.streaks.get(&pod).filter(|streak| {
             streak.last_at.since(streak.since) >= MIN_OPERATION_INTERVAL
@@ -142,7 +142,7 @@ impl Retries {
     /// Whether a Mesos operation is in backoff, and will need an offer for its next attempt.
     pub(crate) fn needs_offers(&self) -> bool {
         self.calls.iter().any(|(call, attempts)| {
-            matches!(call, Call::Operation(..)) && attempts.is_beyond_routine(*call)
+            matches!(call, Call::Operation(..)) && attempts.exceeds_normal_attempts(*call)
         })
     }
 }

@@ -13,18 +13,18 @@ use crate::model::history::{MemberHistory, ProbeHistory};
 use crate::model::observed::{
     CertificatesSeen, DiskRoom, LearnerProgress, TaskSeen, Trial,
 };
-use crate::model::state::Reached;
+use crate::model::state::WalHighWaterMark;
 use crate::model::time::Timestamp;
 
 /// The latest observations of one slot: its task, its executor's reports and its etcd's probes.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct SlotObservations {
     /// The latest Mesos status of the slot's task.
     pub task: Option<TaskSeen>,
     pub(crate) probes: ProbeHistory,
     /// The latest known position of the member's WAL. It is kept in memory, because the persisted
     /// state is not rewritten for every Raft entry.
-    pub reached: Option<Reached>,
+    pub reached: Option<WalHighWaterMark>,
     /// How many bytes of the database file are in use, and since when that number has been
     /// unchanged.
     pub in_use: Option<(u64, Timestamp)>,
@@ -36,13 +36,13 @@ pub struct Seen {
     /// with empty data.
     pub trial: Option<Trial>,
     /// The executor's latest report of disk usage and free space.
-    pub disk_room: Option<DiskRoom>,
+    pub disk_space_report: Option<DiskRoom>,
     /// The executor's latest report of peer links and data files, with its time of arrival.
     pub health: Option<(Timestamp, HealthReport)>,
     /// The executor's latest report of the jobs on its volume, with its time of arrival.
     pub volume: Option<(Timestamp, VolumeReport)>,
     /// When the scheduler last sent the executor the jobs to run on its volume.
-    pub volume_asked: Option<Timestamp>,
+    pub jobs_requested_at: Option<Timestamp>,
     /// The certificates that the member uses.
     pub certificates: Option<CertificatesSeen>,
     /// When the scheduler last asked the executor to renew its certificates.
@@ -50,7 +50,7 @@ pub struct Seen {
     /// Why the scheduler refuses to issue certificates to this member.
     pub certificates_refused: Option<String>,
     /// When the scheduler last asked the member to transfer its leadership.
-    pub leader_move: Option<Timestamp>,
+    pub leader_transfer_requested_at: Option<Timestamp>,
     /// When the scheduler asked the task to drain from the load balancers before its stop.
     pub drained: Option<Timestamp>,
     /// The member's health history. Unlike the other fields, it is reset when the reservation gets
@@ -61,8 +61,9 @@ pub struct Seen {
 impl Model {
     /// Returns the latest observations of the named slot. They are empty if the slot has no
     /// reservation or was never observed.
-    pub fn seen(&self, name: SlotName) -> &Seen {
-        static EMPTY: LazyLock<Seen> = LazyLock::new(Seen::default);
+    pub fn seen(&self, name: SlotName) -> &SlotObservations {
+        static EMPTY: LazyLock<SlotObservations> =
+            LazyLock::new(SlotObservations::default);
         let id = self.state.reservation_of(name);
         id.and_then(|id| self.observed.slots.get(id))
             .unwrap_or(&EMPTY)
@@ -70,22 +71,26 @@ impl Model {
 
     /// Returns the observations of the named slot for updating, or `None` if the slot has no
     /// reservation.
-    pub fn seen_mut(&mut self, name: SlotName) -> Option<&mut Seen> {
+    pub fn seen_mut(&mut self, name: SlotName) -> Option<&mut SlotObservations> {
         let id = self.state.reservation_of(name)?;
         Some(self.observed.slots.entry(id.clone()).or_default())
     }
 
     /// Updates the observations of the named slot with a closure. Does nothing if the slot has no
     /// reservation.
-    pub fn see(&mut self, name: SlotName, note: impl FnOnce(&mut Seen)) {
+    pub fn update_seen(
+        &mut self,
+        name: SlotName,
+        note: impl FnOnce(&mut SlotObservations),
+    ) {
         self.seen_mut(name).map(note);
     }
 
     /// Extracts one value from the observations of each slot, and returns the values by slot name.
     /// Slots for which `of` returns `None` are left out.
-    pub fn seen_of_all<T>(
+    pub fn seen_by_slot<T>(
         &self,
-        of: impl Fn(&Seen) -> Option<T>,
+        of: impl Fn(&SlotObservations) -> Option<T>,
     ) -> BTreeMap<SlotName, T> {
         let names = self.state.slots().names();
         names

@@ -62,7 +62,9 @@ pub use launch::{EndKind, Failures, Launch, LaunchEnd, StopCause};
 pub use maintenance::{
     FreeSpace, Maintenance, MaintenanceRequest, Round, RoundEnd, Stage, Step,
 };
-pub use membership::{Enrolled, LossCause, Membership, Reached, UnmanagedMember};
+pub use membership::{
+    EnrolledMember, LossCause, Membership, UnmanagedMember, WalHighWaterMark,
+};
 pub(crate) use operations::describe_update;
 pub use operations::{
     Goal, Operation, OperationId, OperationResult, Operations, PodGoal, UpdateGoal,
@@ -87,7 +89,7 @@ pub use test_support::SlotFields;
 pub(crate) use transition::{ClusterInput, RestoreRequest};
 pub use update::{FailureCause, FailureOutcome, Update, UpdateAttempt, UpdateFailure};
 pub(crate) use update::{UpdateInput, UpdatePermit, UpdateRestart, UpdateStage};
-pub use volume::{Decision, Departure, Owner, Retention, Volume};
+pub use volume::{Departure, Owner, ReleaseDecision, Retention, Volume};
 pub use volume_fault::VolumeFault;
 
 /// The format of the state that this release writes. The scheduler's state store converts the earlier ones.

@@ -3,7 +3,7 @@
 
 use etcd_launch::{ClusterId, SlotName};
 
-use super::adoption::TaskFound;
+use super::adoption::FoundTask;
 use super::observed::MemberAnswer;
 use super::offer::{AgentId, ExecutorId, ReservationId, TaskId};
 use super::time::Timestamp;
@@ -33,7 +33,7 @@ impl LabelledTask {
     /// Converts a task from the master's list. `pod` comes from the task's name, and `cluster_id`
     /// from its label.
     #[must_use]
-    pub fn new(task: &TaskFound, pod: SlotName, cluster_id: ClusterId) -> Self {
+    pub fn new(task: &FoundTask, pod: SlotName, cluster_id: ClusterId) -> Self {
         LabelledTask {
             task_id: task.task_id.clone(),
             executor_id: task.executor_id.clone(),
@@ -61,7 +61,7 @@ pub enum TaskList {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Labels {
+pub(crate) struct TaskListCache {
     list: TaskList,
     /// When the query that returned `list` was sent.
     pub(crate) listed_at: Timestamp,
@@ -70,7 +70,7 @@ pub(crate) struct Labels {
     outdated: Option<(Timestamp, Timestamp)>,
 }
 
-impl Labels {
+impl TaskListCache {
     pub(crate) fn tasks(&self) -> &[LabelledTask] {
         match &self.list {
             TaskList::Unavailable | TaskList::Pending => &[],

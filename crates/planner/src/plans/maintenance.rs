@@ -6,7 +6,7 @@ use etcd_launch::SlotName;
 
 use super::one_by_one::out_of_order;
 use super::{PhaseView, Status, StepView, Strategy, agents, interruption};
-use crate::changes::left_undone;
+use crate::changes::undone_steps;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::overrides::{PlanName, PlanPart};
@@ -77,7 +77,7 @@ fn step_view(
     let status = match step.stage {
         Stage::Done { .. } => Status::Complete,
         Stage::Begun { .. } => Status::Starting,
-        Stage::Pending if left_undone::is_skipped(&model.state, round, index, step) => {
+        Stage::Pending if undone_steps::is_skipped(&model.state, round, index, step) => {
             Status::Complete
         }
         Stage::Pending if has_failed && round.end.is_some() => Status::Error,

@@ -96,7 +96,7 @@ pub(super) fn decommissioning(
     let leaving = decommission::surplus(state, &model.target);
     let is_told = |pod| {
         let slot = state.slots().get(pod);
-        slot.is_none_or(|slot| !slot.runs() || slot.is_told_to_stop())
+        slot.is_none_or(|slot| !slot.runs() || slot.is_stop_requested())
     };
     let leaving = leaving.into_iter().map(|pod| {
         let status = if is_told(pod) {

@@ -258,6 +258,6 @@ fn refusal(model: &Model, remedy: &Remedy) -> Option<String> {
     if !is_repair {
         return None;
     }
-    let refusal = command.judge(model, String::new()).err()?;
+    let refusal = command.validate(model, String::new()).err()?;
     Some(refusal.to_string())
 }

@@ -8,7 +8,7 @@ use etcd_conditions::{Action, Candidate, Condition, Pod};
 use super::remedies::recovery;
 use crate::changes::agents;
 use crate::changes::lifecycle::choice;
-use crate::changes::lifecycle::selection::Doubt;
+use crate::changes::lifecycle::selection::SelectionUncertainty;
 use crate::copies::{self, Access, KnownCopy, Location, Ranking};
 use crate::model::Model;
 use crate::model::state::Lifecycle;
@@ -31,7 +31,7 @@ pub(crate) fn attach(model: &Model, mut outage: Condition) -> Condition {
             Lifecycle::AwaitingSource(_) => true,
             Lifecycle::Adopting => {
                 let doubt = choice::choose(model, &model.state, &ranking).doubt;
-                doubt.is_some_and(|doubt| doubt != Doubt::NoReadableVolume)
+                doubt.is_some_and(|doubt| doubt != SelectionUncertainty::NoReadableVolume)
             }
             _ => false,
         };
@@ -111,7 +111,7 @@ fn action(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> Option<Action> 
     match (&copy.access, copy.volume()) {
         (Access::Readable, _) => recovery::command(model, ranking, copy).ok(),
         (Access::Unreachable, Some(volume)) => {
-            agents::judge_gone(model, &volume.host).ok()?;
+            agents::validate_agent_gone(model, &volume.host).ok()?;
             let host = volume.host.0.clone();
             Some(Action::AgentGone { host })
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use etcd_config::Options;
 use etcd_launch::{EtcdVersion, SlotName};
 
-use crate::turn::decision::Decision;
+use crate::reconcile::decision::Decision;
 use crate::waiting::WaitingReason;
 
 /// A certificate should have been renewed this many days before it expires.

@@ -12,10 +12,10 @@ use crate::changes::volumes::save::{self, VolumeState};
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::{
-    Custody, DataCopy, Decision, Listing, Owner, Retention, Successor, Volume,
+    Custody, DataCopy, Listing, Owner, ReleaseDecision, Retention, Successor, Volume,
     VolumeFault,
 };
-use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
+use crate::placement::release_guard::{self, Backups, ReleaseBlocker, Subject, Voters};
 
 /// One volume of the service, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,8 @@ pub fn rows(model: &Model) -> Vec<Row> {
         let state = save::state(model, volume);
         let is_releasable = volume.departure().is_some()
             && release::releasable(model).any(|other| other == volume);
-        let is_deletable = matches!(hold(model, volume), None | Some(Hold::Unproved));
+        let is_deletable =
+            matches!(hold(model, volume), None | Some(ReleaseBlocker::Unproved));
         // The release command is also shown for a volume that its agent no longer offers, because
         // it gives up such a volume too.
         let is_absent = volume
@@ -133,7 +134,7 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
     if let Some(name) = state.slot_with(volume.id()) {
         let slot = &state.slots()[name];
         slot.membership().enrolled()?;
-        let noted = slot.noted_cluster();
+        let noted = slot.found_cluster_id();
         if !slot.is_being_compared() {
             return Some(ShownCopy {
                 cluster_id: noted.or(state.cluster().id()),
@@ -148,7 +149,7 @@ fn of_last_member(model: &Model, volume: &Volume) -> Option<ShownCopy> {
         });
     }
     let custody = match volume.owner() {
-        Owner::Nobody(_, Some(Decision::Discard)) => Custody::Discarded,
+        Owner::Nobody(_, Some(ReleaseDecision::Discard)) => Custody::Discarded,
         _ if volume.departure()?.had_voter
             && volume.contents().listing == Listing::Known =>
         {
@@ -184,7 +185,7 @@ fn known_cluster_id(cluster: ClusterId) -> Option<ClusterId> {
     Some(cluster).filter(|cluster| *cluster != ClusterId::UNKNOWN)
 }
 
-fn hold(model: &Model, volume: &Volume) -> Option<Hold> {
+fn hold(model: &Model, volume: &Volume) -> Option<ReleaseBlocker> {
     let voters = Voters::of(&model.state, quorum::is_confirmed(model));
     let backups = Backups::of(model, model.clock);
     release_guard::permit(Subject::Volume(volume), &backups, &voters).err()
@@ -192,7 +193,7 @@ fn hold(model: &Model, volume: &Volume) -> Option<Hold> {
 
 /// Returns, for each data copy on a slot's volume, why the release guard keeps it. An entry is
 /// `None` if the copy may be deleted.
-fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<Hold>> {
+fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<ReleaseBlocker>> {
     let hold = |copy| {
         let voters = Voters::of(&model.state, quorum::is_confirmed(model));
         let backups = Backups::of(model, model.clock);
@@ -205,11 +206,11 @@ fn holds_of_copies(model: &Model, volume: &Volume) -> Vec<Option<Hold>> {
 /// the cause.
 pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static str> {
     let holds = holds_of_copies(model, volume);
-    if holds.contains(&Some(Hold::BackupUnconfirmed)) {
+    if holds.contains(&Some(ReleaseBlocker::BackupUnconfirmed)) {
         Some(
             "The volume keeps replaced data until the backup store can be listed and shows its safety backup.",
         )
-    } else if holds.contains(&Some(Hold::SlowStore)) {
+    } else if holds.contains(&Some(ReleaseBlocker::SlowStore)) {
         Some(
             "The volume keeps replaced data, since the backup store takes too long to list. A listing confirms a backup only for 60 s from its start.",
         )
@@ -221,7 +222,7 @@ pub(crate) fn store_obstacle(model: &Model, volume: &Volume) -> Option<&'static 
 fn outlook_in_slot(model: &Model, volume: &Volume) -> &'static str {
     if let Some(obstacle) = store_obstacle(model, volume) {
         obstacle
-    } else if holds_of_copies(model, volume).contains(&Some(Hold::Spare)) {
+    } else if holds_of_copies(model, volume).contains(&Some(ReleaseBlocker::Spare)) {
         "The volume keeps the replaced data, since its safety backup is only in the scheduler's sandbox. That data is deleted \
          when the backup's pin ends, or when the member or the next restore needs the space."
     } else if volume.contents().copies.iter().any(DataCopy::is_unsaved) {
@@ -243,16 +244,16 @@ pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
             "The volume is unwritable, and is kept until you release it."
         }
         _ if departure.absent_since.is_some() => "The agent no longer offers the volume.",
-        Some(Hold::BeingSaved | Hold::BackupUnchecked) => {
+        Some(ReleaseBlocker::BeingSaved | ReleaseBlocker::BackupUnchecked) => {
             "The volume is kept until its backup is confirmed."
         }
-        Some(Hold::BackupUnconfirmed) => {
+        Some(ReleaseBlocker::BackupUnconfirmed) => {
             "The volume is kept until the backup store can be listed and shows its backup."
         }
-        Some(Hold::SlowStore) => {
+        Some(ReleaseBlocker::SlowStore) => {
             "The volume is kept, since the backup store takes too long to list. A listing confirms a backup only for 60 s from its start."
         }
-        Some(Hold::Unproved) => {
+        Some(ReleaseBlocker::Unproved) => {
             "The volume is deleted when the agent offers it, and a listing of the backup store then shows its backup."
         }
         _ if is_unsaved && volume.is_unowned() => {
@@ -262,13 +263,13 @@ pub(crate) fn outlook(model: &Model, volume: &Volume) -> &'static str {
         _ if model.state.is_held_by_restore(volume) => {
             "The volume is kept until the data from before the restore is saved and the new cluster serves."
         }
-        Some(Hold::Retained(Retention::UntilReleased)) => {
+        Some(ReleaseBlocker::Retained(Retention::UntilReleased)) => {
             "The volume is kept until you release it."
         }
-        Some(Hold::NoQuorum) => {
+        Some(ReleaseBlocker::NoQuorum) => {
             "The volume may have the only copy of the data, and is kept until the cluster has a quorum."
         }
-        Some(Hold::StillMember) => {
+        Some(ReleaseBlocker::StillMember) => {
             "The volume is kept until the pod's lost member is removed from the cluster."
         }
         Some(_) => "The volume is kept until all members are healthy without it.",

@@ -44,7 +44,7 @@ impl NotAdopted {
                 format!("several frameworks have its name and tasks: {frameworks}"),
                 vec![Remedy::command("Stop the wrong one with", teardown("ID"))],
             ),
-            NotAdopted::AgentsAway(agents) => (
+            NotAdopted::AgentsNotRegistered(agents) => (
                 format!("agents {agents} are not connected to the new Mesos master yet"),
                 manual(&format!(
                     "Bring back agents {agents}, or wait until the Mesos master marks them unreachable, by default 10 minutes \
@@ -90,7 +90,7 @@ impl NotAdopted {
                     }
                 )),
             ),
-            NotAdopted::PlacesUnknown => (
+            NotAdopted::MemberVolumesUnknown => (
                 "the Mesos master does not show which volume each member uses".to_owned(),
                 Vec::new(),
             ),
@@ -98,7 +98,7 @@ impl NotAdopted {
                 "its members belong to several clusters".to_owned(),
                 manual("Stop the wrong ones"),
             ),
-            NotAdopted::NoAuthorities(framework) => {
+            NotAdopted::CasMissing(framework) => {
                 let stop = teardown(&framework.0);
                 let text = format!(
                     "Or stop the members with {stop}. They start again with their data and this scheduler's CAs. Unless \
@@ -151,7 +151,7 @@ impl NotAdopted {
     }
 }
 
-/// Returns the cause and remedies that replace those of [`NotAdopted::NoAuthorities`] once `state
+/// Returns the cause and remedies that replace those of [`NotAdopted::CasMissing`] once `state
 /// restore` has restored the CAs and the members still do not respond.
 pub(crate) fn silent_with_restored_cas(framework: &FrameworkId) -> (String, Vec<Remedy>) {
     let cause = "the CAs are restored, but no member answers, although Mesos lists most of them as running. They \

@@ -100,7 +100,7 @@ pub struct ClockSkew {
 
 impl ClockSkew {
     /// Whether two skews are equal after rounding to the precision with which they are displayed.
-    pub(crate) fn is_like(self, other: ClockSkew) -> bool {
+    pub(crate) fn rounds_equal(self, other: ClockSkew) -> bool {
         self.is_ahead == other.is_ahead && self.rounded() == other.rounded()
     }
 

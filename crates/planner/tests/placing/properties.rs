@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::offer::{AgentId, Offer};
 use etcd_planner::model::state::Placement;
 use etcd_planner::model::target::DiskRequirement;
@@ -182,7 +182,7 @@ proptest! {
             };
             prop_assert!(used.insert(offer_id.clone()), "{offer_id} is used twice");
             for operation in operations {
-                if let Operation::Reserve(placement) = operation {
+                if let OfferOperation::Reserve(placement) = operation {
                     let offer = by_agent[&placement.agent_id];
                     prop_assert_eq!(&offer.id, offer_id);
                     prop_assert!(fits(placement, offer, &wish), "{placement:?} of {offer:?}");

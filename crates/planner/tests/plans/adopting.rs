@@ -7,7 +7,9 @@ use std::fmt::Write;
 use etcd_launch::SlotName;
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
-use etcd_planner::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
+use etcd_planner::model::adoption::{
+    FoundReservation, FoundService, FoundTask, NotAdopted,
+};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::observed::MemberSeen;
 use etcd_planner::model::offer::{
@@ -26,28 +28,28 @@ use crate::observing::ObserveAt;
 
 /// Returns what the scheduler finds in a healthy three-member cluster with no procedure in
 /// progress.
-fn found() -> Found {
+fn found() -> FoundService {
     let model = service(Parallel, 3);
-    let mut found = Found {
+    let mut found = FoundService {
         framework_id: FrameworkId("f".into()),
         framework_user: "root".into(),
         reserved_as: None,
-        places: Vec::new(),
+        reservations: Vec::new(),
         tasks: Vec::new(),
         answers: Vec::new(),
     };
     (0..3).for_each(|index| add_reservation(&mut found, index, index, true));
-    let answers = model.seen_of_all(|it| it.probe().cloned()).into_values();
+    let answers = model.seen_by_slot(|it| it.probe().cloned()).into_values();
     found.answers = answers.map(|probe| probe.answer.clone().unwrap()).collect();
     found
 }
 
 /// Adds a reservation of pod `of_pod` on agent number `agent`, with a running task if `has_task` is
 /// set.
-fn add_reservation(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
+fn add_reservation(found: &mut FoundService, of_pod: u16, agent: u16, has_task: bool) {
     let placement = pod(agent).placement().cloned().unwrap();
     if has_task {
-        found.tasks.push(TaskFound {
+        found.tasks.push(FoundTask {
             reservation_id: placement.reservation_id.clone(),
             task_id: TaskId(format!("task-{agent}")),
             executor_id: ExecutorId(format!("executor-{agent}")),
@@ -57,14 +59,14 @@ fn add_reservation(found: &mut Found, of_pod: u16, agent: u16, has_task: bool) {
         });
     }
     let pod = SlotName::of(of_pod);
-    found.places.push(PlaceFound {
+    found.reservations.push(FoundReservation {
         pod: pod.pod(),
         placement,
     });
 }
 
 /// Adds a member of pod `of_pod` on agent number `agent` to the member list in every probe answer.
-fn add_member(found: &mut Found, of_pod: u16, agent: u16, is_learner: bool) {
+fn add_member(found: &mut FoundService, of_pod: u16, agent: u16, is_learner: bool) {
     let member = MemberSeen {
         member_id: member_id(agent),
         name: SlotName::of(of_pod).task_name(),
@@ -76,19 +78,19 @@ fn add_member(found: &mut Found, of_pod: u16, agent: u16, is_learner: bool) {
     }
 }
 
-fn remove_member(found: &mut Found, agent: u16) {
+fn remove_member(found: &mut FoundService, agent: u16) {
     for answer in &mut found.answers {
         answer.members.retain(|it| it.member_id != member_id(agent));
     }
 }
 
-fn adopted(found: &Found, target: &Target) -> Result<PersistedState, String> {
+fn adopted(found: &FoundService, target: &Target) -> Result<PersistedState, String> {
     let id = TargetId("t".into());
     adopt(found, (&id, target), NOW).map_err(|why| why.to_string())
 }
 
 #[track_caller]
-fn check(change: impl FnOnce(&mut Found), expected: &str) {
+fn check(change: impl FnOnce(&mut FoundService), expected: &str) {
     let mut found = found();
     change(&mut found);
     let text = match adopted(&found, &target(Parallel)) {
@@ -181,7 +183,7 @@ fn whatever_was_under_way() {
     // A host was lost together with the scheduler.
     check(
         |found| {
-            let lost = &mut found.places[2].placement;
+            let lost = &mut found.reservations[2].placement;
             lost.address.clear();
             lost.volume_id.0.clear();
             found.answers.pop();
@@ -200,7 +202,7 @@ fn most_volumes_are_enough() {
         |found| {
             found.tasks.clear();
             found.answers.clear();
-            found.places.remove(1);
+            found.reservations.remove(1);
         },
         "etcd-0: voter 0 at 10.0.0.0 is down
         etcd-1: lost 0 at nowhere is down
@@ -329,7 +331,7 @@ fn what_is_not_taken_over() {
                 .answers
                 .iter_mut()
                 .for_each(|it| it.linearizable = false);
-            found.places.truncate(1);
+            found.reservations.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
          If they are permanently lost, have the remaining volumes compared with the backups, which starts no member: \
@@ -340,7 +342,7 @@ fn what_is_not_taken_over() {
         |found| {
             found.answers.clear();
             found.tasks.clear();
-            found.places.truncate(1);
+            found.reservations.truncate(1);
         },
         "it has no quorum, and no agent shows the volume of etcd-1, etcd-2. Bring back the agents. \
          If they are permanently lost, have the remaining volumes compared with the backups, which starts no member: \

@@ -59,7 +59,7 @@ fn says(model: &mut Model, index: SlotName, change: impl FnOnce(&mut MemberAnswe
 /// For longer than an election takes.
 fn loses_leader_for_long(model: &mut Model, pod: SlotName) {
     says(model, pod, |answer| answer.leader = None);
-    model.see(pod, |seen| {
+    model.update_seen(pod, |seen| {
         seen.set_silent_since(Some(Timestamp(NOW.0 - 9_000)))
     });
 }
@@ -266,7 +266,7 @@ fn other_changes_need_no_snapshot() {
 
 fn crash_again_and_again(model: &mut Model, pods: &[u16]) {
     for index in pods.iter().copied().map(SlotName::of) {
-        model.see(index, |it| it.set_probe(None));
+        model.update_seen(index, |it| it.set_probe(None));
         let crashed = Phase::Crashed {
             exit: "exit status 2".into(),
             last_log_lines: Vec::new(),
@@ -302,7 +302,7 @@ fn members_that_crash_in_an_upgrade_follow_the_member_that_waits_for_them() {
     says(&mut model, SlotName::of(0), |answer| answer.leader = None);
     assert_eq!(kills(&model), 1);
     // Nothing shows that the new etcd does better than the old one.
-    model.see(SlotName::of(0), |seen| seen.set_probe(None));
+    model.update_seen(SlotName::of(0), |seen| seen.set_probe(None));
     assert_eq!(kills(&model), 0);
 }
 

@@ -25,7 +25,7 @@ pub(super) fn taken_by_all(model: &mut Model) {
             last_asked: NOW,
             verdict: Some(TrialVerdict::Taken),
         };
-        model.see(index, |it| it.trial = Some(trial));
+        model.update_seen(index, |it| it.trial = Some(trial));
     }
 }
 
@@ -53,15 +53,15 @@ pub(super) fn untried(mut model: Model, update_strategy: DeployStrategy) -> Mode
 /// Load balancers have dropped the member.
 pub(super) fn drained(model: &mut Model, pod: SlotName) {
     let since = Timestamp(model.clock.0 - 3_000);
-    model.see(pod, |seen| seen.drained = Some(since));
+    model.update_seen(pod, |seen| seen.drained = Some(since));
 }
 
 /// All have answered for a minute.
 pub(super) fn settle(model: &mut Model) {
     let since = Timestamp(NOW.0 - 60_000);
     for index in model.state.slots().clone().names() {
-        model.see(index, |it| it.set_answering_since(Some(since)));
-        model.see(index, |it| it.set_healthy_since(Some(since)));
+        model.update_seen(index, |it| it.set_answering_since(Some(since)));
+        model.update_seen(index, |it| it.set_healthy_since(Some(since)));
         let pod = &model.state.slots()[index];
         let launch = pod.launch().unwrap();
         let seen = TaskSeen {
@@ -72,7 +72,7 @@ pub(super) fn settle(model: &mut Model) {
             words: "TASK_RUNNING".into(),
             report: None,
         };
-        model.see(index, |it| it.task = Some(seen));
+        model.update_seen(index, |it| it.task = Some(seen));
     }
 }
 
@@ -183,7 +183,7 @@ fn a_change_supersedes_the_last_one() {
 #[test]
 fn an_update_waits_for_whoever_is_not_well() {
     let mut model = changed(service(Parallel, 3), Serial);
-    model.see(SlotName::of(2), |it| it.set_answering_since(Some(NOW)));
+    model.update_seen(SlotName::of(2), |it| it.set_answering_since(Some(NOW)));
     check(
         model,
         "forceComplete update agents etcd-0",

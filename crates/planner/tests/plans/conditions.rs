@@ -18,7 +18,7 @@ use crate::observing::ObserveAt;
 
 fn conditions(run: &mut Run) -> Vec<Condition> {
     run.model.apply(Event::MasterHeard, run.now);
-    let decision = run.decides();
+    let decision = run.decide_and_absorb();
     conditions_with(
         &run.model,
         &decision.waiting,
@@ -155,7 +155,8 @@ fn deleted_files_can_be_copied_only_from_a_member_that_answers() {
     let advises_copy =
         |run: &mut Run| format!("{:?}", conditions(run)).contains("can still be copied");
     assert!(advises_copy(&mut run));
-    run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
+    run.model
+        .update_seen(SlotName::of(1), |seen| seen.set_probe(None));
     assert!(!advises_copy(&mut run));
 }
 

@@ -117,7 +117,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         };
         let at = if index == 3 { ONE } else { SlotName::of(index) };
         let answer = Ok(answer);
-        model.see(at, |it| it.set_probe(Some(Probe { at: NOW, answer })));
+        model.update_seen(at, |it| it.set_probe(Some(Probe { at: NOW, answer })));
     }
     let of_old = Ok(MemberAnswer {
         members,
@@ -127,7 +127,7 @@ fn the_old_of_two_members_with_one_name_is_removed() {
         at: NOW,
         answer: of_old,
     };
-    model.see(ONE.leaving(), |it| it.set_probe(Some(probe)));
+    model.update_seen(ONE.leaving(), |it| it.set_probe(Some(probe)));
     settle(&mut model);
     super::changes::drained(&mut model, ONE.leaving());
     let removed = effects(&mut model, NOW);
@@ -142,7 +142,7 @@ fn failures_are_forgotten_after_a_minute_of_health() {
         let pod = model.state.edit_slots().get_mut(ONE).unwrap();
         pod.edit_failures().in_a_row = 3;
         let since = Timestamp(NOW.0 - healthy_for_s * 1_000);
-        model.see(ONE, |it| it.set_answering_since(Some(since)));
+        model.update_seen(ONE, |it| it.set_answering_since(Some(since)));
         effects(&mut model, NOW);
         let status = TaskStatus {
             task_id: TaskId("task-1".into()),

@@ -8,7 +8,8 @@ use super::*;
 
 #[test]
 fn offers_are_revived_once_for_a_new_need() {
-    let revives = |run: &mut Run| run.decides().effects.contains(&Effect::Revive);
+    let revives =
+        |run: &mut Run| run.decide_and_absorb().effects.contains(&Effect::Revive);
     // No agent can ever provide 8 CPUs, so the scheduler keeps receiving offers.
     let mut run = Run::new(|target| target.needs.cpus = MilliCpus(8000));
     for _ in 0..3 {

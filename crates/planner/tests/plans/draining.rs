@@ -70,7 +70,7 @@ fn no_member_drains_while_it_could_get_no_certificates() {
 fn the_next_member_drains_once_load_balancers_have_the_last_one_again() {
     let mut model = untried(service(Parallel, 3), Serial);
     taken_by_all(&mut model);
-    model.see(SlotName::of(2), |seen| seen.set_answering_since(Some(NOW)));
+    model.update_seen(SlotName::of(2), |seen| seen.set_answering_since(Some(NOW)));
     assert_eq!(actions_after(1, &mut model), "");
     assert_eq!(actions_after(1, &mut model), "drain etcd-1");
     assert_eq!(actions_after(2, &mut model), "");

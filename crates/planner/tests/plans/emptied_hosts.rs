@@ -2,7 +2,7 @@
 //! deleted only when nothing on them is needed any more.
 
 use etcd_planner::changes::agents::{
-    AgentRefusal, HostNeeded, judge_deletion, judge_drain,
+    AgentRefusal, HostNeeded, validate_drain, validate_host_deletion,
 };
 use etcd_planner::changes::replacement;
 use etcd_planner::health::assess;
@@ -61,14 +61,14 @@ fn drain(run: &mut Run, agent: u16) {
 #[test]
 fn one_host_is_drained_after_the_other() {
     let mut run = on_six_agents();
-    assert!(judge_drain(&run.model, &host(1)).is_ok());
+    assert!(validate_drain(&run.model, &host(1)).is_ok());
     drain(&mut run, 0);
     let first = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
     for other in [1, 2] {
-        assert_eq!(judge_drain(&run.model, &host(other)), Err(first.clone()));
+        assert_eq!(validate_drain(&run.model, &host(other)), Err(first.clone()));
     }
     // Repeating the drain of the same host does not count as a second drain.
-    assert!(judge_drain(&run.model, &host(0)).is_ok());
+    assert!(validate_drain(&run.model, &host(0)).is_ok());
     // The first replacement is not finished: its new member is a voter, but the old volume is still
     // needed.
     let mut run = on_six_agents();
@@ -76,7 +76,7 @@ fn one_host_is_drained_after_the_other() {
         .state
         .edit_left_volumes()
         .push(former_volume(3, ZERO));
-    let second = judge_drain(&run.model, &host(1));
+    let second = validate_drain(&run.model, &host(1));
     assert_eq!(
         second,
         Err(AgentRefusal::NotItsTurn(Cause::LastReplacement))
@@ -94,7 +94,7 @@ fn a_member_that_is_replaced_in_place_does_not_leave_its_host() {
     };
     run.model
         .apply(Command::ReplacePod { pod: ZERO, how }.by("alice"), run.now);
-    let refused = judge_drain(&run.model, &host(0));
+    let refused = validate_drain(&run.model, &host(0));
     let why = AgentRefusal::NotItsTurn(Cause::JoiningOrLeaving(ZERO));
     assert_eq!(refused, Err(why));
 }
@@ -118,7 +118,7 @@ fn whether_a_host_may_be_deleted() {
     ) {
         let mut run = on_six_agents();
         change(&mut run);
-        assert_eq!(judge_deletion(&run.model, &host(agent)), expected);
+        assert_eq!(validate_host_deletion(&run.model, &host(agent)), expected);
     }
     check(4, |_| {}, Ok(()));
     check(0, |_| {}, Err(HostNeeded::HasMember(ZERO)));
@@ -170,7 +170,7 @@ fn silence_does_not_prove_that_a_host_is_empty() {
     fn check(change: impl FnOnce(&mut Run), expected: HostNeeded) {
         let mut run = on_six_agents();
         change(&mut run);
-        assert_eq!(judge_deletion(&run.model, &host(4)), Err(expected));
+        assert_eq!(validate_host_deletion(&run.model, &host(4)), Err(expected));
     }
     let list = |listed: AgentFacts| {
         move |run: &mut Run| run.model.apply(Event::Agents(vec![listed]), run.now)
@@ -191,12 +191,13 @@ fn silence_does_not_prove_that_a_host_is_empty() {
 
     // The host is empty, but another member is unhealthy, so the cluster may not tolerate the loss
     // of the next host.
-    let silence = |run: &mut Run| run.model.see(TWO, |it| it.set_probe(None));
+    let silence = |run: &mut Run| run.model.update_seen(TWO, |it| it.set_probe(None));
     let why = Cause::NotHealthy(TWO);
     check(silence, HostNeeded::OthersNotHealthy(why));
     let young = |run: &mut Run| {
         let since = Timestamp(run.now.0 - 9_000);
-        run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
+        run.model
+            .update_seen(TWO, |it| it.set_healthy_since(Some(since)));
     };
     let why = Cause::Unproved(TWO);
     check(young, HostNeeded::OthersNotHealthy(why));
@@ -292,7 +293,8 @@ fn an_old_member_that_stays_down_makes_way() {
         let old = slots.get_mut(TWO.leaving()).unwrap();
         *old.edit_down_since() = Some(Timestamp(run.now.0 - 1000 * down_for));
         *old.edit_launch() = None;
-        run.model.see(TWO.leaving(), |it| it.set_probe(None));
+        run.model
+            .update_seen(TWO.leaving(), |it| it.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe
                 .answer
@@ -348,7 +350,8 @@ fn old_data_is_kept_until_the_new_member_has_proved_itself() {
             .edit_left_volumes()
             .push(former_volume(3, TWO));
         let since = Timestamp(run.now.0 - healthy_for_ms);
-        run.model.see(TWO, |it| it.set_healthy_since(Some(since)));
+        run.model
+            .update_seen(TWO, |it| it.set_healthy_since(Some(since)));
         take_turn(&mut run);
         let old = &run.model.state.left_volumes()[0];
         assert_eq!(old.is_unowned(), expected, "{healthy_for_ms} ms");
@@ -412,7 +415,7 @@ fn a_move_warns_before_it_retires_the_last_address_that_clients_had() {
         let drain = Command::DrainAgent {
             host: place.hostname,
         };
-        let (event, said) = drain.judge(&model, "alice".into()).unwrap();
+        let (event, said) = drain.validate(&model, "alice".into()).unwrap();
         let said = said.unwrap();
         assert!(said.contains(&format!("{}:2379", place.address)), "{said}");
         warned.push(said.contains("WARNING"));

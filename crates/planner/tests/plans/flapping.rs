@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use etcd_conditions::{Code, Verdict};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::evidence::ClientCheckError;
 use etcd_planner::model::observation::Observation;
 
@@ -90,7 +90,7 @@ fn it_starts_no_replacement_and_blocks_no_restart() {
     let (event, _) = Command::RestartPod {
         pod: SlotName::of(2),
     }
-    .judge(&service.model, "alice".into())
+    .validate(&service.model, "alice".into())
     .unwrap();
     service.apply(event);
     service.pass(1, |_, _| {});

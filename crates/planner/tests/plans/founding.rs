@@ -1,7 +1,7 @@
 //! Who founds a cluster.
 
 use etcd_planner::Effect;
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::state::{
     Initiator, Membership, Restore, RestoreSource, RestoreStage,
@@ -89,7 +89,7 @@ fn initial_members_begin_with_the_same_data() {
             _ => Vec::new(),
         });
         let restores = operations.filter_map(|operation| match operation {
-            Operation::Launch(order) => Some(order.spec.restore_from),
+            OfferOperation::Launch(order) => Some(order.spec.restore_from),
             _ => None,
         });
         restores.collect::<Vec<Option<String>>>()

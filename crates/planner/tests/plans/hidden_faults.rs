@@ -64,10 +64,10 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
     for probe in run.model.observed.probes_mut() {
         probe.answer.as_mut().unwrap().members.push(member_seen(7));
     }
-    let _ = run.decides();
+    let _ = run.decide_and_absorb();
     for pod in 0..3 {
         assert_eq!(
-            run.decides().service_waiting.unwrap().code(),
+            run.decide_and_absorb().service_waiting.unwrap().code(),
             "unmanaged_member"
         );
         assert!(quorum::may_stop(&run.model, &run.model.state, SlotName::of(0)).is_err());
@@ -75,7 +75,7 @@ fn a_voter_that_was_added_by_hand_counts_as_up_once_all_are_connected() {
     }
     assert_eq!(
         (
-            run.decides().service_waiting,
+            run.decide_and_absorb().service_waiting,
             tolerated_failures(&run.model)
         ),
         (None, 1)
@@ -103,7 +103,9 @@ fn a_learner_is_promoted_by_its_own_index() {
                 answer.raft_index - behind * u64::from(answer.is_learner);
         }
         assert_eq!(
-            run.decides().to_string().contains("promote etcd-2"),
+            run.decide_and_absorb()
+                .to_string()
+                .contains("promote etcd-2"),
             is_promoted
         );
     }
@@ -124,7 +126,7 @@ fn an_update_waits_until_a_new_voter_is_healthy() {
             .any(|plan| plan.name == "update" && plan.is_active())
     };
     assert!(is_active(&run));
-    let _ = run.decides();
+    let _ = run.decide_and_absorb();
     assert!(!is_active(&run));
 }
 
@@ -145,7 +147,13 @@ fn an_uninstall_leaves_an_unwritable_volume() {
         .by("alice"),
         run.now,
     );
-    let left = run.decides().state.uninstall().unwrap().left_behind.clone();
+    let left = run
+        .decide_and_absorb()
+        .state
+        .uninstall()
+        .unwrap()
+        .left_behind
+        .clone();
     assert_eq!(Vec::from_iter(left), [Hostname("10.0.0.1".into())]);
 }
 
@@ -155,8 +163,11 @@ fn a_lost_link_counts_only_once_its_target_has_answered_again() {
     run.wait(60);
     report_link(&mut run, 0, 1, LinkState::Up);
     report_link(&mut run, 0, 1, LinkState::Down("unexpected EOF".into()));
-    let reason =
-        |run: &mut Run| run.decides().service_waiting.map(|reason| reason.code());
+    let reason = |run: &mut Run| {
+        run.decide_and_absorb()
+            .service_waiting
+            .map(|reason| reason.code())
+    };
     assert_eq!(reason(&mut run), None);
     run.wait(2);
     assert_eq!(reason(&mut run), Some("peer_link_down"));

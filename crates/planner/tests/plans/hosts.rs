@@ -12,9 +12,9 @@ use etcd_launch::{
     ClusterId, FORMAT, LaunchSpec, LogPosition, Phase, Report, RoomReport, SlotName,
     SupersededIdentity,
 };
-use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound};
+use etcd_planner::model::adoption::{FoundReservation, FoundService, FoundTask};
 use etcd_planner::model::backup_proof::{BackupCheck, BackupProof, Storage};
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{TaskEnd, TaskState};
@@ -101,14 +101,14 @@ impl Host {
     }
 
     /// Returns the host's reservation and volume, as far as the Mesos master knows them.
-    fn found_reservation(self, agent: u16) -> PlaceFound {
+    fn found_reservation(self, agent: u16) -> FoundReservation {
         let mut placement = pod(agent).placement().cloned().unwrap();
         if !self.is_up {
             placement.address.clear();
             placement.volume_id.0.clear();
             placement.notes.holds = self.has_label.then(|| self.holds());
         }
-        PlaceFound {
+        FoundReservation {
             pod: SlotName::of(self.pod).pod(),
             placement,
         }
@@ -146,7 +146,7 @@ impl Hosts {
     pub(super) fn adopted(hosts: &[Host]) -> Self {
         let numbered = || (0..).zip(hosts.iter().copied());
         let known = || numbered().filter(|(_, host)| host.is_up || host.has_task);
-        let task = |(agent, host): (u16, Host)| TaskFound {
+        let task = |(agent, host): (u16, Host)| FoundTask {
             reservation_id: host.found_reservation(agent).placement.reservation_id,
             task_id: old_task(agent),
             executor_id: ExecutorId(old_task(agent).0),
@@ -154,11 +154,11 @@ impl Hosts {
             since: Timestamp(host.started_ms),
             has_answered: true,
         };
-        let found = Found {
+        let found = FoundService {
             framework_id: FrameworkId("f".into()),
             framework_user: "root".into(),
             reserved_as: None,
-            places: known()
+            reservations: known()
                 .map(|(agent, host)| host.found_reservation(agent))
                 .collect(),
             tasks: known().filter(|(_, host)| !host.is_up).map(task).collect(),
@@ -224,7 +224,7 @@ impl Hosts {
     #[track_caller]
     pub(super) fn follow(&mut self, action: &Action) {
         let command = command_for(action).unwrap();
-        let (event, _) = command.judge(&self.run.model, "alice".into()).unwrap();
+        let (event, _) = command.validate(&self.run.model, "alice".into()).unwrap();
         self.run.model.apply(event, self.run.now);
         self.pass(15);
     }
@@ -344,7 +344,7 @@ impl Hosts {
                     ..
                 } => {
                     for operation in operations {
-                        if let Operation::Launch(order) = operation {
+                        if let OfferOperation::Launch(order) = operation {
                             self.launch(
                                 agent_number(&agent_id),
                                 order.task_id,

@@ -4,7 +4,7 @@
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SupersededIdentity;
 use etcd_planner::changes::volumes::save;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{
     Contents, Custody, DataCopy, Listing, Restore, RestoreSource, RestoreStage,
@@ -89,7 +89,7 @@ fn release(hosts: &mut Hosts, phase: &[&str]) {
         verb: PlanVerb::Continue,
         part: part(&[&["decommission"], phase].concat()),
     };
-    let (event, _) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    let (event, _) = command.validate(&hosts.run.model, "alice".into()).unwrap();
     hosts.run.model.apply(event, hosts.run.now);
 }
 

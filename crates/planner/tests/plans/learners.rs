@@ -122,7 +122,8 @@ fn a_learner_that_crashes_after_the_member_list_has_changed_is_replaced() {
         }
         if has_changed {
             // etcd exits when its member is removed.
-            run.model.see(SlotName::of(1), |seen| seen.set_probe(None));
+            run.model
+                .update_seen(SlotName::of(1), |seen| seen.set_probe(None));
         }
         let launch = run.model.state.slots()[TWO].launch().cloned().unwrap();
         let status = TaskStatus {
@@ -160,13 +161,13 @@ fn no_learner_is_added_on_an_agent_that_is_away() {
         let mut run = Run::new(|_| {});
         let slot = run.model.state.edit_slots().get_mut(TWO).unwrap();
         (*slot.edit_membership(), *slot.edit_launch()) = (Membership::Absent, None);
-        run.model.see(TWO, |seen| seen.set_probe(None));
+        run.model.update_seen(TWO, |seen| seen.set_probe(None));
         for probe in run.model.observed.probes_mut() {
             probe.answer.as_mut().unwrap().members.truncate(2);
         }
         let listed = (0..agents).map(super::lost_hosts::facts);
         run.model.apply(Event::Agents(listed.collect()), run.now);
-        let effects = run.decides().effects;
+        let effects = run.decide_and_absorb().effects;
         let adds = effects
             .iter()
             .any(|effect| matches!(effect, Effect::AddLearner { .. }));
@@ -184,7 +185,7 @@ fn a_learner_that_was_never_launched_is_given_up_a_minute_after_its_agent_is_los
             .get_mut(TWO)
             .unwrap()
             .edit_launch() = None;
-        run.model.see(TWO, |seen| seen.set_probe(None));
+        run.model.update_seen(TWO, |seen| seen.set_probe(None));
         let listed = (0..agents).map(super::lost_hosts::facts);
         run.model.apply(Event::Agents(listed.collect()), run.now);
         let mut is_replaced_after = |seconds| {

@@ -1,6 +1,6 @@
 //! Hosts that are lost for good, or that come back as others, while a member is on them.
 
-use etcd_planner::changes::agents::{self, AgentRefusal, Drained};
+use etcd_planner::changes::agents::{self, AgentRefusal, DrainOutcome};
 use etcd_planner::changes::{replacement, restore};
 use etcd_planner::health::assess;
 use etcd_planner::model::command::Command;
@@ -37,7 +37,7 @@ pub(super) fn lose_agent_of(run: &mut Run, pod: SlotName) {
         words: "TASK_UNREACHABLE".into(),
         report: None,
     };
-    run.model.see(pod, |it| it.task = Some(seen));
+    run.model.update_seen(pod, |it| it.task = Some(seen));
 }
 
 /// An agent with nothing free.
@@ -168,7 +168,7 @@ fn the_agent_of_the_old_member_is_lost_in_the_end() {
 fn the_agent_of_the_new_member_is_lost_before_it_votes() {
     let mut run = Run::new(|_| {});
     let mut new = pod(3);
-    *new.edit_membership() = Membership::Learner(Enrolled {
+    *new.edit_membership() = Membership::Learner(EnrolledMember {
         member_id: member_id(3),
         peer_url: "http://10.0.0.3:2380".into(),
         launched: true,
@@ -278,13 +278,16 @@ pub(super) fn silence(run: &mut Run, pod: SlotName) {
 #[test]
 fn the_pod_of_a_host_that_is_gone_for_good_goes_elsewhere() {
     let mut run = Run::new(|_| {});
-    let refused = agents::judge_gone(&run.model, &host(TWO));
+    let refused = agents::validate_agent_gone(&run.model, &host(TWO));
     assert_eq!(refused, Err(AgentRefusal::Answers(TWO)));
     let unknown = host(SlotName::of(7));
-    let refused = agents::judge_gone(&run.model, &unknown);
+    let refused = agents::validate_agent_gone(&run.model, &unknown);
     assert_eq!(refused, Err(AgentRefusal::NothingThere(unknown)));
     silence(&mut run, TWO);
-    assert_eq!(agents::judge_gone(&run.model, &host(TWO)), Ok(vec![TWO]));
+    assert_eq!(
+        agents::validate_agent_gone(&run.model, &host(TWO)),
+        Ok(vec![TWO])
+    );
     let gone = Command::AgentGone { host: host(TWO) }.by("alice");
     run.model.apply(gone, run.now);
     take_turn(&mut run);
@@ -332,7 +335,7 @@ fn hosts_that_took_the_quorum_with_them_count_as_fenced() {
         .unwrap();
     let answer = left.answer.as_mut().unwrap();
     (answer.leader, answer.linearizable) = (None, false);
-    let judge = |run: &Run| restore::judge_member(&run.model, SlotName::of(0), &[]);
+    let judge = |run: &Run| restore::validate_reseed(&run.model, SlotName::of(0), &[]);
     assert!(judge(&run).is_err());
     for pod in lost {
         let gone = Command::AgentGone { host: host(pod) }.by("alice");
@@ -365,7 +368,7 @@ fn an_agent_is_emptied() {
         let mut run = Run::new(|_| {});
         let known = (0..agents).map(facts).collect();
         run.model.apply(Event::Agents(known), run.now);
-        let judged = agents::judge_drain(&run.model, &host(TWO)).unwrap();
+        let judged = agents::validate_drain(&run.model, &host(TWO)).unwrap();
         let (host, by) = (host(TWO), "alice");
         run.model
             .apply(Command::DrainAgent { host }.by(by), run.now);
@@ -376,8 +379,8 @@ fn an_agent_is_emptied() {
         take_turn(&mut run);
         (judged[0].1, at_once, is_paused(&run))
     };
-    assert_eq!(drain(3), (Drained::Stops, true, true));
-    assert_eq!(drain(4), (Drained::Moves, false, true));
+    assert_eq!(drain(3), (DrainOutcome::Stops, true, true));
+    assert_eq!(drain(4), (DrainOutcome::Moves, false, true));
 }
 
 /// The pod may come back with a larger service, and is then as new as others.
@@ -389,7 +392,7 @@ fn a_forced_step_ends_with_its_pod() {
         let plan = PlanName::Recovery;
         forced.insert(ForcedStep { plan, pod });
     }
-    run.model.see(TWO, |it| it.set_probe(None));
+    run.model.update_seen(TWO, |it| it.set_probe(None));
     take_turn(&mut run);
     let forced = &run.model.state.overrides().forced;
     let pods: Vec<SlotName> = forced.iter().map(|step| step.pod).collect();
@@ -409,7 +412,7 @@ fn no_volume_is_given_up_before_a_quorum_has_named_the_members() {
             .for_operator();
         model.state.edit_left_volumes().push(place);
         let host = Hostname("10.0.0.7".into());
-        let advice = agents::judge_deletion(&model, &host)
+        let advice = agents::validate_host_deletion(&model, &host)
             .unwrap_err()
             .to_string();
         let command = PlanCommand {

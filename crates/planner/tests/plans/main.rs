@@ -27,6 +27,7 @@ mod lost_hosts;
 mod lost_reservations;
 mod lost_state;
 mod maintenance;
+mod misleading_messages;
 mod moved_hosts;
 mod moving;
 mod named_causes;
@@ -56,7 +57,6 @@ mod stopped_restore;
 mod stopping;
 mod ticking;
 mod tls;
-mod told_wrongly;
 mod trying;
 mod unfinished_updates;
 mod uninstalling;
@@ -83,8 +83,9 @@ use etcd_planner::model::offer::{
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
 use etcd_planner::model::state::{
-    Cluster, EndKind, Enrolled, IdLabel, Incarnation, Launch, LaunchEnd, Membership,
-    PersistedState, Placement, PlacementStage, Slot, SlotFields, TargetId, UpdateFailure,
+    Cluster, EndKind, EnrolledMember, IdLabel, Incarnation, Launch, LaunchEnd,
+    Membership, PersistedState, Placement, PlacementStage, Slot, SlotFields, TargetId,
+    UpdateFailure,
 };
 use etcd_planner::model::target::{DiskRequirement, Needs, Network};
 use etcd_planner::plans::plans;
@@ -192,7 +193,7 @@ fn service(strategy: DeployStrategy, up: u16) -> Model {
             members: members.clone(),
             ..answer(index)
         });
-        model.see(index, |it| it.set_probe(Some(Probe { at: NOW, answer })));
+        model.update_seen(index, |it| it.set_probe(Some(Probe { at: NOW, answer })));
     }
     model
 }
@@ -201,7 +202,7 @@ fn pod(index: u16) -> Slot {
     let address = format!("10.0.0.{index}");
     let agent_id = AgentId(format!("agent-{index}"));
     SlotFields {
-        membership: Membership::Voter(Enrolled {
+        membership: Membership::Voter(EnrolledMember {
             member_id: member_id(index),
             peer_url: format!("http://{address}:2380"),
             launched: true,
@@ -286,7 +287,7 @@ fn answer(index: SlotName) -> MemberAnswer {
 /// A member that was up has ended by itself.
 fn fail(model: &mut Model, index: u16) {
     let index = SlotName::of(index);
-    model.see(index, |it| it.set_probe(None));
+    model.update_seen(index, |it| it.set_probe(None));
     let launch = model
         .state
         .edit_slots()

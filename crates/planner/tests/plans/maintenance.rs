@@ -66,7 +66,7 @@ impl Cared {
 
     /// Every member answers now, with this changed about its last answer.
     pub(super) fn all_say(&mut self, change: impl Fn(&mut MemberAnswer)) {
-        for (pod, probe) in self.model.seen_of_all(|it| it.probe().cloned()) {
+        for (pod, probe) in self.model.seen_by_slot(|it| it.probe().cloned()) {
             let mut answer = probe.answer.unwrap();
             change(&mut answer);
             let answer = Ok(answer);
@@ -249,13 +249,15 @@ fn what_comes_first() {
     let pod = SlotName::of(2);
     check(
         |cared| {
-            cared.model.see(pod, |it| it.set_probe(None));
+            cared.model.update_seen(pod, |it| it.set_probe(None));
         },
         others,
     );
     check(
         |cared| {
-            cared.model.see(pod, |it| it.set_answering_since(Some(NOW)));
+            cared
+                .model
+                .update_seen(pod, |it| it.set_answering_since(Some(NOW)));
         },
         others,
     );

@@ -87,7 +87,7 @@ fn an_agent_with_a_new_id_is_found_without_offers() {
         words: String::new(),
         report: None,
     };
-    model.see(SlotName::of(1), |it| it.task = Some(seen));
+    model.update_seen(SlotName::of(1), |it| it.task = Some(seen));
     model.apply(Event::Agents(agents), NOW);
     assert_eq!(agent_of(&model), "agent-new");
     assert!(!model.state.slots()[SlotName::of(1)].runs());
@@ -101,7 +101,7 @@ fn a_new_master_that_is_silent_about_a_task_is_asked_for_offers() {
         let mut model = service(Parallel, 3);
         changes::settle(&mut model);
         if is_silent {
-            model.see(SlotName::of(1), |it| it.task = None);
+            model.update_seen(SlotName::of(1), |it| it.task = None);
         }
         if let MesosLink::Connected(session) = &mut model.observed.mesos {
             session.reconciled = Some((NOW, asked));
@@ -130,7 +130,7 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
             words: String::new(),
             report: None,
         };
-        model.see(index, |it| it.task = Some(seen));
+        model.update_seen(index, |it| it.task = Some(seen));
         let answer = MemberAnswer {
             leader: None,
             linearizable: false,
@@ -175,13 +175,13 @@ fn after_a_move_of_all_hosts_the_newest_data_goes_on() {
         ranked,
         [(SlotName::of(1), Some(12)), (SlotName::of(0), Some(11))]
     );
-    let judge = |model: &Model| restore::judge_member(model, SlotName::of(1), &[]);
+    let judge = |model: &Model| restore::validate_reseed(model, SlotName::of(1), &[]);
     assert_eq!(judge(&model), Ok(()));
 
     // If the volume of etcd-1 fails during the reseed, `plan stop restore` continues with another
     // member's data.
     let mut reseeded = model.clone();
-    reseeded.see(SlotName::of(0), |seen| seen.set_probe(None));
+    reseeded.update_seen(SlotName::of(0), |seen| seen.set_probe(None));
     let (pod, fenced, by) = (SlotName::of(1), Vec::new(), String::new());
     reseeded.apply(Command::Reseed { pod, fenced }.by(by), NOW);
     let state = plan(&reseeded, &turn_at(NOW)).state;

@@ -298,7 +298,7 @@ fn a_new_member_has_time_to_settle_however_long_it_took_to_join() {
     slot.edit_launch().as_mut().unwrap().generation = slot.generation();
     *slot.edit_membership() =
         Membership::Learner(slot.membership().enrolled().unwrap().clone());
-    run.model.see(pod, |seen| {
+    run.model.update_seen(pod, |seen| {
         seen.set_probe(None);
         seen.set_silent_since(Some(NOW));
     });

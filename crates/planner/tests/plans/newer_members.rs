@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_conditions::Code;
 use etcd_planner::Effect;
-use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::adoption::FoundTask;
 use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -67,7 +67,7 @@ fn with_stray(recorded: Reply) -> Run {
         let answer = reply(member, recorded).ok_or("no answer".into());
         let probe = Probe { at: NOW, answer };
         run.model
-            .see(SlotName::of(member), |seen| seen.set_probe(Some(probe)));
+            .update_seen(SlotName::of(member), |seen| seen.set_probe(Some(probe)));
     }
     list(&mut run, TaskList::Pending);
     report_stray(&mut run, TaskVerdict::Alive(TaskState::Running));
@@ -77,7 +77,7 @@ fn with_stray(recorded: Reply) -> Run {
 /// Returns the master's task list with only the unknown task. The task runs `member` on the volume
 /// of `agent`, and its etcd responds with `own`.
 fn task(member: u16, agent: u16, own: Reply) -> TaskList {
-    let found = TaskFound {
+    let found = FoundTask {
         reservation_id: pod(agent).placement().cloned().unwrap().reservation_id,
         task_id: stray(),
         executor_id: ExecutorId(stray().0),

@@ -5,7 +5,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Verdict};
 use etcd_launch::health::CertificateError;
 use etcd_launch::{Phase, SlotName};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::health::serving::{self, Serving};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
@@ -52,7 +52,10 @@ fn a_wrong_key_is_no_lost_quorum() {
     assert_eq!(service.faults(), [Code::CertificateUnusable]);
     service.assert_next_step(Code::CertificateUnusable, "/old.key on every agent");
     let may_serve = |pod: &SlotName| {
-        !matches!(serving::of_member(&service.model, *pod), Serving::Absent(_))
+        !matches!(
+            serving::of_member(&service.model, *pod),
+            Serving::NotServing(_)
+        )
     };
     assert!(
         service
@@ -72,7 +75,7 @@ fn a_member_that_could_not_start_again_is_not_restarted() {
         let mut service = pre_issued();
         service.pass(20, only(ONE, fault));
         let refusal = Command::RestartPod { pod: ONE }
-            .judge(&service.model, "alice".into())
+            .validate(&service.model, "alice".into())
             .unwrap_err();
         assert!(
             refusal.to_string().contains("the key does not match"),
@@ -140,7 +143,7 @@ fn a_failed_launch_stays_the_cause_until_etcd_starts() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
     service.report(ONE, Phase::Preparing);
-    service.model.see(ONE, |seen| {
+    service.model.update_seen(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Starting
     });
     let failures = service.slot(ONE).edit_failures();
@@ -180,7 +183,7 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
         let generation = slot.generation();
         let launch = slot.edit_launch().as_mut().unwrap();
         (launch.generation, launch.seen) = (generation, false);
-        service.model.see(pod, |seen| seen.task = None);
+        service.model.update_seen(pod, |seen| seen.task = None);
     }
     service.pass(15, |pod, sources| {
         if pod == survivor {
@@ -197,7 +200,7 @@ fn a_reseed_is_advised_while_pods_without_data_are_launched_again() {
 fn set_task_state(service: &mut Service, state: TaskState) {
     service
         .model
-        .see(ONE, |seen| seen.task.as_mut().unwrap().state = state);
+        .update_seen(ONE, |seen| seen.task.as_mut().unwrap().state = state);
 }
 
 #[test]
@@ -222,7 +225,7 @@ fn a_paused_recovery_is_resumed_once_all_agents_are_back() {
         verb: PlanVerb::Interrupt,
         part: PlanPart::plan(PlanName::Recovery),
     };
-    let (paused, _) = pause.judge(&service.model, "alice".into()).unwrap();
+    let (paused, _) = pause.validate(&service.model, "alice".into()).unwrap();
     service.apply(paused);
     let end_task = |service: &mut Service, pod| {
         let task_id = service.slot(pod).launch().unwrap().task_id.clone();
@@ -263,7 +266,7 @@ fn each_attempt_to_defragment_the_leader_asks_for_a_transfer() {
         pod: Some(SlotName::of(0)),
         keep_revisions: None,
     };
-    let (asked, _) = defragment.judge(&service.model, "alice".into()).unwrap();
+    let (asked, _) = defragment.validate(&service.model, "alice".into()).unwrap();
     service.apply(asked);
     // The leadership transfer never succeeds.
     service.pass(200, |_, _| {});
@@ -315,7 +318,7 @@ fn a_member_of_a_new_cluster_names_the_others_that_it_waits_for() {
             Membership::InitialMember(slot.membership().enrolled().unwrap().clone());
     }
     for pod in (0..3).map(SlotName::of) {
-        service.model.see(pod, |seen| seen.set_probe(None));
+        service.model.update_seen(pod, |seen| seen.set_probe(None));
         let phase = if pod == ONE {
             Phase::EtcdStarted
         } else {

@@ -7,7 +7,7 @@ use etcd_conditions::{Code, Condition};
 use etcd_launch::ClusterId;
 use etcd_planner::Effect;
 use etcd_planner::changes::volumes::save;
-use etcd_planner::model::adoption::TaskFound;
+use etcd_planner::model::adoption::FoundTask;
 use etcd_planner::model::command::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
@@ -57,7 +57,7 @@ fn with_stray(do_members_run: bool) -> Run {
 }
 
 fn listed(cluster: ClusterId, since: Timestamp) -> TaskList {
-    let task = TaskFound {
+    let task = FoundTask {
         reservation_id: pod(7).placement().cloned().unwrap().reservation_id,
         task_id: stray(),
         executor_id: ExecutorId(stray().0),

@@ -54,7 +54,7 @@ fn it_goes_down_before_its_successor_joins() {
 #[test]
 fn it_goes_down_while_it_leaves() {
     let mut model = asked(ReplaceMethod::JoinFirst);
-    model.see(SlotName::of(0), |it| {
+    model.update_seen(SlotName::of(0), |it| {
         it.task = Some(TaskSeen {
             task_id: TaskId("task-0".into()),
             epoch: 1,
@@ -67,7 +67,7 @@ fn it_goes_down_while_it_leaves() {
     model.apply(Event::Tick, NOW);
     let leaving = SlotName::of(0).leaving();
     assert!(model.state.slots().has(leaving), "it leaves");
-    model.see(leaving, |it| it.set_probe(None));
+    model.update_seen(leaving, |it| it.set_probe(None));
     let launch = model
         .state
         .edit_slots()
@@ -99,11 +99,11 @@ fn the_dry_run_of_its_replacement_names_the_risk() {
     for (members, is_named) in [(1, true), (3, false)] {
         let mut model = service(Parallel, members);
         model.target.members = members;
-        let command = etcd_planner::commands::judging::Command::ReplacePod {
+        let command = etcd_planner::commands::validation::Command::ReplacePod {
             pod: SlotName::of(0),
             how: Default::default(),
         };
-        let (_, text) = command.judge(&model, "alice".into()).unwrap();
+        let (_, text) = command.validate(&model, "alice".into()).unwrap();
         assert_eq!(text.unwrap().contains("needs a `reseed`"), is_named);
     }
 }

@@ -1,7 +1,9 @@
 //! Tests of the operation that tracks each command: its result when the work succeeds, fails, is
 //! cancelled, is superseded, or outlasts a restart of the scheduler.
 
-use etcd_planner::commands::operations::{self, Relation, Setback, Stage, StartedWith};
+use etcd_planner::commands::operations::{
+    self, FailureMode, GoalStage, Relation, StartedWith,
+};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -184,7 +186,7 @@ fn an_update_waits_for_a_quorum_but_not_for_a_failed_member() {
     let operation = service.model.state.operations().get(id).unwrap();
     assert_eq!(
         operations::progress(&service.model, operation).stage,
-        Stage::AwaitingQuorum
+        GoalStage::AwaitingQuorum
     );
     service.pass(3, only(ONE, refused));
     assert_eq!(result(&service, id), Some(OperationResult::Succeeded));
@@ -372,7 +374,7 @@ fn a_defragmentation_whose_member_has_left_has_not_succeeded() {
 fn a_healthy_member_that_is_being_replaced_is_not_restarted() {
     let mut service = Service::healthy(3);
     let validate = |service: &Service| {
-        Command::RestartPod { pod: ONE }.judge(&service.model, String::new())
+        Command::RestartPod { pod: ONE }.validate(&service.model, String::new())
     };
     send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
     let refusal = validate(&service).unwrap_err().to_string();
@@ -472,7 +474,7 @@ fn a_preview_names_the_operation_whose_plan_is_held_up_or_skipped() {
         ),
         (
             plan_command(PlanVerb::ForceComplete, PlanName::Update),
-            &[Relation::MayFail(Setback::StepsSkipped)],
+            &[Relation::MayFail(FailureMode::StepsSkipped)],
         ),
         (
             plan_command(PlanVerb::Interrupt, PlanName::Maintenance),
@@ -497,7 +499,7 @@ fn a_refusal_and_a_wait_name_the_operation_that_is_in_the_way() {
     let first = send(&mut service, Command::replace(ONE, NewPlace::Any), "alice");
     let named = format!("In the way: operation {first} (replace etcd-1, by alice)");
     let again =
-        Command::replace(ONE, NewPlace::Any).judge(&service.model, "bob".to_owned());
+        Command::replace(ONE, NewPlace::Any).validate(&service.model, "bob".to_owned());
     let refusal = again.unwrap_err().to_string();
     assert!(refusal.ends_with(&named), "{refusal}");
 

@@ -3,7 +3,7 @@
 
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Verdict};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observed::{TaskEnd, VolumeSeen};
 
@@ -74,7 +74,7 @@ fn no_host_is_to_be_given_up_while_recovery_is_paused() {
     let mut advises_after = |verb| {
         let part = PlanPart::plan(PlanName::Recovery);
         let command = Command::TellPlan { verb, part };
-        let (event, _) = command.judge(&service.model, "alice".into()).unwrap();
+        let (event, _) = command.validate(&service.model, "alice".into()).unwrap();
         service.apply(event);
         service.pass(40, is_off);
         let mut conditions = service.conditions.iter();

@@ -112,10 +112,13 @@ fn no_member_starts_until_a_backup_has_passed_its_check() {
 fn an_operator_can_choose_a_backup_or_an_empty_cluster() {
     let mut service = NewService::new();
     service.pass(0, Err("several clusters qualify"));
-    assert_eq!(restore::judge(&service.model, &[]), Ok(()));
+    assert_eq!(
+        restore::validate_backup_restore(&service.model, &[]),
+        Ok(())
+    );
 
     service.model.target.restore_from = None;
-    assert!(restore::judge(&service.model, &[]).is_err());
+    assert!(restore::validate_backup_restore(&service.model, &[]).is_err());
     assert!(!service.pass(16, Ok(())));
     assert_eq!((service.initial_members(), service.source()), (3, None));
 }

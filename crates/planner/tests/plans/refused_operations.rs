@@ -79,7 +79,9 @@ fn another_kind_of_operation_continues_the_backoff_and_the_fault() {
         generation: etcd_launch::PodGeneration::default(),
         offer_id: etcd_planner::model::offer::OfferId("elsewhere".into()),
         agent_id: elsewhere.agent_id.clone(),
-        operations: vec![etcd_planner::model::effect::Operation::Reserve(elsewhere)],
+        operations: vec![etcd_planner::model::effect::OfferOperation::Reserve(
+            elsewhere,
+        )],
     });
     let mut attempts = Vec::new();
     for second in 0..80 {

@@ -4,9 +4,9 @@
 use etcd_api::next_step::most_urgent;
 use etcd_conditions::{Code, Condition, Verdict};
 use etcd_planner::Effect;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::health::member_status;
-use etcd_planner::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use etcd_planner::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
 use etcd_planner::model::offer::AgentFacts;
 use etcd_planner::model::state::{
     MaintenanceRequest, NewPlace, ReplaceOptions, StopCause, VolumeFault,
@@ -48,7 +48,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
     vec![
         (MemberStatus::Serving, with(|_| {}, 6)),
         (
-            planned(Operation::Bootstrap),
+            planned(PlannedWork::Bootstrap),
             by(
                 |service| {
                     let state = &mut service.model.state;
@@ -60,16 +60,16 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             ),
         ),
         (
-            planned(Operation::Join),
+            planned(PlannedWork::Join),
             by(|service| service.demote(ONE), 1),
         ),
         (
-            planned(Operation::Start),
+            planned(PlannedWork::Start),
             by(|service| service.relaunch(ONE), 1),
         ),
-        (planned(Operation::Stop), by(request_stop, 1)),
+        (planned(PlannedWork::Stop), by(request_stop, 1)),
         (
-            planned(Operation::Removal),
+            planned(PlannedWork::Removal),
             by(
                 |service| {
                     let how = ReplaceOptions {
@@ -84,14 +84,14 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             ),
         ),
         (
-            planned(Operation::Pause),
+            planned(PlannedWork::Pause),
             by(
                 |service| service.apply(Command::PausePod { pod: ONE }.by("alice")),
                 1,
             ),
         ),
         (
-            planned(Operation::Defragmentation),
+            planned(PlannedWork::Defragmentation),
             by(
                 |service| {
                     service.apply(maintenance(Some(ONE), None));
@@ -179,7 +179,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             with(|sources| answer_of(sources).member_id = member_id(7), 1),
         ),
         (
-            failing(Symptom::Recovering(Operation::Start)),
+            failing(Symptom::Recovering(PlannedWork::Start)),
             by(
                 |service| {
                     service.pass(11, only(ONE, refused));
@@ -198,7 +198,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
         (
             unobserved(Gap::NoAnswer),
             by(
-                |service| service.model.see(ONE, |seen| seen.task = None),
+                |service| service.model.update_seen(ONE, |seen| seen.task = None),
                 11,
             ),
         ),
@@ -206,7 +206,7 @@ fn statuses() -> Vec<(MemberStatus, StatusSetup)> {
             unobserved(Gap::AgentUnreachable),
             by(
                 |service| {
-                    service.model.see(ONE, |seen| {
+                    service.model.update_seen(ONE, |seen| {
                         seen.task.as_mut().unwrap().state = TaskState::Unreachable
                     });
                 },
@@ -224,7 +224,7 @@ fn service_in(
     let mut service = Service::healthy(3);
     service.apply(Event::Agents((0..agents).map(agent).collect()));
     change(&mut service);
-    service.model.see(ONE, |seen| seen.set_probe(None));
+    service.model.update_seen(ONE, |seen| seen.set_probe(None));
     service.pass(seconds, only(ONE, sources));
     let mut status = member_status::of(&service.model, ONE);
     if let MemberStatus::Failing { since, .. } | MemberStatus::Unobserved { since, .. } =
@@ -262,7 +262,7 @@ fn maintenance(pod: Option<SlotName>, keep_revisions: Option<u64>) -> Event {
 
 fn run_command(service: &mut Service, command: Command) -> Result<(), String> {
     let (event, _) = command
-        .judge(&service.model, "alice".into())
+        .validate(&service.model, "alice".into())
         .map_err(|refusal| refusal.to_string())?;
     service.apply(event);
     Ok(())
@@ -545,7 +545,7 @@ fn four_of_five_members_free_space_without_the_fifth() {
 fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves() {
     let mut service = Service::healthy(3);
     request_stop(&mut service);
-    service.model.see(ONE, |seen| {
+    service.model.update_seen(ONE, |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Unreachable
     });
     service.pass(6, |_, _| {});
@@ -564,14 +564,20 @@ fn a_member_whose_kill_has_not_reached_its_agent_is_replaced_although_it_serves(
 fn a_start_that_hangs_is_a_fault_although_its_status_update_was_lost() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
-    service.model.see(ONE, |seen| {
+    service.model.update_seen(ONE, |seen| {
         let task = seen.task.as_mut().unwrap();
         (task.state, task.report) = (TaskState::Starting, None);
     });
     // The executor may still be preparing the volume, so this is not yet a fault.
     assert_eq!(service.pass(30, only(ONE, hangs)), Verdict::Changing);
-    service.model.see(ONE, |seen| {
-        let signs = seen.disk_room.as_mut().unwrap().etcd.as_mut().unwrap();
+    service.model.update_seen(ONE, |seen| {
+        let signs = seen
+            .disk_space_report
+            .as_mut()
+            .unwrap()
+            .etcd
+            .as_mut()
+            .unwrap();
         signs.open_files = Some(etcd_launch::OpenFiles {
             used: 50,
             limit: 1 << 20,
@@ -592,7 +598,7 @@ fn a_broken_volume_on_an_unreachable_agent_does_not_hide_the_last_resort() {
             .edit_volume(&id)
             .edit_fault()
             .replace(VolumeFault::Unusable);
-        service.model.see(pod, |seen| {
+        service.model.update_seen(pod, |seen| {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable
         });
     }

@@ -191,7 +191,7 @@ fn the_spare_copy_goes_when_its_member_needs_the_space() {
 fn the_spare_copy_goes_before_its_volume_shrinks() {
     const POD: SlotName = SlotName::of(1);
     let waits = |run: &mut Run| {
-        let decision = run.decides();
+        let decision = run.decide_and_absorb();
         let reason = decision.waiting.get(&POD).map(ToString::to_string);
         reason.is_some_and(|reason| reason.contains("the new node.disk"))
     };
@@ -271,14 +271,14 @@ fn the_next_restore_takes_the_space_of_the_spare_copy_only_if_it_needs_it() {
     );
     large.reports(1, |report| report.kept = Some(Vec::new()));
     large.stages();
-    let phase = large.decides().state.cluster().phase();
+    let phase = large.decide_and_absorb().state.cluster().phase();
     assert_eq!(phase, etcd_planner::model::state::MembersPhase::Stopping);
 }
 
 #[test]
 fn a_restore_does_not_wait_for_a_deletion_that_does_not_come() {
     let mut run = next_restore(1100);
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.wait(70);
     let outcome = run.outcome();
     assert!(
@@ -303,7 +303,7 @@ fn with_earlier_voter() -> Run {
     assert!(run.uploading_pod().is_some());
     run.upload_ends(Ok(()));
     run.wait(10);
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run
 }
 
@@ -314,20 +314,20 @@ fn the_volume_of_an_earlier_voter_goes_if_the_safety_backup_was_deleted_on_purpo
         let mut run = with_earlier_voter();
         run.lists_store(&DURABLE);
         (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         check_backups(&mut run, &check);
-        drop(run.decides());
+        drop(run.decide_and_absorb());
 
         // After a restart, the scheduler no longer knows why the backup is gone.
         run.restart();
         check_backups(&mut run, &lost);
         for pod in (0..3).map(SlotName::of) {
             run.model
-                .see(pod, |seen| seen.set_healthy_since(Some(Timestamp(1))));
+                .update_seen(pod, |seen| seen.set_healthy_since(Some(Timestamp(1))));
         }
         let offer = offer_of_place(SlotName::of(5), run.now);
         run.model.apply(Event::Offers(vec![offer]), run.now);
-        let decision = run.decides();
+        let decision = run.decide_and_absorb();
         let mut effects = decision.effects.iter();
         let is_released = effects.any(|effect| matches!(effect, Effect::Release { .. }));
         assert_eq!(is_released, goes, "{check:?}: {decision}");
@@ -351,13 +351,13 @@ fn the_volume_of_an_earlier_voter_relies_on_the_safety_backup_of_its_cluster() {
 /// no member of the new cluster has started yet.
 fn waiting_for_space() -> Run {
     let mut run = Run::restoring(5000 * MB, |_| {});
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     (0..3).for_each(|pod| run.ends(pod));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.model.state.edit_cluster().edit_restore().deletes_old = true;
     let offers = (0..3).map(|pod| offer_of_place(SlotName::of(pod), NOW));
     run.model.apply(Event::Offers(offers.collect()), NOW);
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     for (pod, index) in [(0, 19), (1, 20), (2, 19)] {
         let launch = run.model.state.slots()[SlotName::of(pod)].launch().unwrap();
         let status = TaskStatus {
@@ -372,7 +372,7 @@ fn waiting_for_space() -> Run {
     }
     assert_eq!(run.uploading_pod(), Some(1));
     run.upload_ends(Ok(()));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run
 }
 
@@ -434,7 +434,7 @@ fn a_restore_does_not_roll_back_to_data_that_it_has_released() {
     );
 
     check_backups(&mut run, &BackupCheck::Unconfirmed("no answer".to_owned()));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.wait(120);
-    assert_eq!(run.decides().state.restore().unwrap().error, None);
+    assert_eq!(run.decide_and_absorb().state.restore().unwrap().error, None);
 }

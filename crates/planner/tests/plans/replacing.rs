@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_planner::changes::replacement::{self, CancelRefusal, ReplaceRefusal};
 use etcd_planner::changes::{pause, restart};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::health::assess;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::AgentFacts;
@@ -349,7 +349,7 @@ fn a_wedged_replacement_goes_on_in_place() {
 
 fn dry_run(model: &Model, pod: SlotName, how: ReplaceOptions) -> Result<String, String> {
     let command = Command::ReplacePod { pod, how };
-    match command.judge(model, String::new()) {
+    match command.validate(model, String::new()) {
         Ok((_, said)) => Ok(said.unwrap()),
         Err(refusal) => Err(refusal.to_string()),
     }
@@ -496,7 +496,7 @@ fn a_destination_is_refused_with_the_reason_unless_it_could_hold_the_member() {
             host: Hostname(host.to_owned()),
             force: false,
         };
-        let answer = command.judge(&model, String::new());
+        let answer = command.validate(&model, String::new());
         answer.map_or_else(|refusal| refusal.to_string(), |(_, said)| said.unwrap())
     };
     for (host, expected) in [

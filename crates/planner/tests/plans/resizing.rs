@@ -313,7 +313,7 @@ fn an_agent_that_was_away_has_unknown_capacity_until_it_can_have_made_an_offer()
     let one = SlotName::of(1);
     let set_state = |run: &mut Run, state| {
         run.model
-            .see(one, |seen| seen.task.as_mut().unwrap().state = state)
+            .update_seen(one, |seen| seen.task.as_mut().unwrap().state = state)
     };
     let lacks_capacity_after = |run: &mut Run, seconds| {
         run.wait(seconds);
@@ -534,10 +534,11 @@ fn a_reservation_that_nobody_asked_for() {
 fn a_member_that_was_not_asked_yet() {
     let mut run = Run::new(|target| target.needs.mem = Megabytes(512));
     let probe = run.model.seen(SlotName::of(2)).probe().cloned().unwrap();
-    run.model.see(SlotName::of(2), |it| it.set_probe(None));
+    run.model
+        .update_seen(SlotName::of(2), |it| it.set_probe(None));
     run.turn(2, "etcd-2: waiting for the first answer of etcd-2");
     run.model
-        .see(SlotName::of(2), |it| it.set_probe(Some(probe)));
+        .update_seen(SlotName::of(2), |it| it.set_probe(Some(probe)));
     run.turn(1, "kill etcd-1\netcd-1: etcd is stopping");
 }
 

@@ -3,7 +3,7 @@
 
 use etcd_planner::Effect;
 use etcd_planner::changes::restore::disk_space::{self, Flags};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::state::{
     Initiator, MembersPhase, Paused, RestoreSource, StopCause, Volume,
 };
@@ -26,7 +26,7 @@ fn restore(fenced: &[SlotName]) -> Command {
 }
 
 fn send(run: &mut Run, command: Command) {
-    let (event, _) = command.judge(&run.model, "alice".into()).unwrap();
+    let (event, _) = command.validate(&run.model, "alice".into()).unwrap();
     run.model.apply(event, run.now);
 }
 
@@ -56,7 +56,7 @@ fn fenced_restore(free_bytes: u64) -> Run {
     };
     run.model
         .apply(Event::RestorePrepared { since: NOW, from }, NOW);
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run
 }
 
@@ -65,11 +65,11 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     let failed = fenced_restore(MB);
     let mut stopped = fenced_restore(1 << 40);
     stopped.ends(0);
-    drop(stopped.decides());
+    drop(stopped.decide_and_absorb());
     stop_restore(&mut stopped);
     for mut run in [failed, stopped] {
         assert_eq!(run.restore_plan().errors.len(), 1);
-        let state = run.decides().state;
+        let state = run.decide_and_absorb().state;
         assert!(state.cluster().is_formed() && state.replaced().is_empty());
         assert_eq!(
             state.identity_of(AWAY),
@@ -81,7 +81,7 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
     let mut run = fenced_restore(1 << 40);
     let volume = run.model.state.reservation_of(AWAY).cloned().unwrap();
     (0..2).for_each(|pod| run.ends(pod));
-    let state = run.decides().state;
+    let state = run.decide_and_absorb().state;
     assert!(state.cluster().phase() == MembersPhase::Forming);
     assert_eq!(state.reservation_of(AWAY), None);
     assert_eq!(state.unread_volumes(), [volume].into());
@@ -90,11 +90,11 @@ fn a_fence_takes_effect_only_when_the_others_have_stopped() {
 #[test]
 fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
     let mut run = Run::restoring(5000 * MB, |_| {});
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     (0..2).for_each(|pod| run.ends(pod));
     lose_agent_of(&mut run, AWAY);
     silence(&mut run, AWAY);
-    let decision = run.decides();
+    let decision = run.decide_and_absorb();
     let service_waiting = decision.service_waiting.as_ref();
     let conditions = conditions_with(&run.model, &decision.waiting, service_waiting);
     let stop = conditions
@@ -104,7 +104,7 @@ fn the_remedy_for_a_member_that_cannot_stop_is_a_command() {
         .find(|action| action.to_string() == "`plan stop restore`");
     let stop = stop.unwrap_or_else(|| panic!("{conditions:?}"));
     send(&mut run, etcd_planner::status::command_for(stop).unwrap());
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     assert_eq!(run.restore_plan().errors.len(), 1);
 }
 
@@ -113,7 +113,7 @@ fn the_request_is_refused_for_what_would_fail_it_later() {
     let mut run = Run::new(|_| {});
     let refusal = |run: &Run, fenced| {
         restore(fenced)
-            .judge(&run.model, String::new())
+            .validate(&run.model, String::new())
             .unwrap_err()
             .to_string()
     };
@@ -138,9 +138,12 @@ fn a_volume_from_a_scale_in_is_unread_after_a_restore() {
                 .for_operator(),
         );
     });
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     (0..3).for_each(|pod| run.ends(pod));
-    assert_eq!(run.decides().state.unread_volumes(), [volume].into());
+    assert_eq!(
+        run.decide_and_absorb().state.unread_volumes(),
+        [volume].into()
+    );
 }
 
 #[test]
@@ -167,7 +170,7 @@ fn an_unread_volume_is_destroyed_unsaved_only_if_it_is_discarded() {
         run.model.apply(command, NOW);
         run.model
             .apply(Event::Offers(vec![offer_of_place(former, NOW)]), NOW);
-        let effects = run.decides().effects;
+        let effects = run.decide_and_absorb().effects;
         assert_eq!(
             effects
                 .iter()
@@ -191,7 +194,7 @@ fn the_space_check_counts_wal_files_and_the_safety_backup() {
         run.report_disk(0, free_mb * MB, 160 * MB);
         let disks = [(
             SlotName::of(0),
-            run.model.seen(SlotName::of(0)).disk_room.unwrap(),
+            run.model.seen(SlotName::of(0)).disk_space_report.unwrap(),
         )];
         let flags = Flags {
             fenced: &[],
@@ -247,7 +250,7 @@ fn a_rollback_does_not_repeat_a_kill_that_was_lost() {
     stop_restore(&mut run);
     run.model.in_flight.clear();
     run.wait(11);
-    let decision = run.decides();
+    let decision = run.decide_and_absorb();
     assert!(
         !decision
             .effects
@@ -267,9 +270,9 @@ fn a_rollback_does_not_repeat_a_kill_that_was_lost() {
 fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
     for is_expendable in [false, true] {
         let mut run = Run::restoring(5000 * MB, |_| {});
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         (0..3).for_each(|pod| run.ends(pod));
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         run.model.state.edit_cluster().edit_restore().deletes_old = true;
         run.copies(0)[0].origin.is_expendable = is_expendable;
         // Two more volumes have copies of the replaced data whose upload has not been tried yet.
@@ -286,7 +289,12 @@ fn expendable_data_is_discarded_before_a_restore_gives_up_for_lack_of_space() {
         let data = &mut run.model.state.edit_replaced()[0];
         (data.failures.in_a_row, data.failures.last) = (3, Some("read-only".into()));
         assert_eq!(
-            run.decides().state.restore().unwrap().error.is_none(),
+            run.decide_and_absorb()
+                .state
+                .restore()
+                .unwrap()
+                .error
+                .is_none(),
             is_expendable
         );
     }
@@ -303,12 +311,12 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         ([13, 12, 11], 0, true),
     ] {
         let mut run = Run::restoring(5000 * MB, |_| {});
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         (0..3).for_each(|pod| run.ends(pod));
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         let offers = (0..3).map(|pod| offer_of_place(SlotName::of(pod), NOW));
         run.model.apply(Event::Offers(offers.collect()), NOW);
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         if was_silent {
             let sources = &mut run
                 .model
@@ -321,7 +329,7 @@ fn a_rollback_starts_from_the_longest_reported_log() {
         for (pod, index) in (0..).zip(ends) {
             run.reports_set_aside_data(pod, (2, index));
         }
-        drop(run.decides());
+        drop(run.decide_and_absorb());
         stop_restore(&mut run);
         let source = run.model.state.restore().unwrap().source();
         assert!(

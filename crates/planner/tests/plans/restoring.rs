@@ -13,7 +13,7 @@ use etcd_planner::model::effect::Outcome;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::offer::Bundle;
 use etcd_planner::model::state::{
-    EndKind, Enrolled, Incarnation, Initiator, LaunchEnd, MemberData, MembersPhase,
+    EndKind, EnrolledMember, Incarnation, Initiator, LaunchEnd, MemberData, MembersPhase,
     Membership, RestoreSource, RestoreStage, VolumeFault,
 };
 use etcd_planner::model::state::{Shutdown, ShutdownStage};
@@ -25,7 +25,7 @@ use crate::observing::ObserveAt;
 #[test]
 fn a_member_gives_its_data_only_if_no_other_can_serve() {
     let mut model = Run::new(|_| {}).model;
-    let judge = |model: &Model| restore::judge_member(model, SlotName::of(0), &[]);
+    let judge = |model: &Model| restore::validate_reseed(model, SlotName::of(0), &[]);
     assert_eq!(judge(&model), Err(RestoreRefusal::HasQuorum));
     model
         .observed
@@ -57,7 +57,7 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
     );
     let fenced = [SlotName::of(1), SlotName::of(2)];
     assert_eq!(
-        restore::judge_member(&model, SlotName::of(0), &fenced),
+        restore::validate_reseed(&model, SlotName::of(0), &fenced),
         Ok(())
     );
     // Mesos may notice only later that it does not reach them.
@@ -78,8 +78,8 @@ fn a_member_gives_its_data_only_if_no_other_can_serve() {
         launches.filter(|launch| launch.end.is_none()).count()
     };
     assert_eq!(running(&after), 3);
-    for (pod, task) in model.seen_of_all(|it| it.task.clone()) {
-        after.see(pod, |it| it.task = Some(task));
+    for (pod, task) in model.seen_by_slot(|it| it.task.clone()) {
+        after.update_seen(pod, |it| it.task = Some(task));
     }
     after.apply(Event::Tick, NOW);
     assert_eq!(
@@ -126,7 +126,7 @@ fn a_restarted_scheduler_knows_who_has_the_data() {
             .unwrap()
             .edit_launch() = None;
     }
-    let judge = |model: &Model| restore::judge_member(model, SlotName::of(0), &[]);
+    let judge = |model: &Model| restore::validate_reseed(model, SlotName::of(0), &[]);
     let not_running = Err(RestoreRefusal::NotRunning(SlotName::of(0)));
     assert_eq!(judge(&model), not_running);
     let with_answer = |answer: MemberAnswer| {
@@ -244,7 +244,7 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
                 .edit_volume(&id)
                 .edit_fault()
                 .replace(VolumeFault::Missing);
-            run.model.see(pod, |seen| seen.set_probe(None));
+            run.model.update_seen(pod, |seen| seen.set_probe(None));
             let slot = run.model.state.edit_slots().get_mut(pod).unwrap();
             slot.edit_launch().as_mut().unwrap().issued = run.now;
         }
@@ -252,7 +252,8 @@ fn a_restore_waits_for_pods_that_check_their_volumes() {
         run.wait(seconds);
         let mut before_request = run.model.clone();
         before_request.state.edit_cluster().set_restore(None);
-        let is_accepted = restore::judge_unsaved(&before_request, &[]).is_ok();
+        let is_accepted =
+            restore::validate_restore_without_saving(&before_request, &[]).is_ok();
         assert_eq!(is_accepted, seconds < 60);
         let decision = plan(&run.model, &turn_at(run.now));
         let stage = decision.state.restore().unwrap().stage.clone();
@@ -310,7 +311,7 @@ fn a_restore_is_taken_back_with_the_data_from_before() {
     assert_eq!(decision.effects.iter().filter(is_quick).count(), 3);
     run.model.absorb(decision, NOW);
     (0..3).for_each(|pod| run.ends(pod));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     let command = PlanCommand {
         verb: PlanVerb::Stop,
         part: PlanPart::plan(PlanName::Restore),
@@ -471,7 +472,7 @@ fn a_backup_that_most_members_cannot_restore_is_given_up() {
         *state.edit_cluster() =
             Cluster::switching(state.restore().unwrap().clone(), Some(attempt));
         for (number, pod) in state.edit_slots().values_mut().enumerate() {
-            *pod.edit_membership() = Membership::InitialMember(Enrolled {
+            *pod.edit_membership() = Membership::InitialMember(EnrolledMember {
                 member_id: pod.membership().member_id().unwrap(),
                 peer_url: format!("http://10.0.0.{number}:2380"),
                 launched: true,
@@ -518,7 +519,7 @@ fn members_begin_anew_on_their_places() {
             .get_mut(SlotName::of(index))
             .unwrap();
         *pod.edit_launch() = None;
-        *pod.edit_membership() = Membership::InitialMember(Enrolled {
+        *pod.edit_membership() = Membership::InitialMember(EnrolledMember {
             member_id: pod.membership().member_id().unwrap(),
             peer_url: format!("http://10.0.0.{index}:2380"),
             launched: false,
@@ -579,7 +580,8 @@ fn without_a_quorum_the_newest_data_is_taken_after_a_while() {
             .get_mut(SlotName::of(index))
             .unwrap();
         *pod.edit_launch() = None;
-        run.model.see(SlotName::of(index), |it| it.set_probe(None));
+        run.model
+            .update_seen(SlotName::of(index), |it| it.set_probe(None));
     }
     let task = run
         .model

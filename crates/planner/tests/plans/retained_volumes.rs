@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_conditions::{Action, Code, Pod};
 use etcd_launch::SlotName;
 use etcd_planner::changes::volumes::save::{self, SaveError, VolumeState};
-use etcd_planner::commands::judging::{self, Command, CommandRefusal};
+use etcd_planner::commands::validation::{self, Command, CommandRefusal};
 use etcd_planner::model::backup_proof::{BackupCheck, Storage};
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
@@ -55,7 +55,7 @@ fn release(hosts: &mut Hosts) -> Option<String> {
         verb: PlanVerb::Continue,
         part: PlanPart::phase(plan, PhaseName::of(plan, POD)),
     };
-    let (event, remarks) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    let (event, remarks) = command.validate(&hosts.run.model, "alice".into()).unwrap();
     hosts.run.model.apply(event, hosts.run.now);
     remarks
 }
@@ -64,7 +64,7 @@ fn release(hosts: &mut Hosts) -> Option<String> {
 /// operator.
 fn discard(hosts: &mut Hosts) -> Option<String> {
     let command = Command::DiscardVolumes { pod: POD };
-    let (event, remarks) = command.judge(&hosts.run.model, "alice".into()).unwrap();
+    let (event, remarks) = command.validate(&hosts.run.model, "alice".into()).unwrap();
     hosts.run.model.apply(event, hosts.run.now);
     remarks
 }
@@ -115,17 +115,17 @@ fn the_command_starts_a_save_and_its_operation() {
     let model = &mut hosts.run.model;
     let former = SlotName::of(7);
     let refusal = Command::SaveVolumes { pod: former }
-        .judge(model, "alice".into())
+        .validate(model, "alice".into())
         .unwrap_err();
     assert_eq!(refusal, CommandRefusal::Save(SaveError::NoVolume(former)));
 
     let host = model.state.left_volumes()[0].placement().hostname.clone();
     assert_eq!(
-        judging::preview_save(model, POD).unwrap(),
+        validation::preview_save(model, POD).unwrap(),
         format!("The retained volume of etcd-1 on {host} would be saved.")
     );
     let (event, remarks) = Command::SaveVolumes { pod: POD }
-        .judge(model, "alice".into())
+        .validate(model, "alice".into())
         .unwrap();
     assert_eq!(
         remarks.unwrap(),
@@ -335,7 +335,9 @@ fn a_volume_on_an_absent_agent_is_not_advised_for_saving_but_can_be_discarded() 
         verb: PlanVerb::Continue,
         part: PlanPart::phase(plan, PhaseName::of(plan, POD)),
     };
-    let refusal = release.judge(&hosts.run.model, "alice".into()).unwrap_err();
+    let refusal = release
+        .validate(&hosts.run.model, "alice".into())
+        .unwrap_err();
     assert!(
         refusal.to_string().contains("--discard-unsaved"),
         "{refusal}"

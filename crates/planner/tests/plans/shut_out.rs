@@ -51,8 +51,9 @@ fn may_serve(refused: Result<(), RestoreRefusal>) -> Option<String> {
 
 #[test]
 fn nothing_is_restored_over_what_clients_are_served_from() {
-    let judge = |run: &Run| may_serve(restore::judge(&run.model, &[]));
-    let judge_unsaved = |run: &Run| may_serve(restore::judge_unsaved(&run.model, &[]));
+    let judge = |run: &Run| may_serve(restore::validate_backup_restore(&run.model, &[]));
+    let judge_unsaved =
+        |run: &Run| may_serve(restore::validate_restore_without_saving(&run.model, &[]));
     let mut run = Run::new(|_| {});
     // A normal restore is allowed, because it saves the current data first.
     assert_eq!(judge(&run), None);
@@ -98,7 +99,9 @@ fn a_lost_learner_is_no_missing_vote() {
     };
     *learner.edit_launch() = None;
     silence(&mut run, 0, false);
-    assert!(may_serve(restore::judge_unsaved(&run.model, &[])).is_some());
+    assert!(
+        may_serve(restore::validate_restore_without_saving(&run.model, &[])).is_some()
+    );
 }
 
 #[test]
@@ -162,7 +165,9 @@ fn the_last_report_of_a_dead_host_is_no_evidence() {
 fn refusals_advise_nothing_that_cannot_help() {
     let mut run = Run::new(|_| {});
     (0..3).for_each(|pod| silence(&mut run, pod, true));
-    let refusal = restore::judge(&run.model, &[0, 1, 2].map(SlotName::of)).unwrap_err();
+    let refusal =
+        restore::validate_backup_restore(&run.model, &[0, 1, 2].map(SlotName::of))
+            .unwrap_err();
     assert!(!refusal.to_string().contains("--fenced"), "{refusal}");
     let refusal =
         etcd_planner::changes::pause::judge(&run.model, SlotName::of(0)).unwrap_err();

@@ -66,7 +66,7 @@ impl Run {
         }
     }
 
-    pub(super) fn decides(&mut self) -> Decision {
+    pub(super) fn decide_and_absorb(&mut self) -> Decision {
         let decision = self.decide_without_absorbing();
         self.model.absorb(decision.clone(), self.now);
         decision
@@ -110,16 +110,14 @@ impl Run {
     /// pod's executor.
     pub(super) fn requests(&mut self) -> BTreeMap<u16, VolumeRequest> {
         self.wait(2);
-        let asked =
-            self.decides()
-                .effects
-                .into_iter()
-                .filter_map(|effect| match effect {
-                    Effect::AskVolume { pod, request, .. } => {
-                        Some((pod.pod().0, *request))
-                    }
-                    _ => None,
-                });
+        let asked = self
+            .decide_and_absorb()
+            .effects
+            .into_iter()
+            .filter_map(|effect| match effect {
+                Effect::AskVolume { pod, request, .. } => Some((pod.pod().0, *request)),
+                _ => None,
+            });
         asked.collect()
     }
 
@@ -160,7 +158,7 @@ impl Run {
     pub(super) fn restored() -> Self {
         let mut run = Run::restoring(5000 * MB, |_| {});
         let before = run.model.state.clone();
-        let mut state = run.decides().state;
+        let mut state = run.decide_and_absorb().state;
         let restore = state.restore().cloned();
         let volumes: Vec<Volume> = state.volumes().cloned().collect();
         *state.edit_slots() = before.slots().clone();
@@ -175,7 +173,7 @@ impl Run {
     }
 
     pub(super) fn outcome(&mut self) -> String {
-        let decision = self.decides();
+        let decision = self.decide_and_absorb();
         let kills = decision
             .effects
             .iter()
@@ -207,7 +205,7 @@ impl Run {
     /// Runs a planner pass. If the planner needs a listing of the backup store, delivers one with
     /// the result `check` for each backup.
     pub(super) fn lists_store(&mut self, check: &BackupCheck) {
-        drop(self.decides());
+        drop(self.decide_and_absorb());
         if self.model.needs_listing_after().is_some() {
             self.wait(1);
             let listing = super::hosts::listing(
@@ -338,14 +336,14 @@ fn what_is_staged_during_the_check_rejects_old_auth_tokens() {
 #[test]
 fn a_silent_or_ended_executor_ends_the_restore() {
     let mut run = Run::restoring(MB, |_| {});
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.wait(120);
     assert_eq!(
         run.outcome(),
         "the executor of etcd-0 has not answered for 120 s"
     );
     let mut run = Run::restoring(MB, |_| {});
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.ends(1);
     assert_eq!(run.outcome(), "the task of etcd-1 ended during staging");
 }
@@ -384,7 +382,7 @@ fn a_disk_that_the_sandbox_shares_needs_space_for_one_copy() {
         let mut run = Run::new(|_| {});
         run_etcd(&mut run.model, version);
         run.report_disk(0, free_mb * MB, 0);
-        let mut disk = run.model.seen(SlotName::of(0)).disk_room.unwrap();
+        let mut disk = run.model.seen(SlotName::of(0)).disk_space_report.unwrap();
         disk.snapshot_bytes /= 2;
         let disks = [(SlotName::of(0), disk)];
         let result = validate_all(&run.model.target, disks, 1000 * MB, flags, true);
@@ -404,7 +402,7 @@ fn run_etcd(model: &mut Model, version: &str) {
 #[test]
 fn no_other_plan_stops_a_member_that_stages() {
     let mut run = Run::restoring(MB, |_| {});
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     run.model.apply(
         Command::RestartPod {
             pod: SlotName::of(1),
@@ -413,7 +411,7 @@ fn no_other_plan_stops_a_member_that_stages() {
         NOW,
     );
     assert_eq!(
-        run.decides().waiting[&SlotName::of(1)].code(),
+        run.decide_and_absorb().waiting[&SlotName::of(1)].code(),
         "restore_is_staging"
     );
 }
@@ -515,7 +513,7 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
     run.upload_ends(Ok(()));
     assert_eq!(run.releases(), [0, 1, 2]);
     (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
-    assert_eq!(run.decides().state.replaced(), []);
+    assert_eq!(run.decide_and_absorb().state.replaced(), []);
     assert!(notes(&run.model).is_empty() && run.restore_plan().errors.is_empty());
 }
 
@@ -523,7 +521,7 @@ fn data_is_kept_and_named_until_a_backup_has_it() {
 fn data_that_no_volume_has_is_an_error() {
     let mut run = Run::restored();
     (0..3).for_each(|pod| run.reports(pod, |it| it.kept = Some(Vec::new())));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     assert!(run.restore_plan().errors[0].contains("no volume has it any more"));
 }
 
@@ -548,14 +546,14 @@ fn a_former_volume_with_unsaved_data_is_not_destroyed() {
     old.edit_contents().copies = std::mem::take(run.copies(0));
     run.model.state.edit_left_volumes().push(old);
     (0..3).for_each(|pod| {
-        run.model.see(SlotName::of(pod), |it| {
+        run.model.update_seen(SlotName::of(pod), |it| {
             it.set_healthy_since(Some(Timestamp(1)))
         })
     });
-    assert!(run.decides().state.left_volumes()[0].awaits_replacement());
+    assert!(run.decide_and_absorb().state.left_volumes()[0].awaits_replacement());
     run.model
         .apply(Command::DiscardKeptData.by("alice"), run.now);
-    assert!(run.decides().state.left_volumes()[0].is_unowned());
+    assert!(run.decide_and_absorb().state.left_volumes()[0].is_unowned());
 }
 
 /// Release 1.0 blocked the clients and saved the current data before it persisted this state, so
@@ -582,7 +580,7 @@ fn a_learner_with_the_last_copy_is_saved() {
         *learner.edit_membership() =
             Membership::Learner(learner.membership().enrolled().unwrap().clone());
     });
-    let state = run.decides().state;
+    let state = run.decide_and_absorb().state;
     let copies = state.copies_of(&state.replaced()[0]);
     let volumes: Vec<&str> = copies
         .iter()
@@ -602,7 +600,9 @@ fn an_earlier_failure_lets_no_restore_overtake_another() {
             .edit_failures()
             .in_a_row = 1;
     });
-    let refusal = etcd_planner::changes::restore::judge(&run.model, &[]).unwrap_err();
+    let refusal =
+        etcd_planner::changes::restore::validate_backup_restore(&run.model, &[])
+            .unwrap_err();
     assert!(
         refusal
             .to_string()
@@ -623,7 +623,7 @@ fn a_copy_that_turns_up_during_the_upload_is_not_released_with_it() {
     run.upload_ends(Ok(()));
     assert_eq!(run.uploading_pod(), Some(1));
     run.upload_ends(Ok(()));
-    assert_eq!(run.model.state.unsaved().count(), 0);
+    assert_eq!(run.model.state.unsaved_clusters().count(), 0);
     run.reports_set_aside_data(2, (2, 40));
     assert_eq!(run.uploading_pod(), Some(2));
 }
@@ -645,14 +645,14 @@ fn an_upload_that_was_given_up_releases_nothing() {
             result: Ok(safety_backup("late")),
         };
         run.model.apply(late, run.now);
-        assert_eq!(run.model.state.unsaved().count(), 1);
+        assert_eq!(run.model.state.unsaved_clusters().count(), 1);
         assert_eq!(run.uploading_pod(), Some(1));
         run.upload_ends(Ok(()));
         // The copy of etcd-1 turned up unexpectedly and may be corrupt, so its backup does not
         // cover the copy of etcd-0, which is saved too.
         assert_eq!(run.uploading_pod(), Some(0));
         run.upload_ends(Ok(()));
-        assert_eq!(run.model.state.unsaved().count(), 0);
+        assert_eq!(run.model.state.unsaved_clusters().count(), 0);
     }
 }
 
@@ -667,8 +667,8 @@ fn members_stop_only_after_a_fresh_look_at_the_disks() {
         (10, true, "has 10 MB free"),
     ] {
         let mut run = Run::restoring(5000 * MB, |model| {
-            model.see(SlotName::of(1), |seen| {
-                seen.disk_room.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
+            model.update_seen(SlotName::of(1), |seen| {
+                seen.disk_space_report.as_mut().unwrap().at = Timestamp(NOW.0 - 1)
             });
         });
         run.model.state.edit_cluster().edit_restore().deletes_old = deletes_old;
@@ -692,7 +692,7 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
             .insert(etcd_launch::PodIndex(3), pod(3));
         fail(model, 3);
     });
-    assert_eq!(run.decides().state.replaced()[0].read_quorum, 3);
+    assert_eq!(run.decide_and_absorb().state.replaced()[0].read_quorum, 3);
 }
 
 /// A volume that was seen without a WAL may still have data, because its disk may have been mounted
@@ -700,13 +700,13 @@ fn two_of_four_voters_do_not_prove_that_all_is_saved() {
 #[test]
 fn a_volume_that_was_seen_empty_is_neither_cleared_nor_destroyed() {
     let mut run = Run::restoring(5000 * MB, |model| {
-        model.see(SlotName::of(2), |seen| {
+        model.update_seen(SlotName::of(2), |seen| {
             seen.set_probe(None);
-            seen.disk_room.as_mut().unwrap().has_no_log = true;
+            seen.disk_space_report.as_mut().unwrap().has_no_log = true;
         });
     });
     assert!(
-        run.decides()
+        run.decide_and_absorb()
             .state
             .unread_volumes()
             .contains(&ReservationId("r-2".into()))
@@ -745,7 +745,7 @@ fn no_initial_member_starts_with_the_backup_of_a_later_restore() {
             *run.model.state.edit_cluster() = Cluster::bootstrapping(attempt);
         }
         run.offers(0, Bundle::default(), whole(&needs()), true);
-        let decision = run.decides().to_string();
+        let decision = run.decide_and_absorb().to_string();
         assert_eq!(
             decision.contains("launch as new"),
             !has_later_restore,
@@ -767,14 +767,14 @@ fn an_initial_member_that_has_ended_unseen_has_data() {
                 .get_mut(SlotName::of(index))
                 .unwrap();
             let enrolled = slot.membership().enrolled().unwrap().clone();
-            *slot.edit_membership() = Membership::InitialMember(Enrolled {
+            *slot.edit_membership() = Membership::InitialMember(EnrolledMember {
                 started: false,
                 ..enrolled
             });
         }
     });
     set_forming(&mut run.model);
-    let state = run.decides().state;
+    let state = run.decide_and_absorb().state;
     assert_eq!(state.copies_of(&state.replaced()[0]).volume_count(), 3);
 }
 
@@ -883,7 +883,7 @@ fn an_older_saved_copy_does_not_hide_the_loss_of_the_replaced_data() {
     *run.model.state.edit_left_volumes() = vec![saved, newer];
 
     (0..3).for_each(|pod| run.reports(pod, |report| report.kept = Some(Vec::new())));
-    let state = run.decides().state;
+    let state = run.decide_and_absorb().state;
     assert!(state.left_volumes()[1].has_unsaved_data());
     assert!(state.restore().unwrap().error.is_some());
 }

@@ -46,7 +46,7 @@ fn a_member_that_was_not_probed_yet_is_not_called_unhealthy() {
     service.pass(6, only(TWO, refused));
     assert_eq!(restart(&mut service, false), "stop_would_cost_quorum");
     let mut service = Service::healthy(3);
-    service.model.see(TWO, |seen| seen.set_probe(None));
+    service.model.update_seen(TWO, |seen| seen.set_probe(None));
     assert_eq!(restart(&mut service, false), "others_not_well");
 }
 

@@ -10,9 +10,9 @@ fn a_restore_that_was_stopped_is_an_error() {
     let mut run = Run::restoring(1, |_| {});
     let by = || "alice".to_owned();
     run.stages();
-    assert!(!run.decides().state.cluster().is_formed());
+    assert!(!run.decide_and_absorb().state.cluster().is_formed());
     (0..3).for_each(|pod| run.ends(pod));
-    drop(run.decides());
+    drop(run.decide_and_absorb());
     let stop = || {
         Event::from(PlanCommand {
             verb: PlanVerb::Stop,

@@ -132,7 +132,7 @@ fn an_only_voter_gets_its_url_before_it_is_succeeded() {
     model.state.edit_slots().remove(SlotName::of(2));
     let next = model.state.edit_slots().get_mut(SlotName::of(0)).unwrap();
     (*next.edit_membership(), *next.edit_launch()) = (Membership::Absent, None);
-    model.see(SlotName::of(0), |it| it.set_probe(None));
+    model.update_seen(SlotName::of(0), |it| it.set_probe(None));
     let only = model.state.edit_slots().get_mut(one).unwrap();
     only.edit_launch_config().as_mut().unwrap().tls = Peers;
     for probe in model.observed.probes_mut() {
@@ -386,7 +386,7 @@ fn old_authorities_are_forgotten_when_members_and_clients_are_ready() {
                     expires: NOW,
                 }),
             };
-            model.see(SlotName::of(index), |it| it.certificates = Some(seen));
+            model.update_seen(SlotName::of(index), |it| it.certificates = Some(seen));
         }
         model
     };

@@ -109,7 +109,7 @@ fn what_was_refused_is_tried_again_after_another_target() {
 fn a_move_waits_for_its_trial_also_while_the_task_is_unknown() {
     let mut model = untried(service(Parallel, 3), Serial);
     model.target.user = "nobdy".into();
-    model.see(SlotName::of(1), |seen| seen.task = None);
+    model.update_seen(SlotName::of(1), |seen| seen.task = None);
     assert!(turn(&mut model, NOW).starts_with("try etcd-1"));
     assert!(!model.state.slots()[SlotName::of(1)].is_to_be_replaced());
 }

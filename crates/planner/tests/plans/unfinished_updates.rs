@@ -2,7 +2,7 @@
 //! configuration.
 
 use etcd_planner::Effect;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::offer::{Offer, OfferId};
 use etcd_planner::model::state::{RestoreStage, SlotFields, VolumeFault};
 
@@ -28,7 +28,7 @@ fn request_restore(
         fenced: Vec::new(),
     };
     command
-        .judge(model, "alice".into())
+        .validate(model, "alice".into())
         .map(|(_, remarks)| remarks)
         .map_err(|refusal| refusal.to_string())
 }
@@ -63,7 +63,7 @@ fn an_update_after_the_request_stops_no_member() {
     let mut run = Run::restoring(1, |_| {});
     run.stages();
     run.wants(add_flag);
-    let state = run.decides().state;
+    let state = run.decide_and_absorb().state;
     assert!(state.cluster().is_formed());
     assert!(
         matches!(state.restore().unwrap().stage.clone(), RestoreStage::Failed(why) if why.contains(FLAG))
@@ -138,7 +138,7 @@ fn only_a_lost_member_is_placed_at_the_old_size() {
             *slot.edit_deployed(),
         ) = (Membership::Absent, None, None, deployed);
         offer_old_size(&mut run);
-        let placement = run.decides().state.slots()[SlotName::of(1)]
+        let placement = run.decide_and_absorb().state.slots()[SlotName::of(1)]
             .placement()
             .cloned();
         assert_eq!(
@@ -198,7 +198,7 @@ fn a_restore_during_blocked_growth_keeps_the_sole_voter() {
     ]
     .into_iter()
     .collect();
-    let slots = run.decides().state.slots().clone();
+    let slots = run.decide_and_absorb().state.slots().clone();
     assert_eq!(
         [0, 1].map(|index| slots[SlotName::of(index)].membership().enrolled().is_some()),
         [true, false]

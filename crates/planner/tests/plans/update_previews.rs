@@ -1,7 +1,7 @@
 //! Tests of what the preview of an update predicts, for three healthy members on five agents.
 
 use etcd_launch::TlsStage;
-use etcd_planner::changes::rollout::{self, Circumstances, Outage, Rollout};
+use etcd_planner::changes::rollout::{self, PreviewContext, Rollout, RolloutOutage};
 use etcd_planner::model::offer::{Bundle, MilliCpus};
 use etcd_planner::restart_order;
 
@@ -26,7 +26,7 @@ fn preview(change: Change) -> (Run, Rollout) {
         };
         (facts(agent).id, total)
     });
-    let circumstances = Circumstances {
+    let circumstances = PreviewContext {
         previous_members: 3,
         restart_order: restart_order(&run.model),
         totals: totals.collect(),
@@ -114,36 +114,36 @@ fn a_member_whose_agent_is_too_small_is_replaced_if_it_may_move() {
 fn the_members_are_those_of_the_whole_change() {
     // Each row has the update; how many members change, join and leave; whether the restart order
     // is known; and the expected outage.
-    let table: [(Change, [usize; 3], bool, Outage); 5] = [
+    let table: [(Change, [usize; 3], bool, RolloutOutage); 5] = [
         (
             |target| target.tls = TlsStage::On,
             [3, 0, 0],
             true,
-            Outage::None,
+            RolloutOutage::None,
         ),
         (
             |target| target.needs.mem.0 += 100,
             [3, 0, 0],
             false,
-            Outage::None,
+            RolloutOutage::None,
         ),
         (
             |target| (target.members, target.tls) = (5, TlsStage::On),
             [5, 2, 0],
             false,
-            Outage::None,
+            RolloutOutage::None,
         ),
         (
             |target| (target.members, target.stop_grace_ms) = (5, 1),
             [3, 2, 0],
             false,
-            Outage::None,
+            RolloutOutage::None,
         ),
         (
             |target| (target.members, target.stop_grace_ms) = (1, 1),
             [1, 0, 2],
             false,
-            Outage::Possible,
+            RolloutOutage::Possible,
         ),
     ];
     for (change, counts, is_order_known, outage) in table {

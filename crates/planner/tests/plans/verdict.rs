@@ -8,7 +8,7 @@ use etcd_planner::Effect;
 use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::command::Command;
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
-use etcd_planner::model::member_status::{MemberStatus, Operation, Symptom};
+use etcd_planner::model::member_status::{MemberStatus, PlannedWork, Symptom};
 use etcd_planner::model::observation::Observation;
 
 use super::ticking::*;
@@ -143,7 +143,7 @@ fn a_start_excuses_only_its_member_and_only_until_that_has_served() {
     let mut service = Service::healthy(3);
     service.relaunch(ONE);
     assert_eq!(service.pass(15, only(ONE, refused)), Verdict::Changing);
-    let operation = Operation::Start;
+    let operation = PlannedWork::Start;
     assert_eq!(
         member_status::of(&service.model, ONE),
         MemberStatus::OutOfService { operation }

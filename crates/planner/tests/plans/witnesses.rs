@@ -47,7 +47,7 @@ fn serves_only_executor(sources: &mut Sources) {
 fn set_task_state(service: &mut Service, pod: SlotName, state: TaskState) {
     service
         .model
-        .see(pod, |seen| seen.task.as_mut().unwrap().state = state);
+        .update_seen(pod, |seen| seen.task.as_mut().unwrap().state = state);
 }
 
 #[test]
@@ -521,7 +521,7 @@ fn a_host_that_stays_away_is_not_lost_again_and_again() {
     service.pass(20, |_, sources| silent(sources));
     let task = service.model.seen_mut(LEADER).unwrap().task.take();
     service.pass(2, |_, sources| silent(sources));
-    service.model.see(LEADER, |seen| seen.task = task);
+    service.model.update_seen(LEADER, |seen| seen.task = task);
     service.pass(2, |_, sources| silent(sources));
     assert!(!keeps_losing(&service));
 

@@ -15,7 +15,7 @@ mod raft;
 mod tls;
 mod versions;
 
-pub(crate) use raft::Block;
+pub(crate) use raft::FirewallRule;
 pub(crate) use tls::Tls;
 use versions::Agreed;
 
@@ -165,7 +165,7 @@ impl Cluster {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Etcd {
     pub(crate) clusters: BTreeMap<ClusterId, Cluster>,
-    pub(crate) blocks: Vec<Block>,
+    pub(crate) blocks: Vec<FirewallRule>,
 }
 
 impl Etcd {

@@ -16,7 +16,7 @@ use etcd_launch::TlsStage;
 use etcd_planner::changes::rollout;
 use etcd_planner::model::command::Command;
 use etcd_planner::model::state::TargetId;
-use world::{Change, Faults, HiddenFault, Lie, Row, Service, ViewFault, World};
+use world::{Change, Faults, HiddenFault, HostAwayCase, Lie, Service, ViewFault, World};
 
 /// Each turn copies the state. With glibc, that takes a third of the time.
 #[global_allocator]
@@ -77,7 +77,11 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
             world.check_nothing_is_left()?;
             return Ok(Ending::Well);
         }
-        well_for = if world.is_well() { well_for + 1 } else { 0 };
+        well_for = if world.is_converged() {
+            well_for + 1
+        } else {
+            0
+        };
         if tick > faults_until && well_for > 10 {
             is_at_rest(world)?;
             return Ok(Ending::Well);
@@ -85,7 +89,7 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
     }
     let decision = world.decide();
     if !world.follows_status()
-        && world.is_quorum_lost_for_good()
+        && world.is_quorum_permanently_lost()
         && world
             .conditions()
             .iter()
@@ -103,7 +107,7 @@ fn run_world(world: &mut World, faults_until: u64) -> Result<Ending, String> {
 /// When all is well there is nothing to do and nothing to explain.
 fn is_at_rest(world: &mut World) -> Result<(), String> {
     let calls = world.calls;
-    let given_back = world.places_to_give_back();
+    let given_back = world.reservations_to_release();
     for _ in 0..20 {
         world.step()?;
     }
@@ -405,7 +409,7 @@ suites! {
             ..faults(250, 60, 60) };
     /// A source goes silent or repeats itself, a member applies nothing, or the database is full.
     faults_without_a_name [60]: |seed| service(by_seed(seed / 2, &[3, 3, 5, 1]), 1),
-        Faults { hidden: 40, kinds: &HiddenFault::UNNAMED, ..at_times(seed, faults(250, 60, 60)) };
+        Faults { hidden: 40, kinds: &HiddenFault::WITHOUT_OWN_CHECK, ..at_times(seed, faults(250, 60, 60)) };
     /// No stop costs the quorum, although a member hangs or a link is broken.
     restarts_meet_hidden_faults [60]: |seed| service(by_seed(seed, &[3, 3, 5]), 1),
         Faults { hidden: 60, kinds: &[HiddenFault::BlockedLink, HiddenFault::Hang], restarts: 10, ..in_peace(250) };
@@ -658,9 +662,9 @@ fn one_election_raises_no_alarm() {
 fn every_operation_with_a_host_away() {
     check_seeds(
         "every_operation_with_a_host_away",
-        seeds(Row::COUNT),
+        seeds(HostAwayCase::COUNT),
         |seed| {
-            let row = Row::of(seed);
+            let row = HostAwayCase::of(seed);
             let new_world = || {
                 // No other fault is injected, but the operator follows `status`.
                 let faults = Faults {
@@ -695,9 +699,10 @@ fn lies_cost_no_quorum_member_or_volume() {
             world
         };
         explained(seed, new_world(), |world| {
-            let undisturbed = new_world().operate(seed, &Default::default())?;
+            let undisturbed = new_world().run_with_lies(seed, &Default::default())?;
             let lie = by_seed(seed / 2, &Lie::ALL);
-            let cost = world.operate(seed, &World::lies(seed, lie, undisturbed.ticks));
+            let cost =
+                world.run_with_lies(seed, &World::lies(seed, lie, undisturbed.ticks));
             cost.and_then(|cost| cost.validate(&undisturbed))
                 .map(|()| Ending::Well)
                 .map_err(|error| format!("{lie:?}: {error}"))
@@ -1032,7 +1037,7 @@ fn a_service_with_a_past_recovers() {
         let service = service(by_seed(seed, &[3, 3, 3, 5]), by_seed(seed / 4, &[0, 2]));
         explained(seed, World::new(seed, service, faults), |world| {
             world
-                .recover_with_a_past(seed.is_multiple_of(3))
+                .recover_with_history(seed.is_multiple_of(3))
                 .map(|()| Ending::Well)
         })
     });

@@ -13,10 +13,10 @@ use etcd_launch::{
     SupersededIdentity, TlsStage, TrialAnswer, TrialVerdict,
 };
 use etcd_planner::commands::plan_commands;
-use etcd_planner::cycle::{self, Shell};
+use etcd_planner::cycle::{self, CycleRuntime};
 use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::command::Command;
-use etcd_planner::model::effect::{Operation, Outcome};
+use etcd_planner::model::effect::{OfferOperation, Outcome};
 use etcd_planner::model::event::{TaskStatus, TaskVerdict};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{
@@ -60,11 +60,11 @@ mod last_copies;
 mod lies;
 mod lineage;
 mod lost_state;
-mod meeting_changes;
 mod mesos;
 mod new_images;
 mod operations;
 mod operator;
+mod overlapping_changes;
 mod overlapping_commands;
 mod past;
 mod permanent_faults;
@@ -92,10 +92,10 @@ mod year;
 
 pub(crate) use disturbed_view::ViewFault;
 pub(crate) use hidden_faults::HiddenFault;
-pub(crate) use host_away::Row;
+pub(crate) use host_away::HostAwayCase;
 pub(crate) use lies::Lie;
-pub(crate) use meeting_changes::Change;
-pub(crate) use overlapping_commands::Kind as CommandKind;
+pub(crate) use overlapping_changes::Change;
+pub(crate) use overlapping_commands::OverlappedCommand as CommandKind;
 pub(crate) use replacement_previews::ReplacementCase;
 
 use self::inbox::{Inbox, Input};
@@ -356,7 +356,7 @@ pub(crate) struct World {
     evidence: operations::Evidence,
     store: store::Store,
     hidden: hidden_faults::HiddenFaults,
-    reader: status::Reader,
+    reader: status::StatusReader,
     permanent: permanent_faults::PermanentFaults,
     refusing: Option<refused_operations::Refusing>,
     standstill: deadlines::Standstill,
@@ -491,7 +491,7 @@ fn at_once<T>(work: impl Future<Output = T>) -> T {
     }
 }
 
-impl Shell for World {
+impl CycleRuntime for World {
     type Stop = Stop;
 
     fn model(&mut self) -> &mut Model {
@@ -574,7 +574,7 @@ impl World {
         let only_obeys = faults.follows_status();
         let obeys = only_obeys || faults.shut_outs > 0 || faults.power_cuts > 0;
         let mut shut_out = shut_out::ShutOut::default();
-        shut_out.panics = faults.shut_outs > 0;
+        shut_out.restores_hastily = faults.shut_outs > 0;
         let agents = (0..service.agents)
             .map(|number| Agent {
                 id: AgentId(format!("agent-{number}")),
@@ -642,7 +642,7 @@ impl World {
             evidence: operations::Evidence::default(),
             store: store::Store::default(),
             hidden: hidden_faults::HiddenFaults::default(),
-            reader: status::Reader::default(),
+            reader: status::StatusReader::default(),
             permanent: permanent_faults::PermanentFaults::default(),
             refusing: None,
             standstill: deadlines::Standstill::default(),
@@ -799,7 +799,7 @@ impl World {
             (self.taken_statuses, self.taken_command) = self.take_in_events();
             self.list_tasks();
             let turn = self.next_turn();
-            match at_once(cycle::carry_out(self, &turn)) {
+            match at_once(cycle::run_cycle(self, &turn)) {
                 Err(Stop::Broken(why)) => return Err(why),
                 Err(Stop::Crash) => return Ok(()),
                 Ok(()) => {}

@@ -43,7 +43,7 @@ impl<R: Reporter> Member<'_, R> {
 
     /// Prepares the data directory for a start of etcd, or returns an error if etcd must not start
     /// with it. Returns `false` if a stop was requested in the meantime.
-    pub(super) async fn pass_gate(&mut self) -> Result<bool, MemberError> {
+    pub(super) async fn prepare_data_directory(&mut self) -> Result<bool, MemberError> {
         let history = self.history();
         // Free the disk space that was reserved for etcd's next WAL file. During the restore of a
         // backup the space stays reserved, because a rollback would need it.
@@ -73,7 +73,7 @@ impl<R: Reporter> Member<'_, R> {
                     if !self.stage_backup().await? {
                         return Ok(false);
                     }
-                    let kept = kept_data::wanted(self.spec, self.data(), owner)?;
+                    let kept = kept_data::required_marker(self.spec, self.data(), owner)?;
                     let aside = volume::set_aside(self.data(), &owner, kept)?;
                     tracing::warn!(aside = %aside.display(), "set aside the data of a former member");
                     wal_reserve::remove_spare_files(&aside);

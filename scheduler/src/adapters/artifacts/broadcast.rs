@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_backup::StoreError;
-use etcd_launch::sealed_snapshot::{SealError, Sealing, SnapshotRequest, StreamKey};
+use etcd_launch::sealed_snapshot::{
+    SealError, SnapshotEncryptor, SnapshotRequest, StreamKey,
+};
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -135,7 +137,7 @@ async fn forward(
 fn seal<Piece: AsRef<[u8]>>(
     data: BoxStream<'static, Result<Piece, StoreError>>,
     header: Vec<u8>,
-    sealing: Sealing,
+    sealing: SnapshotEncryptor,
 ) -> impl Stream<Item = io::Result<Bytes>> + use<Piece> {
     let pieces =
         stream::try_unfold((data, Some(sealing)), async |(mut data, sealing)| {
@@ -157,14 +159,14 @@ fn seal<Piece: AsRef<[u8]>>(
 
 #[cfg(test)]
 mod tests {
-    use etcd_launch::sealed_snapshot::{Opening, SchedulerKey};
+    use etcd_launch::sealed_snapshot::{SchedulerKey, SnapshotDecryptor};
 
     use super::*;
 
     const PIECES: usize = 4 * BUFFERED_PIECES;
 
     struct Download {
-        opening: Opening,
+        opening: SnapshotDecryptor,
         sealed_key: String,
         pieces: BoxStream<'static, io::Result<Bytes>>,
     }
@@ -175,7 +177,8 @@ mod tests {
         fn begin(broadcaster: &Broadcaster, secret: &str, byte: u8) -> Self {
             let key = SchedulerKey::new().unwrap();
             let url = key.add_to(&format!("http://scheduler/{secret}/file"));
-            let (url, opening) = Opening::ask(&url).unwrap().unwrap();
+            let (url, opening) =
+                SnapshotDecryptor::prepare_download(&url).unwrap().unwrap();
             let (header, hidden) =
                 url["http://scheduler/".len()..].split_once('/').unwrap();
             let request = key.read(header, hidden).unwrap();

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use etcd_admin::program::{checksum, copy_and_sum};
+use etcd_admin::binary::{checksum, copy_and_sum};
 use etcd_launch::Sha256;
 
 /// The directory of the copies, in the state directory.

@@ -183,7 +183,7 @@ pub(crate) struct Artifacts {
     /// Snapshots are asked for with it.
     pub(crate) key: SchedulerKey,
     pub(crate) recipients: recipients::Recipients,
-    pub(crate) reusable: reuse::Reusable,
+    pub(crate) reusable: reuse::ReusableBinaryOffers,
     pub(crate) broadcaster: broadcast::Broadcaster,
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd_admin::program::checksum;
+use etcd_admin::binary::checksum;
 use etcd_launch::Sha256;
 use futures_util::Stream;
 

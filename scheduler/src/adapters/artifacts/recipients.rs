@@ -21,7 +21,7 @@ pub(crate) struct Recipients(watch::Sender<VecDeque<(TaskId, String)>>);
 impl Recipients {
     /// Records the public key that a task's executor has announced, replacing the task's earlier
     /// key.
-    pub(crate) fn note(&self, task_id: &str, key: &str) {
+    pub(crate) fn announce_key(&self, task_id: &str, key: &str) {
         self.0.send_modify(|known| {
             known.retain(|(id, _)| id.0 != task_id);
             known.push_front((TaskId(task_id.to_owned()), key.to_owned()));
@@ -53,8 +53,8 @@ mod tests {
     #[tokio::test]
     async fn only_the_key_that_the_task_has_announced_is_admitted() {
         let recipients = Recipients::default();
-        recipients.note("own", "aa");
-        recipients.note("other", "bb");
+        recipients.announce_key("own", "aa");
+        recipients.announce_key("other", "bb");
         for (task, key, expected) in [
             ("own", "aa", true),
             ("own", "bb", false),

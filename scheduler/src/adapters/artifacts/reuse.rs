@@ -48,9 +48,9 @@ struct Offer {
 type Offers = BTreeMap<ReservationId, Offer>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Reusable(Mutex<Offers>);
+pub(crate) struct ReusableBinaryOffers(Mutex<Offers>);
 
-impl Reusable {
+impl ReusableBinaryOffers {
     fn current(&self, now: Instant) -> MutexGuard<'_, Offers> {
         let mut offers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         offers.retain(|_, offer| now < offer.expires_at);
@@ -149,7 +149,7 @@ mod tests {
             fs::write(old.join(file), "").unwrap();
         }
         let (reusable, reservation, now) = (
-            Reusable::default(),
+            ReusableBinaryOffers::default(),
             ReservationId("r".into()),
             Instant::now(),
         );

@@ -22,11 +22,11 @@ impl FileSource {
     /// # Errors
     ///
     /// Fails if one of the binaries is not available.
-    pub(crate) fn fetch(&self, programs: &Programs) -> Result<Fetch, NoCall> {
+    pub(crate) fn fetch(&self, programs: &Programs) -> Result<Fetch, BuildCallError> {
         let fetch = self
             .artifacts
             .fetch(programs, &self.base_url, Instant::now());
-        fetch.map_err(|why| NoCall::NotAtHand {
+        fetch.map_err(|why| BuildCallError::BinariesUnavailable {
             programs: Box::new(programs.clone()),
             why,
         })
@@ -35,12 +35,12 @@ impl FileSource {
 
 /// Why an effect of the planner cannot be turned into a call to Mesos.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoCall {
+pub(crate) enum BuildCallError {
     #[error("cannot write the launch spec: {0}")]
     Spec(#[from] serde_json::Error),
     /// The binaries that the member needs are not available for the agent to fetch.
     #[error("{why}")]
-    NotAtHand {
+    BinariesUnavailable {
         programs: Box<Programs>,
         why: NotAtHand,
     },

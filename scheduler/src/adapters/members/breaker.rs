@@ -105,7 +105,7 @@ struct SentRequest {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// The request is in progress. The number identifies its `Permit`.
+    /// The request is in progress. The number identifies its `RequestPermit`.
     Running(u128),
     #[default]
     Interrupted,
@@ -164,13 +164,13 @@ impl Breaker {
         url: &str,
         bytes: u64,
         initiator: Initiator,
-    ) -> Result<Permit, Suspended> {
+    ) -> Result<RequestPermit, Suspended> {
         let Some(shared) = &self.0 else {
-            return Ok(Permit::default());
+            return Ok(RequestPermit::default());
         };
         let published = shared.published.borrow().clone();
         if bytes < memory_bytes(&published) / HARMLESS_MEMORY_DIVISOR {
-            return Ok(Permit::default());
+            return Ok(RequestPermit::default());
         }
         shared.check_members().await;
         let blocks = |failure: &&SentRequest| {
@@ -188,7 +188,7 @@ impl Breaker {
         let (Some(launch), Some(started_ms)) =
             (launch, shared.latest_start_ms(url).await)
         else {
-            return Ok(Permit::default());
+            return Ok(RequestPermit::default());
         };
         shared.sent().push(SentRequest {
             request,
@@ -200,7 +200,7 @@ impl Breaker {
             since: shared.clock.monotonic(),
             is_of_dry_run: initiator == Initiator::DryRun,
         });
-        let permit = Permit(Some(Tracked {
+        let permit = RequestPermit(Some(Tracked {
             shared: Arc::clone(shared),
             number,
             request,
@@ -355,7 +355,7 @@ fn is_stop_planned(published: &Published, task_id: &TaskId) -> bool {
 /// Tracks an admitted request while it is in progress. Dropping it without calling `succeeded`
 /// means that the request has failed or was cancelled.
 #[derive(Default)]
-pub(crate) struct Permit(Option<Tracked>);
+pub(crate) struct RequestPermit(Option<Tracked>);
 
 struct Tracked {
     shared: Arc<Shared>,
@@ -365,7 +365,7 @@ struct Tracked {
     task_id: TaskId,
 }
 
-impl Permit {
+impl RequestPermit {
     pub(crate) async fn succeeded(self) {
         let Some(tracked) = &self.0 else {
             return;

@@ -26,7 +26,7 @@ use self::requests::{Access, Cost, Rule};
 use self::versions::Versions;
 pub(super) use self::versions::is_password_change_unsafe;
 pub(crate) use self::without_grpc::{certificate_of, metrics};
-use super::breaker::{Breaker, Initiator, Permit};
+use super::breaker::{Breaker, Initiator, RequestPermit};
 use super::probing::running_members;
 use super::tls::MemberTls;
 use super::{host_errors, used_bytes};
@@ -238,9 +238,13 @@ impl Connection {
     /// Checks a request against its `rule` before it is sent: the member's identity, the etcd
     /// versions, the circuit breaker and the leader lock. `bytes` is how much data the request
     /// reads, and `None` means the whole database.
-    async fn admit(&self, rule: Rule, bytes: Option<u64>) -> Result<Permit, EtcdError> {
+    async fn admit(
+        &self,
+        rule: Rule,
+        bytes: Option<u64>,
+    ) -> Result<RequestPermit, EtcdError> {
         if (rule.access, rule.cost) == (Access::Read, Cost::Constant) {
-            return Ok(Permit::default());
+            return Ok(RequestPermit::default());
         }
         let member = Box::pin(self.member()).await?;
         let published = self.client.published();
@@ -248,7 +252,7 @@ impl Connection {
             .as_deref()
             .map_or_else(Versions::unknown, Versions::of);
         (rule.safety)(member, &versions).map_err(not_sent)?;
-        let mut permit = Permit::default();
+        let mut permit = RequestPermit::default();
         if let (Cost::Grows(request), Some(published)) = (rule.cost, &published)
             && let Some(pod) = self.pod(published)
         {

@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn who_may_wait() {
-        let probes = samples::healthy_model().seen_of_all(|seen| seen.probe().cloned());
+        let probes = samples::healthy_model().seen_by_slot(|seen| seen.probe().cloned());
         let well = &probes[&SlotName::of(0)];
         let mut silent = well.clone();
         silent.answer = Err("connection refused".into());

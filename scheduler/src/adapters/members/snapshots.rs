@@ -7,13 +7,13 @@ use etcd_admin::EtcdError;
 use etcd_admin::snapshot::SnapshotStream;
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::WaitingReason;
-use etcd_planner::commands::judging::ClusterStopped;
-use etcd_planner::commands::operations::in_the_way;
-use etcd_planner::health::serving::{Serving, Witness};
+use etcd_planner::commands::operations::blocking;
+use etcd_planner::commands::validation::ClusterStopped;
+use etcd_planner::health::serving::{Serving, ServingWitness};
 use etcd_planner::model::state::Membership;
 use tokio::sync::mpsc;
 
-use super::breaker::{Initiator, Permit};
+use super::breaker::{Initiator, RequestPermit};
 use super::client::{Client, Connection};
 use super::growth::{self, Purpose};
 use crate::adapters::members::probing::running_members;
@@ -35,7 +35,7 @@ pub(crate) const ENDED_WITHIN: Duration = Duration::from_secs(3600);
 const PIECES_AHEAD: usize = 32;
 
 fn are_left(published: &Published, donors: Donors) -> bool {
-    donors == Donors::Left && published.status.health.healthy.is_empty()
+    donors == Donors::HealthyOrSurviving && published.status.health.healthy.is_empty()
 }
 
 /// How many members serve their executors, but do not answer the scheduler. If all followers do, the cluster would survive
@@ -51,7 +51,7 @@ fn serves_out_of_reach(published: &Published) -> usize {
         .filter(|(pod, _)| {
             matches!(
                 published.status.health.serving.get(pod),
-                Some(Serving::Seen(Witness::Executor))
+                Some(Serving::Seen(ServingWitness::Executor))
             )
         })
         .count()
@@ -117,7 +117,7 @@ pub(crate) async fn source_candidates(published: &PublishedReceiver) -> Arc<Publ
 /// What operators are told if no member can be asked for a snapshot.
 pub(crate) fn why_no_source(published: &Published) -> String {
     if !published.state.cluster().is_formed()
-        && let Some(restore) = in_the_way::restore(&published.state)
+        && let Some(restore) = blocking::restore(&published.state)
     {
         return restore.to_string();
     }
@@ -128,10 +128,10 @@ pub(crate) fn why_no_source(published: &Published) -> String {
     for (pod, serving) in &published.status.health.serving {
         match serving {
             Serving::NotKnown(_)
-            | Serving::Seen(Witness::Executor | Witness::Refused) => {
+            | Serving::Seen(ServingWitness::Executor | ServingWitness::Refused) => {
                 unknown.push(pod.to_string())
             }
-            Serving::Absent(_) | Serving::Seen(Witness::Scheduler) => {}
+            Serving::NotServing(_) | Serving::Seen(ServingWitness::Scheduler) => {}
         }
     }
     if unknown.is_empty() {
@@ -200,7 +200,7 @@ impl GuardedStream {
         mut stream: SnapshotStream,
         member: Arc<Connection>,
         purpose: Purpose,
-        permit: Permit,
+        permit: RequestPermit,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         let url = member.url().to_owned();
@@ -353,7 +353,7 @@ mod tests {
                 .status
                 .health
                 .serving
-                .insert(follower, Serving::Seen(Witness::Executor));
+                .insert(follower, Serving::Seen(ServingWitness::Executor));
         }
         check(&published, &["etcd-2"]);
         published.state.edit_slots().remove(SlotName::of(0));
@@ -368,7 +368,7 @@ mod tests {
     fn after_a_loss_of_the_quorum_anyone_is_better_than_nobody() {
         let mut published = published();
         let names = |published: &Published| {
-            let sources = sources(published, Donors::Left).into_iter();
+            let sources = sources(published, Donors::HealthyOrSurviving).into_iter();
             let names: Vec<String> = sources.map(|it| it.pod.to_string()).collect();
             names.join(" ")
         };

@@ -4,7 +4,7 @@ use etcd_launch::{FORMAT, TrialConfig, TrialProgram, TrialRequest, Tuning};
 use etcd_planner::model::programs::Programs;
 use etcd_planner::{Model, room_for_members};
 
-use crate::adapters::artifacts::source::{FileSource, NoCall};
+use crate::adapters::artifacts::source::{BuildCallError, FileSource};
 
 /// The program that runs a member, and the one that is tried.
 const ETCD: &str = "etcd";
@@ -22,7 +22,7 @@ pub(crate) fn request(
     source: &FileSource,
     has_spare_agent: bool,
     trusted_cas: Option<String>,
-) -> Result<Vec<u8>, NoCall> {
+) -> Result<Vec<u8>, BuildCallError> {
     let program = programs.map(|programs| where_to_get(programs, source));
     let request = TrialRequest {
         format: FORMAT,
@@ -51,7 +51,7 @@ pub(crate) fn has_spare_agent(model: &Model) -> bool {
 fn where_to_get(
     programs: &Programs,
     source: &FileSource,
-) -> Result<Option<TrialProgram>, NoCall> {
+) -> Result<Option<TrialProgram>, BuildCallError> {
     if let Some(archive) = &programs.archive {
         return Ok(Some(TrialProgram {
             uri: archive.uri.clone(),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_planner::health::quorum;
-use etcd_planner::model::adoption::{Found, NotAdopted, TaskFound};
+use etcd_planner::model::adoption::{FoundService, FoundTask, NotAdopted};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::{Event, PersistedState, Target, adopt, adopt_remaining};
 use futures_util::future::join_all;
@@ -24,11 +24,11 @@ use tracing::{info, warn};
 
 use crate::adapters::members::client::Client;
 use crate::adapters::members::probing;
-use crate::adapters::mesos::translate::found::{self, Known};
+use crate::adapters::mesos::translate::found::{self, FrameworkView};
 use crate::adapters::mesos::translate::hidden;
-use crate::adapters::mesos::translate::unused::Idle;
+use crate::adapters::mesos::translate::unused::IdleReservation;
 use crate::adapters::mesos::unused;
-use crate::adapters::mesos::witness::{NoWitness, Witness};
+use crate::adapters::mesos::witness::{Witness, WitnessError};
 use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::{Published, PublishedReceiver};
@@ -37,7 +37,7 @@ use crate::state::published::{Published, PublishedReceiver};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Searches Mesos for an earlier service of the same name, in order to adopt it.
-pub(crate) struct Looker {
+pub(crate) struct ServiceFinder {
     pub(crate) master: OperatorClient,
     /// A temporary framework that must appear in the master's answers. It reveals whether the
     /// master hides frameworks.
@@ -47,7 +47,7 @@ pub(crate) struct Looker {
     /// The channel to the event loop.
     pub(crate) facts: FactSender,
     /// Whether the lost state store held the CAs that members with TLS use.
-    pub(crate) had_authorities: bool,
+    pub(crate) had_cas: bool,
 }
 
 /// Whether the lost scheduler state was restored from its copy in the backup store. Nothing is
@@ -73,7 +73,7 @@ enum SearchResult {
 /// Why the search for an earlier service could not be carried out.
 enum SearchError {
     NoAnswer(OperatorError),
-    NoWitness(NoWitness),
+    NoWitness(WitnessError),
     /// The master hides this kind of object, such as "tasks" or "roles", from the scheduler's
     /// principal.
     Hidden(&'static str),
@@ -86,20 +86,20 @@ impl From<OperatorError> for SearchError {
 }
 
 /// Why the scheduler cannot go on to subscribe.
-pub(crate) enum NoStart {
+pub(crate) enum StartupAborted {
     LoopEnded,
     /// The master permanently refuses to register the service's framework.
     Refused(SubscriptionError),
 }
 
-impl Looker {
+impl ServiceFinder {
     /// Searches until an earlier service is adopted or none is found, and returns the persisted
     /// state with which the scheduler subscribes.
-    pub(crate) async fn state_to_begin_with(
+    pub(crate) async fn find_initial_state(
         mut self,
         mut lost: watch::Receiver<LostState>,
         members: &Client,
-    ) -> Result<PersistedState, NoStart> {
+    ) -> Result<PersistedState, StartupAborted> {
         loop {
             let state = lost.borrow_and_update().clone();
             let now = Arc::clone(&self.published.borrow());
@@ -111,12 +111,12 @@ impl Looker {
                     self.facts
                         .send_event(Event::NotAdopted(why))
                         .await
-                        .map_err(|_| NoStart::LoopEnded)?;
+                        .map_err(|_| StartupAborted::LoopEnded)?;
                 }
                 if let Ok(Err(_)) =
                     tokio::time::timeout(RETRY_INTERVAL, lost.changed()).await
                 {
-                    return Err(NoStart::LoopEnded);
+                    return Err(StartupAborted::LoopEnded);
                 }
                 continue;
             }
@@ -125,7 +125,7 @@ impl Looker {
                 self.facts
                     .send_event(Event::Disconnected { why })
                     .await
-                    .map_err(|_| NoStart::LoopEnded)?;
+                    .map_err(|_| StartupAborted::LoopEnded)?;
             }
             let event = match self.search(&now, &state, members).await {
                 _ if lost.has_changed().is_ok_and(|has_changed| has_changed) => continue,
@@ -155,10 +155,10 @@ impl Looker {
                     );
                     return Ok(now.state.clone());
                 }
-                Err(SearchError::NoWitness(NoWitness::Refused(error))) => {
-                    return Err(NoStart::Refused(error));
+                Err(SearchError::NoWitness(WitnessError::Refused(error))) => {
+                    return Err(StartupAborted::Refused(error));
                 }
-                Err(SearchError::NoWitness(NoWitness::NotYet(why))) => {
+                Err(SearchError::NoWitness(WitnessError::NotYet(why))) => {
                     Event::Disconnected { why }
                 }
                 Err(SearchError::NoAnswer(error)) => {
@@ -167,10 +167,10 @@ impl Looker {
                 }
             };
             let sent = self.facts.send_event(event).await;
-            sent.map_err(|_| NoStart::LoopEnded)?;
+            sent.map_err(|_| StartupAborted::LoopEnded)?;
             let is_stored = self.published.wait_for(|it| it.state.has_begun());
             if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, is_stored).await {
-                return Err(NoStart::LoopEnded);
+                return Err(StartupAborted::LoopEnded);
             }
         }
     }
@@ -251,7 +251,7 @@ impl Looker {
         let mut running = infos.filter(|info| tasks.iter().any(|task| of(task, info)));
         let framework = match (running.next(), running.next()) {
             (None, _) if !away.is_empty() => {
-                return Ok(SearchResult::NotYet(NotAdopted::AgentsAway(
+                return Ok(SearchResult::NotYet(NotAdopted::AgentsNotRegistered(
                     away.join(", "),
                 )));
             }
@@ -280,7 +280,7 @@ impl Looker {
             .map(|it| it.executor_info)
             .filter(|it| it.framework_id == framework.id)
             .collect();
-        let known = Known {
+        let known = FrameworkView {
             framework,
             agents: &agents.agents,
             tasks: &tasks,
@@ -295,7 +295,7 @@ impl Looker {
                     if !away.is_empty()
                         && state.slots().values().any(|it| it.placement().is_none()) =>
                 {
-                    SearchResult::NotYet(NotAdopted::AgentsAway(away.join(", ")))
+                    SearchResult::NotYet(NotAdopted::AgentsNotRegistered(away.join(", ")))
                 }
                 Ok(Some(state)) => SearchResult::Service(Box::new(state)),
                 Err(why) => SearchResult::NotYet(why),
@@ -316,7 +316,7 @@ impl Looker {
         let shown = left
             .into_iter()
             .filter(|it| state.shown_as_left().contains(&it.id));
-        for left in shown.filter_map(Idle::if_removed) {
+        for left in shown.filter_map(IdleReservation::if_removed) {
             unused::free(&self.master, &left).await?;
         }
         Ok(())
@@ -326,23 +326,23 @@ impl Looker {
     /// answers. Returns `None` if the service has no reservations.
     async fn build_adopted_state(
         &self,
-        known: &Known<'_>,
+        known: &FrameworkView<'_>,
         now: &Published,
         lost: &LostState,
         members: &Client,
     ) -> Result<Option<PersistedState>, NotAdopted> {
         let mut found = known.service(&now.target);
         if found.tasks.len() < known.tasks.len() {
-            return Err(NotAdopted::PlacesUnknown);
+            return Err(NotAdopted::MemberVolumesUnknown);
         }
-        if found.places.is_empty() {
+        if found.reservations.is_empty() {
             return Ok(None);
         }
         let urls = known.client_urls();
         let needs_cas =
-            self.had_authorities && urls.iter().any(|url| url.starts_with("https://"));
+            self.had_cas && urls.iter().any(|url| url.starts_with("https://"));
         if needs_cas && *lost != LostState::Restored {
-            return Err(NotAdopted::NoAuthorities(found.framework_id));
+            return Err(NotAdopted::CasMissing(found.framework_id));
         }
         let answers =
             join_all(urls.iter().map(|url| probing::ask_once(members, url))).await;
@@ -350,7 +350,7 @@ impl Looker {
         // If no member answers although enough are running, the restored CAs may predate a CA
         // rotation.
         if needs_cas && found.answers.is_empty() && may_have_quorum(&found, &now.target) {
-            return Err(NotAdopted::NoAuthorities(found.framework_id));
+            return Err(NotAdopted::CasMissing(found.framework_id));
         }
         let target = (&now.target_id, &now.target);
         if now.state.may_adopt_minority() {
@@ -366,9 +366,9 @@ impl Looker {
 ///
 /// If fewer are running, silence is expected, since an etcd that has restarted without a quorum
 /// answers no requests.
-fn may_have_quorum(found: &Found, target: &Target) -> bool {
-    let is_reachable = |task: &TaskFound| {
-        found.places.iter().any(|place| {
+fn may_have_quorum(found: &FoundService, target: &Target) -> bool {
+    let is_reachable = |task: &FoundTask| {
+        found.reservations.iter().any(|place| {
             place.placement.reservation_id == task.reservation_id
                 && !place.placement.address.is_empty()
         })

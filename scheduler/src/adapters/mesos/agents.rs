@@ -152,7 +152,8 @@ pub(crate) async fn watch_agents(
                     return;
                 }
                 let now = Arc::clone(&published.borrow());
-                let places = found::own_places(&answer.agents, &now.state, &now.target);
+                let places =
+                    found::own_reservations(&answer.agents, &now.state, &now.target);
                 facts
                     .observe(asked, Observation::Reservations(places))
                     .await;

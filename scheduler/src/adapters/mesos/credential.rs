@@ -91,7 +91,7 @@ pub(crate) fn read(path: &Path, principal: &str) -> Result<Vec<Credential>, Unus
 /// both forms.
 fn parse(text: &str) -> Result<[String; 2], String> {
     if text.trim_start().starts_with(['{', '[']) {
-        return json_text::texts(text, ["principal", "secret"]);
+        return json_text::string_fields(text, ["principal", "secret"]);
     }
     let words: Vec<&str> = text.split_whitespace().collect();
     match words[..] {

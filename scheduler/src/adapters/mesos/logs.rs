@@ -33,7 +33,7 @@ const MAX_TAIL_CHUNKS: usize = 64;
 
 /// Why a pod's log cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoLog {
+pub(crate) enum LogError {
     /// The pod is still waiting for a reservation, or for its turn to be launched.
     #[error(
         "{0} is not launched yet, so it has no log. `status` says what it waits for."
@@ -53,7 +53,7 @@ pub(crate) enum NoLog {
     #[error(
         "Agent {0} is not connected to Mesos. Its logs can be read when the agent is back."
     )]
-    Away(Hostname),
+    AgentNotConnected(Hostname),
     /// The agent has answered 401: the scheduler sent no credential, or one that the agent does not
     /// know.
     #[error(
@@ -73,10 +73,10 @@ pub(crate) enum NoLog {
     /// The read has timed out, because the agent did not respond or too many logs are being read at
     /// once.
     #[error("Agent {0} did not send the log within {1} s.")]
-    Late(Hostname, u64),
+    ReadTimedOut(Hostname, u64),
     /// The client has sent a malformed log cursor.
     #[error("`after` must be the value `next` of an earlier answer.")]
-    BadMark,
+    BadCursor,
 }
 
 /// The name of the current log file in the sandbox.
@@ -120,26 +120,26 @@ impl fmt::Display for LogCursor {
 }
 
 impl FromStr for LogCursor {
-    type Err = NoLog;
+    type Err = LogError;
 
-    fn from_str(text: &str) -> Result<Self, NoLog> {
+    fn from_str(text: &str) -> Result<Self, LogError> {
         let is_id_char =
             |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
         let parts: Vec<&str> = text.split('/').collect();
         let [agent, executor, file, offset] = parts[..] else {
-            return Err(NoLog::BadMark);
+            return Err(LogError::BadCursor);
         };
         let files = [CURRENT_FILE, ROTATED_FILE];
         let Some(file) = files.into_iter().find(|it| *it == file) else {
-            return Err(NoLog::BadMark);
+            return Err(LogError::BadCursor);
         };
         let are_ids_valid = [agent, executor]
             .iter()
             .all(|id| id.chars().all(is_id_char));
         if !are_ids_valid {
-            return Err(NoLog::BadMark);
+            return Err(LogError::BadCursor);
         }
-        let offset: u64 = offset.parse().map_err(|_| NoLog::BadMark)?;
+        let offset: u64 = offset.parse().map_err(|_| LogError::BadCursor)?;
         Ok(LogCursor {
             agent: AgentId(agent.to_owned()),
             executor: ExecutorId(executor.to_owned()),
@@ -190,7 +190,7 @@ impl LogReader<'_> {
     /// # Errors
     ///
     /// Fails if the log does not exist, or if the agent does not return it in time.
-    pub(crate) async fn read(&self, start: LogStart) -> Result<LogPage, NoLog> {
+    pub(crate) async fn read(&self, start: LogStart) -> Result<LogPage, LogError> {
         let reading = async {
             // `acquire` cannot fail, since the semaphore is never closed.
             let _permit = READERS.acquire().await;
@@ -205,7 +205,7 @@ impl LogReader<'_> {
     /// # Errors
     ///
     /// Fails for the same reasons as [`LogReader::read`].
-    pub(crate) async fn last_lines(&self, count: usize) -> Result<Vec<String>, NoLog> {
+    pub(crate) async fn last_lines(&self, count: usize) -> Result<Vec<String>, LogError> {
         let mut start = LogStart::Last(count);
         let mut lines = Vec::new();
         loop {
@@ -220,10 +220,10 @@ impl LogReader<'_> {
     }
 
     /// Returns the error to report when a read has timed out after `within`.
-    pub(crate) fn timeout_error(&self, within: Duration) -> NoLog {
+    pub(crate) fn timeout_error(&self, within: Duration) -> LogError {
         self.launch()
-            .map_or(NoLog::NotLaunched(self.pod), |launch| {
-                NoLog::Late(self.host(&launch.agent_id), within.as_secs())
+            .map_or(LogError::NotLaunched(self.pod), |launch| {
+                LogError::ReadTimedOut(self.host(&launch.agent_id), within.as_secs())
             })
     }
 
@@ -231,7 +231,7 @@ impl LogReader<'_> {
         self.published.state.slots().get(self.pod)?.launch()
     }
 
-    async fn read_now(&self, start: LogStart) -> Result<LogPage, NoLog> {
+    async fn read_now(&self, start: LogStart) -> Result<LogPage, LogError> {
         let launch = self.launch();
         let is_of_launch = |cursor: &LogCursor| {
             launch.is_some_and(|it| it.executor_id == cursor.executor)
@@ -241,7 +241,7 @@ impl LogReader<'_> {
         {
             return self.after_other_launch(cursor, launch).await;
         }
-        let launch = launch.ok_or(NoLog::NotLaunched(self.pod))?;
+        let launch = launch.ok_or(LogError::NotLaunched(self.pod))?;
         let beginning = LogCursor::beginning(launch);
         let sandbox = self.sandbox(&beginning)?;
         let cursor = match start {
@@ -260,7 +260,7 @@ impl LogReader<'_> {
         match part {
             Some(part) => Ok(part),
             None if is_starting => Ok(sandbox.part(Vec::new(), beginning, false)),
-            None => Err(NoLog::Deleted(self.pod, sandbox.agent.hostname.clone())),
+            None => Err(LogError::Deleted(self.pod, sandbox.agent.hostname.clone())),
         }
     }
 
@@ -270,7 +270,7 @@ impl LogReader<'_> {
         &self,
         cursor: &LogCursor,
         launch: Option<&Launch>,
-    ) -> Result<LogPage, NoLog> {
+    ) -> Result<LogPage, LogError> {
         let rest = async {
             self.sandbox(cursor)?
                 .read_from(cursor, launch.is_some())
@@ -300,14 +300,15 @@ impl LogReader<'_> {
         }
     }
 
-    fn sandbox(&self, cursor: &LogCursor) -> Result<Sandbox<'_>, NoLog> {
-        let agents = self.published.agents.as_ref().ok_or(NoLog::NotListed)?;
+    fn sandbox(&self, cursor: &LogCursor) -> Result<Sandbox<'_>, LogError> {
+        let agents = self.published.agents.as_ref().ok_or(LogError::NotListed)?;
         let framework = self.published.state.framework_id();
-        let framework = framework.ok_or(NoLog::NotListed)?;
+        let framework = framework.ok_or(LogError::NotListed)?;
         let agent = agents
             .get(&cursor.agent)
             .filter(|it| !it.address.is_empty());
-        let agent = agent.ok_or_else(|| NoLog::Away(self.host(&cursor.agent)))?;
+        let agent =
+            agent.ok_or_else(|| LogError::AgentNotConnected(self.host(&cursor.agent)))?;
         let executor = &cursor.executor;
         Ok(Sandbox {
             master: self.master,
@@ -366,7 +367,7 @@ impl Sandbox<'_> {
         &self,
         file: &'static str,
         part: Option<Range<u64>>,
-    ) -> Result<Option<FileChunk>, NoLog> {
+    ) -> Result<Option<FileChunk>, LogError> {
         let path = format!("{}/{file}", self.directory);
         let agent = self.agent.hostname.clone();
         self.master
@@ -376,18 +377,18 @@ impl Sandbox<'_> {
             Ok(answer) => answer,
             Err(OperatorError::Refused { status: 404, .. }) => return Ok(None),
             Err(OperatorError::Refused { status: 401, .. }) => {
-                return Err(NoLog::Credential(agent));
+                return Err(LogError::Credential(agent));
             }
             Err(OperatorError::Refused { status: 403, .. }) => {
-                return Err(NoLog::Forbidden(agent));
+                return Err(LogError::Forbidden(agent));
             }
-            Err(why) => return Err(NoLog::Unreadable(agent, why.to_string())),
+            Err(why) => return Err(LogError::Unreadable(agent, why.to_string())),
         };
         let chunk = serde_json::from_slice(&answer);
-        chunk.map_err(|why| NoLog::Unreadable(agent, why.to_string()))
+        chunk.map_err(|why| LogError::Unreadable(agent, why.to_string()))
     }
 
-    async fn size(&self, file: &'static str) -> Result<Option<u64>, NoLog> {
+    async fn size(&self, file: &'static str) -> Result<Option<u64>, LogError> {
         Ok(self
             .request_file(file, None)
             .await?
@@ -398,7 +399,7 @@ impl Sandbox<'_> {
         &self,
         file: &'static str,
         part: Range<u64>,
-    ) -> Result<Vec<u8>, NoLog> {
+    ) -> Result<Vec<u8>, LogError> {
         let chunk = self.request_file(file, Some(part)).await?;
         Ok(chunk.map(|chunk| chunk.data).unwrap_or_default())
     }
@@ -409,7 +410,7 @@ impl Sandbox<'_> {
         &self,
         beginning: &LogCursor,
         mut wanted: usize,
-    ) -> Result<Option<LogCursor>, NoLog> {
+    ) -> Result<Option<LogCursor>, LogError> {
         let mut found = None;
         let mut chunks = 0;
         for file in [CURRENT_FILE, ROTATED_FILE] {
@@ -438,7 +439,7 @@ impl Sandbox<'_> {
         &self,
         cursor: &LogCursor,
         has_ended: bool,
-    ) -> Result<Option<LogPage>, NoLog> {
+    ) -> Result<Option<LogPage>, LogError> {
         let &LogCursor { file, offset, .. } = cursor;
         let leads_to =
             |file, offset| Some(self.part(Vec::new(), cursor.at(file, offset), true));

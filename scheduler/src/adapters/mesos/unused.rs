@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use mesos_v1::{OperatorClient, OperatorError};
 
-use crate::adapters::mesos::translate::unused::{self, FreeableReservation, Idle};
+use crate::adapters::mesos::translate::unused::{
+    self, FreeableReservation, IdleReservation,
+};
 use crate::state::published::PublishedReceiver;
 
 /// Asks the master for the reservations that neither a task nor a known service uses.
@@ -16,7 +18,7 @@ use crate::state::published::PublishedReceiver;
 pub(crate) async fn find(
     master: &OperatorClient,
     published: &PublishedReceiver,
-) -> Result<Vec<Idle>, OperatorError> {
+) -> Result<Vec<IdleReservation>, OperatorError> {
     let agents = master.get_agents().await?.agents;
     // The frameworks are listed after the agents. A service registers before it reserves anything,
     // so this list has the framework of every reservation just seen.

@@ -19,7 +19,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why the temporary framework is not registered.
 #[derive(Debug)]
-pub(crate) enum NoWitness {
+pub(crate) enum WitnessError {
     /// No master has accepted the registration yet. The string is the reason.
     NotYet(String),
     /// The master has refused the registration permanently.
@@ -65,13 +65,13 @@ impl Witness {
     /// # Errors
     ///
     /// Fails if the framework is not registered at present.
-    pub(crate) async fn id(&mut self) -> Result<String, NoWitness> {
+    pub(crate) async fn id(&mut self) -> Result<String, WitnessError> {
         let session = match &mut self.session {
             Some(session) => session,
             none => {
                 let started = SchedulerSession::start(self.config.clone());
                 let (_, session) =
-                    started.map_err(|why| NoWitness::NotYet(why.to_string()))?;
+                    started.map_err(|why| WitnessError::NotYet(why.to_string()))?;
                 none.insert(session)
             }
         };
@@ -82,7 +82,7 @@ impl Witness {
                 Err(_) => REGISTRATION_TIMEOUT,
             };
             let Ok(event) = timeout(max_wait, session.recv()).await else {
-                return self.id.clone().map_err(NoWitness::NotYet);
+                return self.id.clone().map_err(WitnessError::NotYet);
             };
             match event {
                 Some(SessionEvent::Connected { framework_id, .. }) => {
@@ -102,10 +102,10 @@ impl Witness {
                     self.session = None;
                     let why = "Mesos has removed the temporary discovery framework";
                     self.id = Err(why.to_owned());
-                    return Err(NoWitness::NotYet(why.to_owned()));
+                    return Err(WitnessError::NotYet(why.to_owned()));
                 }
                 Some(SessionEvent::Failed { error }) => {
-                    return Err(NoWitness::Refused(error));
+                    return Err(WitnessError::Refused(error));
                 }
             }
         }

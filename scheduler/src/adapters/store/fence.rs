@@ -27,17 +27,17 @@ pub(crate) mod tests {
     use super::*;
 
     #[derive(Debug, Default)]
-    pub(crate) struct StandInLock {
+    pub(crate) struct MockLock {
         is_lost: AtomicBool,
     }
 
-    impl StandInLock {
+    impl MockLock {
         pub(crate) fn lose(&self) {
             self.is_lost.store(true, Ordering::Relaxed);
         }
     }
 
-    impl Election for StandInLock {
+    impl Election for MockLock {
         fn is_leader(&self) -> bool {
             !self.is_lost.load(Ordering::Relaxed)
         }

@@ -33,7 +33,7 @@ mod lock;
 mod migration;
 pub(crate) mod option_keys;
 mod partial_restore;
-mod past;
+mod stored_history;
 
 mod sealed;
 pub(crate) mod stable_uuid;
@@ -50,10 +50,10 @@ use etcd_planner::model::state::{STATE_FORMAT, STATE_LIMIT_BYTES, TargetId};
 use etcd_planner::{PersistedState, Target};
 pub(crate) use fence::Fence;
 use file::FileStore;
-pub(crate) use past::PAST_LIMIT_BYTES;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+pub(crate) use stored_history::HISTORY_LIMIT_BYTES;
 pub(crate) use zookeeper::election::{Readiness, holder as this_scheduler};
 pub(crate) use zookeeper::servers::resolve as resolve_zookeeper;
 pub(crate) use zookeeper::standbys::StandbyReport;
@@ -62,7 +62,7 @@ pub(crate) use zookeeper::{
 };
 
 use crate::options_gate::EtcdChoice;
-use crate::options_gate::{Configuration, Permit};
+use crate::options_gate::{Configuration, TargetPermit};
 
 /// Name of the store's file in the state directory.
 pub(crate) const STORE_FILE: &str = "scheduler.redb";
@@ -355,7 +355,7 @@ impl Store {
         match &self.backend {
             Backend::File(_) => {
                 // It may not be there.
-                let _ = std::fs::remove_file(self.past_file());
+                let _ = std::fs::remove_file(self.history_file());
                 std::fs::remove_file(&self.path)
                     .map_err(StoreError::system("delete", &self.path))
             }
@@ -421,7 +421,10 @@ impl Store {
     }
 
     /// Stores the target that the options gate has permitted, and returns its ID. Storing it again changes nothing.
-    pub(crate) fn put_target(&self, permit: &Permit) -> Result<TargetId, StoreError> {
+    pub(crate) fn put_target(
+        &self,
+        permit: &TargetPermit,
+    ) -> Result<TargetId, StoreError> {
         let target = StoredTarget::new(permit.configuration(), permit.target().clone());
         let id = target.id();
         self.write_target(&id, &target)?;

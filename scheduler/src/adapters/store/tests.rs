@@ -8,7 +8,7 @@ use etcd_config::GivenOptions;
 use etcd_launch::{ClusterId, ClusterToken, MemberId, SlotName};
 use etcd_planner::model::offer::FrameworkId;
 use etcd_planner::model::state::{
-    Cluster, Enrolled, Incarnation, Membership, ReplaceMethod, Replacement, Slot,
+    Cluster, EnrolledMember, Incarnation, Membership, ReplaceMethod, Replacement, Slot,
 };
 use etcd_planner::model::target::Network;
 use etcd_planner::{Model, Timestamp};
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup;
-use crate::options_gate::{Binaries, Findings};
+use crate::options_gate::{Binaries, InspectionFindings};
 use crate::samples;
 
 fn directory() -> TempDir {
@@ -360,7 +360,7 @@ fn format_1_stays_readable() {
     let pod: &Slot = &state.slots()[SlotName::of(0)];
     assert_eq!(
         *pod.membership(),
-        Membership::InitialMember(Enrolled {
+        Membership::InitialMember(EnrolledMember {
             member_id: MemberId(0xb0),
             peer_url: "http://127.0.0.2:2380".into(),
             launched: true,
@@ -415,7 +415,7 @@ fn the_release_before_start_options_goes_on() {
     assert_eq!(store.start_options().unwrap(), None);
     store.upgrade().unwrap();
 
-    let served = Findings::from(Binaries::from(before.target.program.clone()));
+    let served = InspectionFindings::from(Binaries::from(before.target.program.clone()));
     let start = |mem: u64, count: u64, user: &str| {
         let mut options = samples::options();
         options.service.user = user.into();

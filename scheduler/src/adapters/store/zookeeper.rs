@@ -26,8 +26,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 pub(crate) use credentials::StateAccess;
-use credentials::{Credentials, Line};
-use election::{Lock, Readiness, keep, lock_of, take};
+use credentials::{CredentialLine, Credentials};
+use election::{Lock, Readiness, acquire_lock, keep_lock, lock_of};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -162,7 +162,7 @@ impl LockHolder {
     }
 
     pub(crate) async fn follow_credentials(self) {
-        credentials::follow(self.place, self.lock).await;
+        credentials::sync_acls(self.place, self.lock).await;
     }
 }
 
@@ -187,9 +187,9 @@ impl ZooKeeper {
     ) -> Result<Self, StoreError> {
         let at = place.clone();
         Self::with_session(place, async move {
-            let lock = Arc::new(Lock(Mutex::new(take(&at, standby).await?)));
+            let lock = Arc::new(Lock(Mutex::new(acquire_lock(&at, standby).await?)));
 
-            let task = spawn_detached(keep(at, Arc::clone(&lock)));
+            let task = spawn_detached(keep_lock(at, Arc::clone(&lock)));
             let (keeping, has_crashed) =
                 (task.abort_handle(), Arc::<AtomicBool>::default());
             let crash = Arc::clone(&has_crashed);
@@ -256,7 +256,7 @@ impl ZooKeeper {
     pub(super) fn check_term(&self) -> Result<(), StoreError> {
         let held = lock_of(&self.lock()?.0);
         let has_expired =
-            held.sure_since.elapsed() >= held.lock.client().session_timeout();
+            held.confirmed_at.elapsed() >= held.lock.client().session_timeout();
         let is_abandoned = matches!(&self.session, Session::Holder { has_crashed, .. } if has_crashed.load(Ordering::Relaxed));
         if is_abandoned || self.place.is_standby && (has_expired || held.was_lost) {
             return Err(self.no_lock());
@@ -513,7 +513,10 @@ async fn connect(place: &ZooKeeperPlace) -> Result<Client, Error> {
     connect_as(place, &lines.unwrap_or_default()).await
 }
 
-async fn connect_as(place: &ZooKeeperPlace, lines: &[Line]) -> Result<Client, Error> {
+async fn connect_as(
+    place: &ZooKeeperPlace,
+    lines: &[CredentialLine],
+) -> Result<Client, Error> {
     let mut connector = Client::connector()
         .with_session_timeout(SESSION)
         .with_connection_timeout(SILENCE_LIMIT)

@@ -222,7 +222,7 @@ fn expiring_certificates_are_found_until_they_are_renewed() {
             authority: None,
             expires,
         });
-        model.see(SlotName::of(1), |seen| {
+        model.update_seen(SlotName::of(1), |seen| {
             seen.certificates = Some(CertificatesSeen {
                 clients: None,
                 peers,

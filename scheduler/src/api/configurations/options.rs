@@ -14,7 +14,7 @@ use super::etag;
 use crate::adapters::store::{StoredTarget, option_keys};
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, Authorized, answer, from_store};
-use crate::controllers::options::stored::in_full;
+use crate::controllers::options::stored::with_missing_defaults;
 use crate::state::clock;
 
 pub(crate) fn option_change(change: &Change) -> OptionChange {
@@ -80,7 +80,7 @@ pub(super) async fn show(
     let mut body = ConfigurationOptions {
         target_id: id.0.clone(),
         given: stored.given,
-        options: in_full(&stored.options),
+        options: with_missing_defaults(&stored.options),
     };
     if scope < Scope::Write {
         body.given.iter_mut().for_each(redact_document);

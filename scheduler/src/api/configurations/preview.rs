@@ -5,7 +5,7 @@ use etcd_api::configurations::{ChangePreview, OptionChange, TargetChange};
 use etcd_config::{Change, ChangeClass, Options};
 use etcd_launch::SlotName;
 use etcd_planner::changes::rollout::{
-    self, AgentTotals, Circumstances, MemberChange, Prerequisite, Rollout,
+    self, AgentTotals, MemberChange, Prerequisite, PreviewContext, Rollout,
 };
 use etcd_planner::model::state::TargetId;
 use etcd_planner::status::{STORE_NOT_IN_FILE, quota_shortage};
@@ -17,13 +17,13 @@ use crate::adapters::store::StoredTarget;
 use crate::api::refusal::Refusal;
 use crate::api::{ApiState, from_store};
 use crate::controllers::options::{client_impact, rollback};
-use crate::options_gate::Permit;
+use crate::options_gate::TargetPermit;
 use crate::state::published::Published;
 
 pub(super) async fn build(
     state: &ApiState,
     published: &Published,
-    permit: &Permit,
+    permit: &TargetPermit,
     dry_run: bool,
 ) -> Result<ChangePreview, Refusal> {
     let (changes, target, options) = (
@@ -75,7 +75,7 @@ pub(super) async fn build(
             .collect(),
         restarts_members: !rollout.members.is_empty(),
         order: pods(|_| true),
-        client_impact: client_impact::of(
+        client_impact: client_impact::describe_impact(
             changes,
             target,
             &rollout,
@@ -124,7 +124,7 @@ fn predict(
     published: &Published,
     mut state: PersistedState,
     agents: Option<&AgentList>,
-    permit: &Permit,
+    permit: &TargetPermit,
     id: &TargetId,
     restarts_scheduler: bool,
 ) -> Rollout {
@@ -154,7 +154,7 @@ fn predict(
         totals.clone_from(&list.totals);
     }
     let order = published.restart_order.clone();
-    let circumstances = Circumstances {
+    let circumstances = PreviewContext {
         previous_members: published.target.members,
         restart_order: order,
         totals,
@@ -218,7 +218,7 @@ fn exceeded_quota(
     Some(format!("a larger quota. {explanation}"))
 }
 
-async fn backup_warnings(state: &ApiState, permit: &Permit) -> Vec<String> {
+async fn backup_warnings(state: &ApiState, permit: &TargetPermit) -> Vec<String> {
     let (options, given, target) = (
         &permit.configuration().options,
         &permit.configuration().given,
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn a_rollout_waits_for_an_unhealthy_member() {
         let mut model = samples::healthy_model();
-        model.see(etcd_launch::SlotName::of(1), |seen| seen.set_probe(None));
+        model.update_seen(etcd_launch::SlotName::of(1), |seen| seen.set_probe(None));
         let published = samples::published(&model);
         assert!(waits(&published, &Rollout::default()).is_empty());
         model.target.tuning.heartbeat_interval_ms += 1;

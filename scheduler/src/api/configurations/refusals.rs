@@ -6,7 +6,7 @@ use etcd_config::load::{LoadError, LoadErrors, abbreviate};
 
 use crate::api::answer;
 use crate::api::refusal::Refused;
-use crate::options_gate::{Refusals, Rule};
+use crate::options_gate::{OptionRefusals, Rule};
 
 /// The length to which an error response shortens a refused value, and also the reason for refusing
 /// it.
@@ -43,7 +43,7 @@ pub(super) fn not_understood(errors: LoadErrors) -> Refused {
 /// options. `introduction` is listed before them.
 pub(super) fn refused_by_gate(
     introduction: Option<String>,
-    refusals: &Refusals,
+    refusals: &OptionRefusals,
 ) -> Refused {
     let mut reasons = Vec::from_iter(introduction.map(|reason| ChangeReason {
         option: None,

@@ -19,15 +19,17 @@ use super::{cancel, etag, preview};
 use crate::adapters::store::StoredTarget;
 use crate::api::refusal::{Answer, Refusal, Refused};
 use crate::api::{ApiState, Authorized, answer, asking, from_store};
-use crate::controllers::options::inspection::Access;
+use crate::controllers::options::inspection::InspectionAccess;
 use crate::controllers::options::rollback::{self, Rollback};
 use crate::controllers::options::stored::configuration_of;
 use crate::controllers::options::{binaries, inspection, proposals, unreadable};
-use crate::options_gate::{self, Configuration, Facts, Permit, Proposal, Refusals, Way};
+use crate::options_gate::{
+    self, Configuration, Facts, OptionRefusals, Proposal, ProposalKind, TargetPermit,
+};
 use crate::state::commands::{Actor, Command, CommandRefusal};
 use crate::state::published::Published;
 use crate::state::{clock, freshness};
-use crate::told::history::largest_database;
+use crate::telemetry::history::largest_database;
 
 /// How many times a change without `If-Match` is attempted if other clients keep changing the
 /// target concurrently.
@@ -154,7 +156,7 @@ pub(crate) async fn update(
         let proposal =
             Box::pin(propose(state, &published, &current, request.options)).await?;
         let mut undoes = None;
-        if proposal.way == Way::Undo {
+        if proposal.kind == ProposalKind::Undo {
             let options = Vec::from_iter(
                 proposal
                     .changes(Some(&current))
@@ -265,7 +267,7 @@ pub(crate) async fn validate(
     current: &Configuration,
     proposal: Proposal,
     dry_run: bool,
-) -> Result<Permit, Refusals> {
+) -> Result<TargetPermit, OptionRefusals> {
     let binaries = Box::pin(binaries::requested(
         current,
         &proposal,
@@ -274,7 +276,7 @@ pub(crate) async fn validate(
         dry_run,
     ))
     .await;
-    let access = Access {
+    let access = InspectionAccess {
         secrets: &state.secrets,
         fence: &state.store.fence(),
     };
@@ -325,7 +327,7 @@ pub(crate) async fn submit(
     state: &ApiState,
     by: &Actor,
     published: &Published,
-    permit: &Permit,
+    permit: &TargetPermit,
 ) -> Result<Submission, Refused> {
     let (wanted, target) = (permit.configuration(), permit.target());
     if StoredTarget::new(wanted, target.clone()).id() == published.target_id {

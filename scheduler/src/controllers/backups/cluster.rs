@@ -49,7 +49,7 @@ impl ManagedCluster {
         verification: Arc<VerificationTasks>,
     ) -> Self {
         let first = Arc::clone(&published.borrow());
-        let view = Arc::new(view::of(&first));
+        let view = Arc::new(view::cluster_view(&first));
         ManagedCluster {
             published,
             members,
@@ -66,7 +66,7 @@ impl Cluster for ManagedCluster {
         let (source, view) = &mut *self.last.lock();
         let latest = Arc::clone(&self.published.borrow());
         if !Arc::ptr_eq(source, &latest) {
-            *view = Arc::new(view::of(&latest));
+            *view = Arc::new(view::cluster_view(&latest));
             *source = latest;
         }
         Arc::clone(view)
@@ -133,7 +133,7 @@ impl Cluster for ManagedCluster {
             revision: begun.revision,
             version: begun.version,
             pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
-            reading: Box::new(reading),
+            defragmentation_guard: Box::new(reading),
         })
     }
 

@@ -23,8 +23,8 @@ use crate::adapters::store::{Entry, Fence, Store, StoreError};
 use crate::state::clock;
 use crate::state::commands::Actor;
 use crate::state::facts::{Fact, FactSender};
-use crate::told::events::{EventLog, NewEvent};
-use crate::told::metrics::Metrics;
+use crate::telemetry::events::{EventLog, NewEvent};
+use crate::telemetry::metrics::Metrics;
 
 /// The key of the backup service's entry in the state store.
 pub(crate) const STATE_KEY: &str = "backup-state";

@@ -45,7 +45,7 @@ impl Request {
     fn of(published: &Published, backups: &BackupService) -> Option<Self> {
         let state = &published.state;
         let of_volumes = etcd_planner::clusters_to_compare(&published.model);
-        let is_adopting = state.cluster().is_unknown();
+        let is_adopting = state.cluster().is_identity_unknown();
         if of_volumes.is_none() && !is_adopting {
             return None;
         }
@@ -66,7 +66,7 @@ impl Request {
     }
 }
 
-pub(crate) struct NewestFinder {
+pub(crate) struct BackupPositionReporter {
     backups: Arc<BackupService>,
     published: PublishedReceiver,
     facts: FactSender,
@@ -74,13 +74,13 @@ pub(crate) struct NewestFinder {
     reported: watch::Sender<StoredBackups>,
 }
 
-impl NewestFinder {
+impl BackupPositionReporter {
     pub(crate) fn new(
         backups: Arc<BackupService>,
         published: PublishedReceiver,
         facts: FactSender,
     ) -> Self {
-        NewestFinder {
+        BackupPositionReporter {
             backups,
             published,
             facts,
@@ -259,7 +259,7 @@ fn best_points(
     if let Some((cluster_id, latest)) = current.zip(catalog.newest_of_current()) {
         // If a newer recovery point was skipped but its data may still exist, use that one. Reading
         // it either yields the error to report, or marks it as damaged.
-        let point = match Latest::obstacle(&latest.skipped) {
+        let point = match Latest::newest_repairable(&latest.skipped) {
             Some((newer, _)) => newer.clone(),
             None => latest.point,
         };

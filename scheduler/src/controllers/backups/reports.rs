@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::adapters::members::breaker::Breaker;
 use crate::state::clock;
-use crate::told::events::{EventLog, NewEvent};
-use crate::told::metrics::Metrics;
+use crate::telemetry::events::{EventLog, NewEvent};
+use crate::telemetry::metrics::Metrics;
 
 /// How often the warnings are recomputed even if nothing has changed, since some arise from the
 /// passing of time alone.

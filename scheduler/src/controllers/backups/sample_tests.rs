@@ -104,7 +104,7 @@ fn a_volume_that_1_7_0_has_saved_keeps_its_backup() {
 
 #[test]
 fn the_entry_of_2_0_0_opens_whole() {
-    crate::release_2_0_0::assert_entry_is_whole::<PersistedState>(STATE_KEY);
+    crate::release_2_0_0::assert_entry_round_trips::<PersistedState>(STATE_KEY);
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn unfinished(restore: &PartialRestore) -> Option<PrefixRestoreFacts> {
     }
     Some(PrefixRestoreFacts {
         backup: restore.order.backup.clone(),
-        state: restore.state.said().to_owned(),
+        state: restore.state.status_phrase().to_owned(),
         progress: restore.progress(),
     })
 }

@@ -30,7 +30,7 @@ use crate::state::published::Published;
 
 /// The test fixture: a healthy cluster whose three pods all point to the same etcd process, and a
 /// backup service that retains two backups.
-struct Site {
+struct BackupFixture {
     etcd: Etcd,
     published: watch::Sender<Arc<Published>>,
     wiring: BackupWiring,
@@ -39,7 +39,7 @@ struct Site {
     _state_directory: TempDir,
 }
 
-impl Site {
+impl BackupFixture {
     async fn new() -> Self {
         let etcd = Etcd::start("ours").await;
         let status = etcd.client.status().await.unwrap();
@@ -85,7 +85,7 @@ impl Site {
             backup.keep_weekly,
             backup.keep_monthly,
         ) = (2, 0, 0, 0, 0);
-        Site {
+        BackupFixture {
             etcd,
             published,
             backups: wiring.start(),

@@ -12,10 +12,10 @@ use crate::adapters::members::probing::running_members;
 use crate::adapters::members::{self, hashing, snapshots};
 use crate::options_gate;
 use crate::state::published::Published;
-use crate::told::events::has_work;
-use crate::told::history::largest_database;
+use crate::telemetry::events::has_requested_work;
+use crate::telemetry::history::largest_database;
 
-pub(super) fn of(published: &Published) -> ClusterView {
+pub(super) fn cluster_view(published: &Published) -> ClusterView {
     let (state, cluster) = (&published.state, published.state.cluster());
     ClusterView {
         id: cluster.reported_id(),
@@ -23,7 +23,7 @@ pub(super) fn of(published: &Published) -> ClusterView {
         origin: origin(published),
         is_formed: cluster.is_formed(),
         adopted_at_ms: state.adopted().map(|at| at.0),
-        has_running_plan: has_work(published),
+        has_running_plan: has_requested_work(published),
         is_stopped: cluster
             .shutdown()
             .is_some_and(|shutdown| shutdown.stage != ShutdownStage::BackingUp),

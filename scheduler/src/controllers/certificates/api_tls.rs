@@ -89,7 +89,7 @@ impl Tls {
     }
 
     pub(crate) fn expires_at_ms(&self) -> Option<u64> {
-        expiry::first_at_ms(&self.files.current().certificates)
+        expiry::earliest_expiry_ms(&self.files.current().certificates)
     }
 
     /// The certificates in `scheduler.client_ca`, as PEM.

@@ -10,7 +10,7 @@ const DAY: i64 = 24 * 3600;
 
 /// Returns the earliest expiry time of these PEM certificates, in milliseconds since the Unix
 /// epoch.
-pub(super) fn first_at_ms(certificates: &[String]) -> Option<u64> {
+pub(super) fn earliest_expiry_ms(certificates: &[String]) -> Option<u64> {
     let not_after = |pem: &String| {
         reading::read(pem, |certificate| {
             certificate.validity().not_after.timestamp()

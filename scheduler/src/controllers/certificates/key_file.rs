@@ -10,7 +10,7 @@ use super::CertificateError;
 
 /// The minimum length of a key in bytes, which is the length of the output of `openssl rand -hex
 /// 16`.
-pub(super) const SHORTEST_KEY: usize = 32;
+pub(super) const MIN_KEY_BYTES: usize = 32;
 
 pub(crate) type Key = Vec<u8>;
 
@@ -22,7 +22,7 @@ pub(super) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn is_valid(line: &[u8]) -> bool {
-    line.len() >= SHORTEST_KEY && !line.contains(&b' ')
+    line.len() >= MIN_KEY_BYTES && !line.contains(&b' ')
 }
 
 /// Returns the keys in a key file that has not been used for encryption yet. The list is never
@@ -32,7 +32,7 @@ pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     let length: usize = lines(file).map(|line| line.len() + 1).sum();
     if length > 0 && lines(file).all(is_valid) {
         Ok(lines(file).map(Key::from).collect())
-    } else if length > SHORTEST_KEY
+    } else if length > MIN_KEY_BYTES
         || is_valid(whole)
         || std::str::from_utf8(whole).is_err()
     {

@@ -26,9 +26,10 @@ impl Certificates {
             };
             let certificates = Arc::clone(&self);
             // A panic in the blocking task is logged, and the next iteration tries again.
-            let _ =
-                tokio::task::spawn_blocking(move || certificates.follow_key(&standbys))
-                    .await;
+            let _ = tokio::task::spawn_blocking(move || {
+                certificates.sync_with_key_file(&standbys)
+            })
+            .await;
         }
     }
 
@@ -36,7 +37,7 @@ impl Certificates {
         self.opened().key_problem.clone()
     }
 
-    pub(crate) fn follow_key(&self, standbys: &[StandbyReport]) {
+    pub(crate) fn sync_with_key_file(&self, standbys: &[StandbyReport]) {
         let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
         let option = self.sealing.option();
         let problem = self.encrypt_for_file(standbys).unwrap_or_else(|error| {
@@ -91,7 +92,8 @@ impl Certificates {
             return Ok(None);
         }
         let newest = fingerprints.last();
-        Ok(newest
-            .and_then(|key| StandbyReport::lacking(standbys, key, self.sealing.option())))
+        Ok(newest.and_then(|key| {
+            StandbyReport::missing_secret_problem(standbys, key, self.sealing.option())
+        }))
     }
 }

@@ -12,7 +12,7 @@
 //! | how does their encryption key change? | `key_rotation.rs`, `key_file.rs` |
 //! | where is an operator's own authority? | `given.rs` |
 //! | is it right, and can it sign? | `reading.rs` |
-//! | would members and clients accept what it signs? | `trying.rs` |
+//! | would members and clients accept what it signs? | `issuance_check.rs` |
 //! | which ones expire soon? | `expiry.rs` |
 //! | does one grant more than it should? | `exposure.rs` |
 //! | how does DC/OS sign, if it has the authority? | `dcos.rs` |
@@ -27,6 +27,7 @@ mod dcos;
 pub(crate) mod expiry;
 mod exposure;
 mod given;
+mod issuance_check;
 mod key_file;
 mod key_rotation;
 pub(crate) mod reading;
@@ -34,7 +35,6 @@ mod requests;
 mod sealing;
 mod self_signed;
 mod transfer;
-mod trying;
 mod watching;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -446,7 +446,7 @@ impl Certificates {
 
     /// When the first of the CAs in use expires.
     pub(crate) fn expires_at_ms(&self, numbers: &Numbers) -> Option<u64> {
-        expiry::first_at_ms(&self.cas_in_use(numbers)?)
+        expiry::earliest_expiry_ms(&self.cas_in_use(numbers)?)
     }
 
     fn cas_in_use(&self, numbers: &Numbers) -> Option<Vec<String>> {
@@ -554,7 +554,7 @@ impl Certificates {
             renew_after_s: renew_after.whole_seconds().unsigned_abs(),
         };
         // Members keep those that they have.
-        trying::check(&made)?;
+        issuance_check::check(&made)?;
         Ok(made)
     }
 

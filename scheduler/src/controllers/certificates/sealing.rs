@@ -9,7 +9,7 @@ use etcd_api::sealed::{self, KeptAuthorities};
 use etcd_config::{Options, Signer};
 use rcgen::KeyPair;
 
-use super::key_file::{self, Key, SHORTEST_KEY};
+use super::key_file::{self, Key, MIN_KEY_BYTES};
 use super::{CertificateError, write};
 use crate::adapters::credential_file::Fingerprint;
 use crate::adapters::secrets::SecretReader;
@@ -197,7 +197,7 @@ impl Sealing {
                 (read?, path.display().to_string())
             }
         };
-        if text.trim_ascii().len() < SHORTEST_KEY {
+        if text.trim_ascii().len() < MIN_KEY_BYTES {
             return Err(CertificateError::ShortKey(name));
         }
         Ok(text)

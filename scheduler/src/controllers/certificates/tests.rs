@@ -192,12 +192,14 @@ async fn certificates_that_clients_would_refuse_are_not_given_to_members() {
     let refused = certificates.sign(&wanted).await.unwrap().unwrap_err();
     assert!(refused.to_string().contains("would refuse"), "{refused}");
     // Members that run are not stopped for such certificates.
-    let mut tried = trying::Tried::default();
+    let mut tried = issuance_check::IssuanceCheck::default();
     let state = samples::formed_state();
-    tried.keep_up(&certificates, &state, false).await;
+    tried
+        .refresh_if_outdated(&certificates, &state, false)
+        .await;
     assert_eq!(tried.why, Some(refused.to_string()));
     let own = open(tempfile::tempdir().unwrap().path(), |_| {}).unwrap();
-    tried.keep_up(&own, &state, true).await;
+    tried.refresh_if_outdated(&own, &state, true).await;
     assert_eq!(tried.why, None);
 }
 
@@ -705,7 +707,7 @@ fn the_cas_follow_the_key_file_and_stay_readable_for_standbys() {
                 secrets: secrets.into_iter().map(Fingerprint::of).collect(),
                 ..StandbyReport::default()
             };
-            certificates.follow_key(&[report]);
+            certificates.sync_with_key_file(&[report]);
             certificates.key_problem()
         };
         let opens = |key: &str| {
@@ -744,7 +746,7 @@ fn the_cas_follow_the_key_file_and_stay_readable_for_standbys() {
         drop(certificates);
         let restarted = open(directory.path(), with_key).unwrap();
         assert_eq!(restarted.for_clients(&Numbers::default()).unwrap(), trusted);
-        restarted.follow_key(&[]);
+        restarted.sync_with_key_file(&[]);
         assert_eq!(restarted.store.encrypted_cas().unwrap().len(), 1);
     }
 }

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use x509_parser::prelude::parse_x509_certificate;
 
-use super::trying::Tried;
+use super::issuance_check::IssuanceCheck;
 use super::{Certificates, are_needed, reading};
 use crate::adapters::members::client::{Client, certificate_of};
 use crate::state::clock;
@@ -60,7 +60,7 @@ pub(crate) async fn watch_certificates(
     let mut seen = BTreeSet::new();
     // From when and until when, and for which stage of an exchange.
     let mut own = None::<(Timestamp, Instant, Authority)>;
-    let (mut tried, mut cannot_sign) = (Tried::default(), None);
+    let (mut tried, mut cannot_sign) = (IssuanceCheck::default(), None);
     let mut is_distrusted = false;
     while !facts.is_closed() {
         let now = Arc::clone(&published.borrow());
@@ -113,7 +113,9 @@ pub(crate) async fn watch_certificates(
             warn!(%error, "cannot reload etcd.tls_ca_certificate");
         }
         if is_needed && certificates.are_open() {
-            tried.keep_up(&certificates, &now.state, is_time).await;
+            tried
+                .refresh_if_outdated(&certificates, &now.state, is_time)
+                .await;
         }
         let why = certificates.cannot_sign(numbers);
         let why = why.or_else(|| tried.why.clone()).filter(|_| is_needed);

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use etcd_admin::program;
+use etcd_admin::binary;
 use etcd_config::{Change, OptionRow, Options, Refusal, Value, find_option};
 use etcd_launch::Sha256;
 use etcd_planner::PersistedState;
@@ -85,7 +85,7 @@ pub(crate) async fn open(
 
 /// Describes the binaries that a scheduler started with these options would serve, without copying
 /// them. Runs the etcd in `scheduler.etcd_dir` to find out its version.
-pub(crate) async fn at_source(
+pub(crate) async fn preview_binaries(
     options: &Options,
     package: &[PackageEtcd],
     history: &EtcdHistory,
@@ -216,7 +216,7 @@ async fn describe(
     etcd: Option<PathBuf>,
 ) -> Binaries {
     let reported = match etcd {
-        Some(etcd) => match program::version_of(&etcd).await {
+        Some(etcd) => match binary::version_of(&etcd).await {
             Ok(Some(version)) => Some(Ok(version)),
             Ok(None) => Some(Err("it names no version".to_owned())),
             Err(why) => Some(Err(why)),

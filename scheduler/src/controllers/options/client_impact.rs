@@ -4,7 +4,7 @@
 use etcd_config::{Change, Value};
 use etcd_launch::SlotName;
 use etcd_planner::Target;
-use etcd_planner::changes::rollout::{Outage, Prerequisite, Rollout};
+use etcd_planner::changes::rollout::{Prerequisite, Rollout, RolloutOutage};
 use etcd_planner::health::serving::Serving;
 use etcd_planner::model::target::LaunchConfig;
 use etcd_planner::waiting::{ENDS_PASSWORD_SESSIONS, RENEWS_LEASES};
@@ -16,7 +16,7 @@ const NEW_ENDPOINTS_ADVICE: &str =
     "Clients with a fixed list need the new output of `endpoints api`.";
 
 /// Returns one paragraph of text for each way in which these option changes affect etcd's clients.
-pub(crate) async fn of(
+pub(crate) async fn describe_impact(
     changes: &[Change],
     target: &Target,
     rollout: &Rollout,
@@ -157,10 +157,10 @@ fn restart_impact(rollout: &Rollout) -> Option<String> {
         count => format!("up to {count} times"),
     };
     Some(match rollout.outage {
-        Outage::Certain => format!(
+        RolloutOutage::Certain => format!(
             "The only member restarts {times}, so clients are not served for some seconds."
         ),
-        Outage::Possible => format!(
+        RolloutOutage::Possible => format!(
             "The member that stays restarts {times}. If it is alone by then, clients are not served for some seconds."
         ),
         _ => format!(
@@ -227,7 +227,7 @@ fn describe_scale_in_blockers(published: &Published, count: u64) -> String {
             Some(Serving::NotKnown(_) | Serving::Seen(_)) => {
                 unknown.push(pod.to_string())
             }
-            Some(Serving::Absent(_)) | None => down.push(pod.to_string()),
+            Some(Serving::NotServing(_)) | None => down.push(pod.to_string()),
         }
     }
     let mut text = String::new();
@@ -304,7 +304,7 @@ mod tests {
                 .applied_to(&old);
             let mut model = samples::healthy_model();
             model.target.needs.peer_port = new.etcd.peer_port.get();
-            let impact = of(
+            let impact = describe_impact(
                 &etcd_config::changes(&old, &new),
                 &target(&new, samples::target().program),
                 &etcd_planner::changes::rollout::predict(&model),
@@ -360,7 +360,7 @@ mod tests {
             .applied_to(&samples::options());
         let changes = etcd_config::changes(&old, &samples::options());
         let rollout = etcd_planner::changes::rollout::predict(&model);
-        of(
+        describe_impact(
             &changes,
             &model.target,
             &rollout,

@@ -13,7 +13,7 @@
 
 use std::path::{Path, PathBuf};
 
-use etcd_admin::program;
+use etcd_admin::binary;
 use etcd_config::{Options, Refusal, Value};
 use etcd_planner::PersistedState;
 use etcd_planner::model::programs::{Archive, EtcdVersion, Programs};
@@ -84,7 +84,7 @@ impl Release {
 }
 
 async fn version_in(directory: &Path) -> Option<EtcdVersion> {
-    program::version_of(&directory.join(ETCD_FILES[0]))
+    binary::version_of(&directory.join(ETCD_FILES[0]))
         .await
         .ok()
         .flatten()

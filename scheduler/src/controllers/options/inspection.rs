@@ -9,11 +9,13 @@ use etcd_config::{Change, Options, Refusal, Value};
 use futures_util::future::join_all;
 
 use self::backup_store::lacks_key_for_default_store;
-use super::zookeeper_place;
+use super::zookeeper_location;
 use crate::adapters::secrets::{SecretReader, Unusable};
 use crate::adapters::store::Fence;
 use crate::controllers::certificates::{self, api_tls};
-use crate::options_gate::{Binaries, Configuration, Findings, Proposal, Rule, Way};
+use crate::options_gate::{
+    Binaries, Configuration, InspectionFindings, Proposal, ProposalKind, Rule,
+};
 
 /// The timeout of each check. The checks run concurrently, and an API client waits 30 s for the
 /// response.
@@ -31,7 +33,7 @@ const CERTIFICATE_OPTIONS: [&str; 6] = [
 
 /// What the checks need in order to read secrets and to write to the backup store.
 #[derive(Clone, Copy)]
-pub(crate) struct Access<'a> {
+pub(crate) struct InspectionAccess<'a> {
     pub(crate) secrets: &'a SecretReader,
     /// Blocks writes to the backup store unless this scheduler holds the state store's lock.
     pub(crate) fence: &'a Fence,
@@ -43,20 +45,21 @@ pub(crate) async fn inspect(
     current: Option<&Configuration>,
     proposal: &Proposal,
     binaries: Binaries,
-    access: Access<'_>,
-) -> Findings {
-    let (kind, options, secrets) = (proposal.way, &proposal.requested, access.secrets);
+    access: InspectionAccess<'_>,
+) -> InspectionFindings {
+    let (kind, options, secrets) = (proposal.kind, &proposal.requested, access.secrets);
     let changes = proposal.changes(current);
-    let mut findings = Findings::from(binaries);
+    let mut findings = InspectionFindings::from(binaries);
 
-    let has_no_members = matches!(kind, Way::FirstStart | Way::RestoredState);
+    let has_no_members =
+        matches!(kind, ProposalKind::FirstStart | ProposalKind::RestoredState);
     let changes_certificates = changes
         .iter()
         .any(|change| CERTIFICATE_OPTIONS.contains(&change.option));
     if Rule::Certificates.applies_to(kind) && (has_no_members || changes_certificates) {
         findings.unusable_certificates = unusable_certificates(options, secrets).await;
     }
-    if kind == Way::FirstStart {
+    if kind == ProposalKind::FirstStart {
         findings
             .unusable_certificates
             .extend(unusable_api_certificate(options));
@@ -163,7 +166,11 @@ async fn unreadable_secrets(
             "etcd.tls_ca_key_uri" => &etcd.tls_ca_key_uri,
             "backup.credentials" => &options.backup.credentials,
             "scheduler.zookeeper_credentials" => {
-                return check(change, zookeeper_place::place(options, secrets)).await;
+                return check(
+                    change,
+                    zookeeper_location::resolve_location(options, secrets),
+                )
+                .await;
             }
             _ => return None,
         };

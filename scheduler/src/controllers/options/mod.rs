@@ -23,7 +23,7 @@ pub(crate) mod start_options;
 pub(crate) mod startup;
 pub(crate) mod stored;
 pub(crate) mod unreadable;
-pub(crate) mod zookeeper_place;
+pub(crate) mod zookeeper_location;
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use etcd_config::{GivenOptions, OptionRow, Options};
 use super::etcd_source;
 use super::start_options::StartOptions;
 use super::stored::read_given;
-use crate::options_gate::{Configuration, Proposal, Way, is_service_option};
+use crate::options_gate::{Configuration, Proposal, ProposalKind, is_service_option};
 
 /// The options that `state restore` skips, because they delete or replace data, or would let a
 /// restore drill write to the production backup store. `service.replace_framework` need not be
@@ -26,7 +26,7 @@ pub(crate) fn merge(
     current: &Configuration,
     sent: &[u8],
 ) -> Result<Proposal, LoadErrors> {
-    combine(Way::Merge, start, current, sent, &current.given)
+    combine(ProposalKind::Merge, start, current, sent, &current.given)
 }
 
 /// Replaces the current options with the options file `sent`.
@@ -41,7 +41,7 @@ pub(crate) fn replace(
         None => start.given.only(OptionRow::configures_backups),
         Some(_) => GivenOptions::default(),
     };
-    combine(Way::Replace, start, current, sent, &base)
+    combine(ProposalKind::Replace, start, current, sent, &base)
 }
 
 /// Builds the proposal for `update cancel`, which returns to `earlier`, the complete options file
@@ -54,9 +54,9 @@ pub(crate) fn cancel(
     before_update: Option<Options>,
 ) -> Result<Proposal, LoadErrors> {
     let way = if before_update.is_some() {
-        Way::Rollback
+        ProposalKind::Rollback
     } else {
-        Way::Undo
+        ProposalKind::Undo
     };
     // The earlier options are complete, so the scheduler's options file must add nothing to them.
     let start = StartOptions {
@@ -99,12 +99,12 @@ pub(crate) fn restored_state(
             .only(|row| !is_restored(row) || is_consent(row)),
     );
     let options = given.applied_to(&Options::default().in_process_of(&current.options));
-    Ok(Proposal::new(Way::RestoredState, options, given))
+    Ok(Proposal::new(ProposalKind::RestoredState, options, given))
 }
 
 /// Builds a proposal by applying the options file `sent` on top of the options `base`.
 fn combine(
-    way: Way,
+    way: ProposalKind,
     start: &StartOptions,
     current: &Configuration,
     sent: &[u8],
@@ -112,14 +112,18 @@ fn combine(
 ) -> Result<Proposal, LoadErrors> {
     validate_limits(sent, &current.options)?;
     let named = GivenOptions::parse(sent, &Origin::Request)?;
-    let (etcd, ineffective_etcd_option) =
-        match etcd_source::resolve(start, &current.given, &named, way != Way::Merge) {
-            Ok(etcd) => (etcd, None),
-            Err(refusal) => (
-                current.given.only(OptionRow::is_etcd_source),
-                Some(*refusal),
-            ),
-        };
+    let (etcd, ineffective_etcd_option) = match etcd_source::resolve(
+        start,
+        &current.given,
+        &named,
+        way != ProposalKind::Merge,
+    ) {
+        Ok(etcd) => (etcd, None),
+        Err(refusal) => (
+            current.given.only(OptionRow::is_etcd_source),
+            Some(*refusal),
+        ),
+    };
     let given = named.only(is_service_option).onto(base);
     let given = etcd.onto(&given.only(|row| !row.is_etcd_source()));
     let options = given.applied_to(&Options::default().in_process_of(&current.options));
@@ -128,7 +132,7 @@ fn combine(
         .applied_to(&options);
     start.marathon.complete(&mut requested);
     Ok(Proposal {
-        way,
+        kind: way,
         options,
         given,
         requested,

@@ -17,14 +17,15 @@ use tracing::{info, warn};
 
 pub(crate) use self::preview::{Preview, PreviewError, preview};
 use self::stored_service::StoredService;
-use super::inspection::Access;
+use super::inspection::InspectionAccess;
 use super::start_options::StartOptions;
 use super::stored::options_of;
 use super::{inspection, rollback, unreadable};
 use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{Store, StoreError, StoredTarget};
 use crate::options_gate::{
-    self, Binaries, Facts, Findings, Permit, Proposal, Refusals, SCALE_IN_PERMISSION, Way,
+    self, Binaries, Facts, InspectionFindings, OptionRefusals, Proposal, ProposalKind,
+    SCALE_IN_PERMISSION, TargetPermit,
 };
 use crate::state::clock;
 
@@ -45,7 +46,7 @@ pub(crate) enum StartupError {
     Store(#[from] StoreError),
     /// The options of the first start are refused, and there are no stored options to fall back to.
     #[error(transparent)]
-    Refused(#[from] Refusals),
+    Refused(#[from] OptionRefusals),
     /// The options of the first start after a scheduler upgrade are refused. The scheduler cannot
     /// fall back to the stored options, because that would convert the state, and the operator
     /// could then not return to the earlier release.
@@ -64,8 +65,8 @@ pub(crate) async fn inspect(
     start: &StartOptions,
     binaries: Binaries,
     secrets: &SecretReader,
-) -> Result<Findings, StoreError> {
-    let access = Access {
+) -> Result<InspectionFindings, StoreError> {
+    let access = InspectionAccess {
         secrets,
         fence: &store.fence(),
     };
@@ -91,7 +92,7 @@ pub(crate) async fn inspect(
 pub(crate) fn begin(
     store: &Store,
     start: &StartOptions,
-    findings: &Findings,
+    findings: &InspectionFindings,
 ) -> Result<InitialState, StartupError> {
     let Some(mut service) = StoredService::read(store, start, &findings.binaries)? else {
         return begin_first(store, start, findings);
@@ -143,8 +144,8 @@ pub(crate) fn begin(
 /// Validates the options of a start that finds no options in the state store.
 pub(crate) fn validate_first(
     start: &StartOptions,
-    findings: &Findings,
-) -> Result<Permit, Refusals> {
+    findings: &InspectionFindings,
+) -> Result<TargetPermit, OptionRefusals> {
     let state = PersistedState::new(TargetId(String::new()));
     options_gate::validate(
         None,
@@ -155,9 +156,9 @@ pub(crate) fn validate_first(
 
 fn first_proposal(start: &StartOptions) -> Proposal {
     let kind = if start.marathon.removes_service {
-        Way::Removal
+        ProposalKind::Removal
     } else {
-        Way::FirstStart
+        ProposalKind::FirstStart
     };
     Proposal::new(kind, start.options.clone(), start.given.clone())
 }
@@ -165,7 +166,7 @@ fn first_proposal(start: &StartOptions) -> Proposal {
 fn facts<'a>(
     start: &StartOptions,
     state: &'a PersistedState,
-    findings: &'a Findings,
+    findings: &'a InspectionFindings,
 ) -> Facts<'a> {
     // The size of the largest database is given as 0, because no member has been probed yet.
     Facts {
@@ -176,7 +177,7 @@ fn facts<'a>(
     }
 }
 
-fn log_decision(permit: &Permit, refusals: &[String]) {
+fn log_decision(permit: &TargetPermit, refusals: &[String]) {
     for change in permit
         .changes()
         .iter()
@@ -201,7 +202,7 @@ fn state_with_target(
     store: &Store,
     service: &StoredService,
     id: &TargetId,
-    permit: &Permit,
+    permit: &TargetPermit,
     refusals: &[String],
 ) -> Result<PersistedState, StoreError> {
     let (mut state, wanted) = (service.state.clone(), permit.configuration());
@@ -330,7 +331,7 @@ fn begin_without_options(
 fn begin_first(
     store: &Store,
     start: &StartOptions,
-    findings: &Findings,
+    findings: &InspectionFindings,
 ) -> Result<InitialState, StartupError> {
     let permit = validate_first(start, findings)?;
     log_decision(&permit, &[]);

@@ -39,6 +39,6 @@ pub(super) fn read_given(given: &Value) -> Result<GivenOptions, LoadErrors> {
 /// Returns the `stored` options, completed with the defaults of the options that did not exist when
 /// they were stored.
 #[must_use]
-pub(crate) fn in_full(stored: &Value) -> Value {
+pub(crate) fn with_missing_defaults(stored: &Value) -> Value {
     etcd_config::merged(Options::default().to_json(), stored)
 }

@@ -16,7 +16,8 @@ use super::{proposals, rollback, stored, unreadable};
 use crate::adapters::store::{Store, StoredTarget};
 use crate::options_gate::target::target;
 use crate::options_gate::{
-    self, Binaries, Configuration, Facts, Findings, Permit, is_service_option,
+    self, Binaries, Configuration, Facts, InspectionFindings, TargetPermit,
+    is_service_option,
 };
 use crate::samples;
 
@@ -26,7 +27,7 @@ fn propose(
     present: &StoredTarget,
     sent: &[u8],
     replace: bool,
-) -> Result<Permit, String> {
+) -> Result<TargetPermit, String> {
     let current = configuration_of(present)
         .unwrap()
         .in_process_of(&started.options);
@@ -57,7 +58,7 @@ pub(super) fn stored_target(
     StoredTarget::new(&configuration, target(&configuration.options, programs))
 }
 
-mod every_way;
+mod every_proposal_kind;
 mod exposure;
 mod hazardous;
 mod new_defaults;
@@ -70,12 +71,12 @@ struct Service {
 }
 
 /// What a start serves whose files have this in them.
-fn served(etcd: &str, version: &str, executor: &str) -> Findings {
+fn served(etcd: &str, version: &str, executor: &str) -> InspectionFindings {
     let sum = |letter: &str| letter.repeat(64).parse().unwrap();
     // From 3.6 on, only etcdutl restores backups.
     let tool = version.starts_with("3.6").then_some("etcdutl");
     let files = ["etcd", "etcdctl"].into_iter().chain(tool);
-    Findings::from(Binaries::from(Programs {
+    InspectionFindings::from(Binaries::from(Programs {
         directory: ".".into(),
         checksums: files.map(|name| (name.to_owned(), sum(etcd))).collect(),
         archive: None,
@@ -87,7 +88,7 @@ fn served(etcd: &str, version: &str, executor: &str) -> Findings {
     }))
 }
 
-fn usual() -> Findings {
+fn usual() -> InspectionFindings {
     served("a", "3.5.30", "e")
 }
 
@@ -117,7 +118,7 @@ impl Service {
         self.start_with(options, &usual())
     }
 
-    fn start_with(&self, options: &Value, served: &Findings) -> InitialState {
+    fn start_with(&self, options: &Value, served: &InspectionFindings) -> InitialState {
         let beginning = begin(&self.store, &started(options), served).unwrap();
         if beginning.version == 0 {
             self.store.save(&beginning.model.state, 0).unwrap();
@@ -425,7 +426,11 @@ fn programs_change_with_a_start_and_what_is_refused_leaves_all_as_it_was() {
     let old = served("a", "3.4.23", "e");
     service.start_with(&options, &old);
     #[track_caller]
-    fn check_programs(beginning: &InitialState, served: &Findings, errors: &[&str]) {
+    fn check_programs(
+        beginning: &InitialState,
+        served: &InspectionFindings,
+        errors: &[&str],
+    ) {
         assert_eq!(beginning.model.target.program, served.binaries.programs);
         let found = &beginning.model.observed.target_errors;
         assert_eq!(found.len(), errors.len(), "{found:?}");

@@ -21,14 +21,14 @@ use revocation::{Outdated, Revocations};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::findings::Findings;
+use super::findings::ControllerFindings;
 use crate::adapters::credential_file::{self, CredentialFile};
 use crate::adapters::retired_secrets::RevokedSecrets;
 use crate::adapters::store::{Entry, Store, StoreError, this_scheduler};
 use crate::state::clock;
 use crate::state::facts::FactSender;
 use crate::state::published::PublishedReceiver;
-use crate::told::events::{EventLog, NewEvent};
+use crate::telemetry::events::{EventLog, NewEvent};
 
 const KEY: &str = "secret-digests";
 
@@ -60,7 +60,7 @@ pub(crate) struct SecretWatcher {
     facts: FactSender,
     revoked: RevokedSecrets,
     events: Arc<EventLog>,
-    findings: watch::Sender<Findings>,
+    findings: watch::Sender<ControllerFindings>,
     store: Arc<Store>,
     entry: Entry<History>,
     options: Options,
@@ -101,7 +101,7 @@ impl SecretWatcher {
         facts: FactSender,
         revoked: RevokedSecrets,
         events: Arc<EventLog>,
-        findings: watch::Sender<Findings>,
+        findings: watch::Sender<ControllerFindings>,
         store: &Arc<Store>,
         options: &Options,
     ) -> Result<Self, StoreError> {

@@ -48,5 +48,5 @@ fn a_token_that_1_7_0_has_revoked_stays_revoked() {
 
 #[test]
 fn the_entry_of_2_0_0_opens_whole() {
-    crate::release_2_0_0::assert_entry_is_whole::<History>(KEY);
+    crate::release_2_0_0::assert_entry_round_trips::<History>(KEY);
 }

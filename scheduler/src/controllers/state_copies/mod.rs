@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::certificates::{self, CertificateError, Certificates};
-use super::findings::Findings;
+use super::findings::ControllerFindings;
 use crate::adapters::credential_file;
 use crate::adapters::mesos::adoption::LostState;
 use crate::adapters::store::{Entry, Store, StoreError};
@@ -78,14 +78,14 @@ struct Installation {
 }
 
 /// The parts of the scheduler that [`StateCopies`] uses.
-pub(crate) struct Wiring {
+pub(crate) struct StateCopyDependencies {
     pub(crate) backups: Arc<BackupService>,
 
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) store: Arc<Store>,
     pub(crate) published: PublishedReceiver,
     pub(crate) facts: FactSender,
-    pub(crate) findings: watch::Sender<Findings>,
+    pub(crate) findings: watch::Sender<ControllerFindings>,
 }
 
 pub(crate) struct StateCopies {
@@ -93,7 +93,7 @@ pub(crate) struct StateCopies {
 
     published: PublishedReceiver,
     facts: FactSender,
-    findings: watch::Sender<Findings>,
+    findings: watch::Sender<ControllerFindings>,
     certificates: Arc<Certificates>,
     store: Arc<Store>,
     masters: Vec<String>,
@@ -105,7 +105,10 @@ pub(crate) struct StateCopies {
 }
 
 impl StateCopies {
-    pub(crate) fn open(wiring: Wiring, options: &Options) -> Result<Self, StoreError> {
+    pub(crate) fn open(
+        wiring: StateCopyDependencies,
+        options: &Options,
+    ) -> Result<Self, StoreError> {
         let (entry, installation) = Entry::open(&wiring.store, KEY)?;
         Ok(StateCopies {
             backups: wiring.backups,

@@ -33,5 +33,5 @@ async fn a_copy_of_1_7_0_has_the_cas_and_options() {
 
 #[test]
 fn the_entry_of_2_0_0_opens_whole() {
-    crate::release_2_0_0::assert_entry_is_whole::<Installation>(KEY);
+    crate::release_2_0_0::assert_entry_round_trips::<Installation>(KEY);
 }

@@ -24,7 +24,7 @@ use crate::state::clock;
 use crate::state::task::spawn_detached;
 
 impl EventLoop {
-    pub(super) fn take_session_event(
+    pub(super) fn handle_session_event(
         &mut self,
         event: SessionEvent,
     ) -> Result<(), LoopError> {
@@ -187,7 +187,7 @@ impl EventLoop {
             .filter_map(|it| it.running());
         if let Some(launch) = launches.find(|it| it.executor_id.0 == executor.value) {
             let recipients = &self.wiring.files.artifacts.recipients;
-            recipients.note(&launch.task_id.0, key);
+            recipients.announce_key(&launch.task_id.0, key);
         }
     }
 
@@ -287,7 +287,7 @@ impl EventLoop {
                 .files
                 .artifacts
                 .recipients
-                .note(&status.task_id.value, key);
+                .announce_key(&status.task_id.value, key);
         }
         let slot = self.model.state.slots().iter().find(|(_, slot)| {
             slot.running()

@@ -67,7 +67,7 @@ impl EventLoop {
             }
             _ => None,
         };
-        let (event, message) = self.judge(command, by)?;
+        let (event, message) = self.validate_command(command, by)?;
         let first = match pod {
             // After a cancelled replacement, the pod's waiting reason is about the member that
             // leaves, so it is not shown.

@@ -129,14 +129,14 @@ impl EventLoop {
 
     /// Completes an uninstall: deletes the state on the first call, and publishes on every call
     /// that the service is removed. DC/OS waits for that status before it removes the scheduler.
-    pub(super) fn leave(&mut self) -> Result<(), LoopError> {
+    pub(super) fn finish_uninstall(&mut self) -> Result<(), LoopError> {
         if !self.has_left {
             self.store.delete()?;
             self.has_left = true;
             // Ends the Mesos subscription, because subscribing again would recreate the removed
             // framework.
             self.wiring.unsubscribe.cancel();
-            self.answer();
+            self.send_responses();
             info!("the service is removed, and its state is deleted");
         }
         self.wake_at = Instant::now() + UNINSTALLED_PUBLISH_INTERVAL;

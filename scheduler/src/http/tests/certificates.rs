@@ -21,7 +21,7 @@ async fn clients_get_certificates_and_operators_see_when_members_expire() {
         peers: None,
     };
     for pod in [SlotName::of(0), SlotName::of(1)] {
-        model.see(pod, |it| it.certificates = Some(seen.clone()));
+        model.update_seen(pod, |it| it.certificates = Some(seen.clone()));
     }
     // The other one runs without TLS now.
     let launch_config = model.target.launch_config(TlsStage::On);
@@ -133,11 +133,13 @@ async fn the_ca_bundle_has_the_self_signed_certificate_of_every_serving_member()
 
     // A member that is down does not keep clients from the others.
     let third_is_down =
-        |model: &mut Model| model.see(SlotName::of(2), |it| it.set_probe(None));
+        |model: &mut Model| model.update_seen(SlotName::of(2), |it| it.set_probe(None));
     assert_eq!(bundle(one_missing, third_is_down).await, (200, two));
 
     let all_are_down = |model: &mut Model| {
-        (0..3).for_each(|pod| model.see(SlotName::of(pod), |it| it.set_probe(None)));
+        (0..3).for_each(|pod| {
+            model.update_seen(SlotName::of(pod), |it| it.set_probe(None))
+        });
     };
     let (status, refusal) = bundle([UNREACHABLE; 3], all_are_down).await;
     assert_eq!(status, 409, "an empty bundle is no answer: {refusal}");

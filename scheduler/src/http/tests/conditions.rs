@@ -6,20 +6,20 @@ use etcd_api::{ServiceStatus, What};
 use etcd_conditions::{Code, Condition, Severity, Verdict};
 use etcd_launch::SlotName;
 use etcd_planner::Model;
-use etcd_planner::status::{SchedulerFacts, Status};
+use etcd_planner::status::{SchedulerFacts, StatusReport};
 
 use super::Service;
 use crate::samples;
-use crate::told::events::faults::Faults;
+use crate::telemetry::events::faults::Faults;
 
 /// Replaces the planner's `status` with one that has a condition for every code. Each condition has
 /// its own subject, so that none counts as the symptom of another.
-fn status_with_every_code(model: &Model, facts: &SchedulerFacts) -> Status {
+fn status_with_every_code(model: &Model, facts: &SchedulerFacts) -> StatusReport {
     let codes = Code::ALL.iter().zip(10..);
     let conditions = Vec::from_iter(codes.map(|(code, pod)| {
         Condition::new(*code, SlotName::of(pod), format!("cause of {code}."))
     }));
-    Status {
+    StatusReport {
         verdict: Verdict::of(&conditions),
         conditions,
         ..etcd_planner::status::status(model, facts)

@@ -1,7 +1,7 @@
 //! `/v1/debug` and `/v2/debug`.
 
 use etcd_planner::model::offer::{AgentId, Hostname};
-use etcd_planner::turn::decision::{Judged, OfferOutcome};
+use etcd_planner::reconcile::decision::{Judged, OfferOutcome};
 
 use super::*;
 

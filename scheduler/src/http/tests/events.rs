@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 
 use super::*;
-use crate::told::events::{EVENTS_KEPT, Journal};
+use crate::telemetry::events::{EVENTS_KEPT, Journal};
 
 const FIRST: u64 = samples::NOW.0 * 1000;
 

@@ -10,7 +10,7 @@ use super::*;
 use crate::adapters::store::StoredTarget;
 use crate::options_gate::target::target;
 use crate::state::commands::Mode;
-use crate::told::events::NewEvent;
+use crate::telemetry::events::NewEvent;
 
 mod parts;
 

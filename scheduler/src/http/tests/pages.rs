@@ -122,7 +122,7 @@ async fn quorum_fails_unless_a_majority_is_seen_to_be_healthy() {
 
     let mut model = recovering();
     assert_eq!(Service::of(&model).get("/v1/quorum").await.status, 200);
-    model.see(SlotName::of(2), |observed| observed.set_probe(None));
+    model.update_seen(SlotName::of(2), |observed| observed.set_probe(None));
     let answer = Service::of(&model).get("/v1/quorum").await;
     assert_eq!(answer.status, 503, "{}", answer.body);
 }
@@ -157,11 +157,11 @@ async fn dcos_gets_the_code_of_its_web_ui_and_nothing_else() {
         .get_mut(SlotName::of(2))
         .unwrap();
     slot.edit_launch().as_mut().unwrap().end = end;
-    without_quorum.see(SlotName::of(2), |seen| {
+    without_quorum.update_seen(SlotName::of(2), |seen| {
         seen.task = None;
         seen.set_probe(None);
     });
-    without_quorum.see(SlotName::of(0), |seen| {
+    without_quorum.update_seen(SlotName::of(0), |seen| {
         let answer = seen.probe_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });
@@ -285,7 +285,7 @@ async fn the_status_page_of_trouble() {
     model.observed.mesos = MesosLink::Disconnected {
         why: "connection refused".into(),
     };
-    model.see(SlotName::of(0), |it| {
+    model.update_seen(SlotName::of(0), |it| {
         it.set_probe(Some(Probe {
             at: Timestamp(1),
             answer: Err("deadline exceeded".into()),
@@ -374,7 +374,7 @@ async fn a_slow_disk_is_named_while_it_is_slow() {
             SlotName::of(1),
             crate::adapters::members::metrics_page::Total { sum, count },
         )];
-        service.state.history.note_writes(
+        service.state.history.record_sample(
             &service.state.published(),
             written.into(),
             None,

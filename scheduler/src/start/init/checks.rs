@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use etcd_backup::store::SILENT_FOR;
+use etcd_backup::store::STORE_RESPONSE_TIMEOUT;
 use etcd_config::{GivenOptions, Options};
 use mesos_v1::master::response::get_agents::Agent;
 use mesos_v1::v1;
@@ -18,10 +18,10 @@ use crate::adapters::secrets::SecretReader;
 use crate::adapters::store::{
     StateAccess, Store, ZOOKEEPER_REFUSES, ZooKeeper, ZooKeeperPlace,
 };
-use crate::controllers::options::binaries::at_source;
+use crate::controllers::options::binaries::preview_binaries;
 use crate::controllers::options::etcd_releases::EtcdHistory;
 use crate::controllers::options::start_options::StartOptions;
-use crate::controllers::options::{startup, zookeeper_place};
+use crate::controllers::options::{startup, zookeeper_location};
 use crate::start::masters;
 use crate::start::mesos_login::{MesosLogin, REJECTED, Registration};
 use crate::start::supervisor::Supervisor;
@@ -132,7 +132,8 @@ async fn read_state_store(
     let place = if credentials.is_some_and(|file| !file.exists()) {
         ZooKeeperPlace::new(url, None, options.service.name.as_str()).map(Some)
     } else {
-        zookeeper_place::place(options, &SecretReader::without_account()).await
+        zookeeper_location::resolve_location(options, &SecretReader::without_account())
+            .await
     };
     let Some(place) = place.map_err(|error| error.to_string())? else {
         return Ok((None, None));
@@ -348,7 +349,9 @@ async fn check_backup_store(options: &Options, files: &Files) -> Outcome {
             files.store_settings.clone(),
             options.service.name.as_str(),
         )?;
-        store.look_for_directory(false, SILENT_FOR).await?;
+        store
+            .look_for_directory(false, STORE_RESPONSE_TIMEOUT)
+            .await?;
         store.probe().await.map(|()| store)
     };
     let store = listed.await.map_err(|error| error.to_string())?;
@@ -391,7 +394,7 @@ fn is_unreadable_for(file: &Path, state_dir: &Path) -> bool {
 }
 
 async fn check_binaries(options: &Options) -> Outcome {
-    let served = at_source(options, &[], &EtcdHistory::default())
+    let served = preview_binaries(options, &[], &EtcdHistory::default())
         .await
         .map_err(|error| error.to_string())?;
     let version = served.programs.version;

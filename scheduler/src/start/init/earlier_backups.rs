@@ -39,7 +39,11 @@ pub(super) async fn find(
     let Some(store) = options.backup.store.as_deref().and_then(open) else {
         return Ok(EarlierBackups::NothingToRestore);
     };
-    let mut encrypted = store.look().await.unwrap_or_default().manifests;
+    let mut encrypted = store
+        .list_with_problems()
+        .await
+        .unwrap_or_default()
+        .manifests;
     let moved = MovedStore::read(&store, &encrypted).await;
     encrypted.retain(|backup| backup.is_encrypted);
     if files.has_new_backup_key && !encrypted.is_empty() {

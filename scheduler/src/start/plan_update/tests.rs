@@ -53,7 +53,7 @@ impl Service {
 
     fn put_program(&self, name: &str, content: &str) {
         let path = self.directory.path().join(name);
-        etcd_launch::write_program(&path, format!("#!/bin/sh\n{content}\n")).unwrap();
+        etcd_launch::write_executable(&path, format!("#!/bin/sh\n{content}\n")).unwrap();
     }
 
     fn put_etcd(&self, directory: &str, version: &str) {
@@ -216,9 +216,10 @@ async fn members_that_have_it_already_are_not_named() {
     let service = Service::new().await;
     service.put_program("executor", "two");
     let loaded = service.load(&[]);
-    let served = binaries::at_source(&loaded.options, &[], &EtcdHistory::default())
-        .await
-        .unwrap();
+    let served =
+        binaries::preview_binaries(&loaded.options, &[], &EtcdHistory::default())
+            .await
+            .unwrap();
     service.change_state(|state| {
         let pod = state.edit_slots().get_mut(SlotName::of(1)).unwrap();
         pod.edit_launch_config().as_mut().unwrap().program = served.programs;

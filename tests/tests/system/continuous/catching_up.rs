@@ -6,11 +6,11 @@ use std::fs::File;
 use etcd_backup::Store;
 use etcd_client::{DeleteOptions, PutOptions};
 use etcd_keys::changes::Batch;
-use etcd_keys::{Database, Scratch, Wanted};
+use etcd_keys::{Database, ReadFilter, Scratch};
 use futures_util::{StreamExt, stream};
 
 use super::{ContinuousBackupSite, KEY};
-use crate::keys::{patiently, refused};
+use crate::keys::{refused, retry_until_ok};
 
 const DAY_SECONDS: i64 = 86_400;
 
@@ -19,12 +19,12 @@ impl ContinuousBackupSite {
     /// write.
     async fn put_leased(&self, count: usize) -> i64 {
         let put = async |number: usize| {
-            let lease = patiently(async || {
+            let lease = retry_until_ok(async || {
                 self.client.lease_client().grant(DAY_SECONDS, None).await
             })
             .await;
             let options = || Some(PutOptions::new().with_lease(lease.id()));
-            patiently(async || {
+            retry_until_ok(async || {
                 self.client
                     .kv_client()
                     .put(format!("leased/{number}"), "", options())
@@ -46,10 +46,13 @@ impl ContinuousBackupSite {
         .await;
         let scratch = Scratch {
             directory,
-            stays_free: 0,
+            min_free_bytes: 0,
         };
-        let database =
-            Database::read(&mut File::open(file).unwrap(), &Wanted::default(), &scratch);
+        let database = Database::read(
+            &mut File::open(file).unwrap(),
+            &ReadFilter::default(),
+            &scratch,
+        );
         database
             .unwrap()
             .leases
@@ -151,7 +154,8 @@ async fn a_backlog_comes_from_a_full_backup_and_a_mass_delete_is_requested_once(
     assert_eq!(recorded.count_in_log("has a gap"), 1);
 
     let all = || Some(DeleteOptions::new().with_prefix());
-    patiently(async || recorded.client.kv_client().delete("long/", all()).await).await;
+    retry_until_ok(async || recorded.client.kv_client().delete("long/", all()).await)
+        .await;
     recorded.wait_until_stored(missed + 1).await;
     recorded.service.kill_scheduler().unwrap();
     recorded.restart_scheduler().await;

@@ -42,8 +42,11 @@ const BELOW_THE_HEADLINE: &str = "
 
 async fn assert_no_overflow(browser: &Browser) {
     for (scheme, width, height) in VIEWPORTS {
-        browser.show_as(scheme, width, height).await.unwrap();
-        let found = browser.sticking_out().await.unwrap();
+        browser
+            .emulate_display(scheme, width, height)
+            .await
+            .unwrap();
+        let found = browser.overflowing_elements().await.unwrap();
         assert_eq!(found, [""; 0], "{scheme}, {width} pixels");
     }
 }
@@ -60,7 +63,10 @@ async fn wait_for_next_step(
     let operator = service.command_line().unwrap();
     let started = Instant::now();
     for (scheme, width, height) in VIEWPORTS {
-        browser.show_as(scheme, width, height).await.unwrap();
+        browser
+            .emulate_display(scheme, width, height)
+            .await
+            .unwrap();
         loop {
             let printed = operator.run("status").await.unwrap().out.replace('`', "");
             let line = printed.lines().nth(1).unwrap_or_default();
@@ -78,7 +84,7 @@ async fn wait_for_next_step(
             assert!(is_in_time, "{advice}, {scheme}, {width}: {seen}\n{printed}");
             tokio::time::sleep(2 * LOOK_AGAIN).await;
         }
-        let found = browser.sticking_out().await.unwrap();
+        let found = browser.overflowing_elements().await.unwrap();
         assert_eq!(found, [""; 0], "{advice}, {scheme}, {width} pixels");
     }
 }
@@ -177,7 +183,7 @@ async fn the_next_step_is_first_and_nothing_sticks_out() {
     there_are_too_few_agents(&browser, &service).await;
     service.cluster.master().kill(Signal::KILL).unwrap();
     wait_for_next_step(&browser, &service, "Check the Mesos masters", false, &[]).await;
-    browser.show_as("dark", 390, 844).await.unwrap();
+    browser.emulate_display("dark", 390, 844).await.unwrap();
     assert_accessible(&browser, &axe_script.unwrap()).await;
     browser.close().await.unwrap();
 }

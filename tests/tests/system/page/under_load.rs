@@ -9,7 +9,7 @@ use etcd_tests::programs;
 use etcd_tests::scheduler::PATIENCE;
 
 use super::{HEALTHY, IDLE_TEXT, save_screenshot, sign_in};
-use crate::production::site::{Site, active_of, connect};
+use crate::production::site::{Site, connect, wait_for_active_scheduler};
 
 /// How long the clients write before the test reads the web UI. A rate needs two samples, which are
 /// 30 s apart. For the screenshot, the load nearly fills the 10 minutes that the charts show.
@@ -34,7 +34,7 @@ async fn the_charts_show_the_load_of_a_cluster_with_mtls() {
         }
     });
     let browser = Browser::start().await.unwrap();
-    let active = active_of(&mut site.schedulers, PATIENCE).await;
+    let active = wait_for_active_scheduler(&mut site.schedulers, PATIENCE).await;
     let url = format!("https://{}", site.schedulers[active].address());
     tokio::time::sleep_until((started + load_duration()).into()).await;
     site.shell.run("dcos-etcd backup create");

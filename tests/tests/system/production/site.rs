@@ -163,7 +163,7 @@ impl Site {
 
     /// Waits until all members are healthy and no plan has work.
     pub(crate) async fn settled(&mut self) -> ServiceStatus {
-        let active = active_of(&mut self.schedulers, PATIENCE).await;
+        let active = wait_for_active_scheduler(&mut self.schedulers, PATIENCE).await;
         self.schedulers[active]
             .wait_for("all is done", is_well)
             .await
@@ -194,7 +194,7 @@ pub(crate) async fn connect(status: &ServiceStatus, tls: &TlsOptions) -> Client 
 
 /// Waits until exactly one scheduler is active and lists the other as its standby. Returns the
 /// index of the active one.
-pub(crate) async fn active_of(
+pub(crate) async fn wait_for_active_scheduler(
     schedulers: &mut [Scheduler; 2],
     within: Duration,
 ) -> usize {

@@ -151,7 +151,7 @@ impl StandInCluster {
             revision,
             version: status.version,
             pieces: stream::iter([Ok(first)]).chain(rest).boxed(),
-            reading: Box::new(etcd),
+            defragmentation_guard: Box::new(etcd),
         })
     }
 }
@@ -199,7 +199,7 @@ impl Cluster for StandInCluster {
         }
         let is_donor = |member: &&MemberEndpoint| match donors {
             Donors::Only(pod) => member.pod == pod,
-            Donors::Healthy | Donors::Left => true,
+            Donors::Healthy | Donors::HealthyOrSurviving => true,
         };
         let Some(source) = view.members.reachable.iter().find(is_donor) else {
             return Err("no follower is healthy".to_owned());

@@ -133,7 +133,7 @@ impl World {
     pub(super) async fn restore_again_and_again(&mut self) {
         let source = self.newest_backup();
         self.write_all_keys().await;
-        self.pass(5 * HOUR).await;
+        self.pass_time(5 * HOUR).await;
 
         let ends_at = self.age() + 14 * DAY;
         let first = self.restore_cluster(&source).await;
@@ -145,10 +145,10 @@ impl World {
         for _ in 0..self.random.u8(4..7) {
             self.restore_cluster(&source).await;
         }
-        self.pass(5 * HOUR).await;
+        self.pass_time(5 * HOUR).await;
         self.restart_scheduler().await;
-        self.pass(7 * DAY).await;
-        self.pass(ends_at - self.age() - 5 * HOUR).await;
+        self.pass_time(7 * DAY).await;
+        self.pass_time(ends_at - self.age() - 5 * HOUR).await;
         assert!(self.backups().repository.pins().has_backup(&first));
     }
 

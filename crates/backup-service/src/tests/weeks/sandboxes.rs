@@ -30,7 +30,7 @@ impl World {
         // Fill the sandbox with three backups: the source of a restore, the safety backup of that
         // restore, and a newer backup.
         self.restore(&self.newest_backup(), PREFIXES[0].0).await;
-        self.pass(5 * HOUR).await;
+        self.pass_time(5 * HOUR).await;
         let before = self.stored_backups();
         let failing = self.random.choice(&before).unwrap().clone();
         // Pin the failing backup and one other, so that they are among the first to be fetched and

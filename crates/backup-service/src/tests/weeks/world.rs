@@ -378,7 +378,7 @@ impl World {
 
     /// Advances the clock by `time`, runs the backup and the verification that become due, and
     /// checks that all expected backups are still restorable.
-    pub(super) async fn pass(&mut self, time: Duration) {
+    pub(super) async fn pass_time(&mut self, time: Duration) {
         self.settle().await;
         advance(time).await;
         self.settle().await;
@@ -452,7 +452,7 @@ impl World {
             .retain(|expectation| backup_id::split(&expectation.id).0 != backup);
     }
 
-    pub(super) fn forget_promise(&mut self, why: &str) {
+    pub(super) fn forget_expectation(&mut self, why: &str) {
         self.expectations
             .retain(|expectation| expectation.why != why);
     }

@@ -159,7 +159,7 @@ impl World {
     fn advice(&self) -> Option<String> {
         self.catalog().warnings(None, None).into_iter().find_map(
             |warning| match warning {
-                Warning::Worse { restore, .. } => Some(restore),
+                Warning::SuspectedDataLoss { restore, .. } => Some(restore),
                 _ => None,
             },
         )

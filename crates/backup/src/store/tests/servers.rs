@@ -37,7 +37,7 @@ fn on_disk() -> (TempDir, Store) {
 fn behind_rclone() -> (TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("rclone");
-    etcd_launch::write_program(&program, RCLONE).unwrap();
+    etcd_launch::write_executable(&program, RCLONE).unwrap();
     let setting = ("RCLONE".to_owned(), program.display().to_string());
     (
         directory,
@@ -225,7 +225,7 @@ fn the_page_of_a_proxy_that_limits_requests_is_not_quoted() {
 #[tokio::test]
 async fn a_trial_leaves_nothing_behind() {
     for (directory, store) in [on_disk(), behind_rclone()] {
-        store.try_out().await.unwrap();
+        store.test_write_and_read().await.unwrap();
         assert!(!directory.path().join("etcd").exists());
     }
 }
@@ -247,8 +247,12 @@ async fn a_trial_needs_a_write_a_listing_and_a_read_but_no_deletion() {
             &format!("\n{command}"),
             &format!("\n{replacement}\nunused)"),
         );
-        etcd_launch::write_program(&directory.path().join("rclone"), &script).unwrap();
-        let error = store.try_out().await.err().map(|error| error.to_string());
+        etcd_launch::write_executable(&directory.path().join("rclone"), &script).unwrap();
+        let error = store
+            .test_write_and_read()
+            .await
+            .err()
+            .map(|error| error.to_string());
         assert_eq!(error.is_some(), expected.is_some(), "{command} {error:?}");
         assert!(
             error

@@ -1,12 +1,12 @@
 //! From arguments and environment to an address.
 
 use super::*;
-use crate::commands::grammar::{grammar, understand};
+use crate::commands::grammar::{grammar, parse_command_line};
 
 fn found(typed: &str, variables: &str) -> Result<Address, Failure> {
     let words = typed.split_whitespace().map(std::ffi::OsString::from);
     let call = Call::new(words);
-    let (common, _) = understand(&call).unwrap();
+    let (common, _) = parse_command_line(&call).unwrap();
     let environment = |name: &str| {
         let mut pairs = variables.split_whitespace();
         pairs.find_map(|pair| pair.strip_prefix(&format!("{name}=")).map(str::to_owned))

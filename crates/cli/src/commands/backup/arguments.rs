@@ -12,9 +12,9 @@ use etcd_api::requests::restores::DiscardKeptData;
 use super::verification::{verify, verify_once};
 use super::{create, delete, drawn, import, listed, pins, retained, save};
 use crate::arguments::flags::{DryRun, OutputFile, Yes};
-use crate::arguments::moment::{Moment, Time};
+use crate::arguments::recovery_point::{RecoveryPointArgs, Time};
 use crate::client::request::Request;
-use crate::commands::keys::{self, Look};
+use crate::commands::keys::{self, KeyQuery};
 use crate::commands::output_file::interruptible;
 use crate::commands::{Context, accepted, history, restore};
 use crate::failure::Failure;
@@ -39,25 +39,25 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         request: GetBackup,
         #[command(flatten)]
-        moment: Moment,
+        moment: RecoveryPointArgs,
     },
     Keys {
         #[command(flatten)]
         request: ListBackupKeys,
         #[command(flatten)]
-        moment: Moment,
+        moment: RecoveryPointArgs,
     },
     Get {
         #[command(flatten)]
         request: GetBackupKey,
         #[command(flatten)]
-        moment: Moment,
+        moment: RecoveryPointArgs,
     },
     Diff {
         #[command(flatten)]
         request: DiffBackup,
         #[command(flatten)]
-        moment: Moment,
+        moment: RecoveryPointArgs,
     },
     History {
         #[command(flatten)]
@@ -72,7 +72,7 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         to: OutputFile,
         #[command(flatten)]
-        moment: Moment,
+        moment: RecoveryPointArgs,
     },
     /// Take a backup, and download it.
     Save {
@@ -215,13 +215,13 @@ pub(crate) async fn run(
             context.show(&request, |backup| drawn(&backup)).await
         }
         BackupCommand::Keys { request, moment } => {
-            keys::look(Look::Keys(request), &moment, context).await
+            keys::run_query(KeyQuery::Keys(request), &moment, context).await
         }
         BackupCommand::Get { request, moment } => {
-            keys::look(Look::Value(request), &moment, context).await
+            keys::run_query(KeyQuery::Value(request), &moment, context).await
         }
         BackupCommand::Diff { request, moment } => {
-            keys::look(Look::diff(request), &moment, context).await
+            keys::run_query(KeyQuery::diff(request), &moment, context).await
         }
         BackupCommand::History { mut request, since } => {
             request.since_ms = since.as_ref().map(Time::resolve);

@@ -4,7 +4,7 @@ use etcd_api::requests::agents::{ListRetainedVolumes, SaveRetainedVolumes};
 use etcd_api::retained_volumes::{RetainedVolume, VolumeState};
 
 use crate::client::Client;
-use crate::commands::wait::{self, Look, Waiting};
+use crate::commands::wait::{self, PollResult, WaitSettings};
 use crate::commands::{Context, accepted};
 use crate::failure::Failure;
 use crate::output::progress::Row;
@@ -40,7 +40,7 @@ pub(super) async fn preview(pod: String, context: &Context<'_>) -> Result<(), Fa
 pub(crate) async fn save(
     client: &Client,
     pod: &str,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let list = ListRetainedVolumes {
@@ -66,9 +66,9 @@ pub(crate) async fn save(
         let rows: Vec<Row> = in_progress.map(|volume| progress(pod, volume)).collect();
         after = merge(std::mem::take(&mut after), now.volumes);
         Ok(if rows.is_empty() {
-            Look::Done(())
+            PollResult::Done(())
         } else {
-            Look::Waits(rows)
+            PollResult::Pending(rows)
         })
     })
     .await?;

@@ -111,7 +111,7 @@ pub(super) fn with_groups(cli: Command) -> Command {
 mod tests {
     use super::*;
     use crate::called_as::Call;
-    use crate::commands::grammar::{grammar, understand};
+    use crate::commands::grammar::{grammar, parse_command_line};
 
     #[test]
     fn every_command_is_in_one_group() {
@@ -131,7 +131,7 @@ mod tests {
     fn every_example_parses() {
         for example in EXAMPLES.iter().chain(&MAIN_EXAMPLES) {
             let words = ["dcos-etcd"].into_iter().chain(example.split(' '));
-            if let Err(error) = understand(&Call::new(words.map(Into::into))) {
+            if let Err(error) = parse_command_line(&Call::new(words.map(Into::into))) {
                 panic!("{example}: {error}");
             }
         }

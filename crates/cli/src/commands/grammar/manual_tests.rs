@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use clap::{Arg, Command};
 
-use super::{Call, grammar, understand};
+use super::{Call, grammar, parse_command_line};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -88,7 +88,7 @@ fn calls(page: &str) -> Vec<Vec<String>> {
 fn parse_errors(page: &str) -> Vec<String> {
     let errors = calls(page).into_iter().filter_map(|call| {
         let typed = std::iter::once("dcos-etcd").chain(call.iter().map(String::as_str));
-        let error = understand(&Call::new(typed.map(Into::into))).err()?;
+        let error = parse_command_line(&Call::new(typed.map(Into::into))).err()?;
         let is_answer = matches!(
             error.kind(),
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion

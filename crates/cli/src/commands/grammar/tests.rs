@@ -9,7 +9,7 @@ fn parse_command<'a>(
     words: impl Iterator<Item = &'a str>,
 ) -> Result<Command, clap::Error> {
     let words = std::iter::once("dcos-etcd").chain(words);
-    Ok(understand(&Call::new(words.map(Into::into)))?.1)
+    Ok(parse_command_line(&Call::new(words.map(Into::into)))?.1)
 }
 
 fn options_of(typed: &str) -> Result<String, String> {

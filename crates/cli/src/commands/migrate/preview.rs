@@ -6,7 +6,7 @@ use std::{fmt, io};
 use etcd_api::keys::{KeyCounts, size};
 use etcd_api::status::ServiceStatus;
 use etcd_keys::migration::MemberReport;
-use etcd_keys::{Database, looks};
+use etcd_keys::{Database, key_listing};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -141,7 +141,7 @@ pub(super) fn build(
     let mut largest = 0;
     database.keys(0, &mut |_, key| {
         largest = key
-            .now
+            .current
             .map_or(0, |version| version.stored_bytes)
             .max(largest);
         Ok(())
@@ -159,7 +159,7 @@ pub(super) fn build(
     Ok(Preview {
         version,
         database_bytes: database.file_bytes,
-        counts: looks::counts(database)?,
+        counts: key_listing::counts(database)?,
         auth_enabled: database.has_auth(),
         v2_keys: v2.count(),
         v2: v2.describe(destination.has_v2()),

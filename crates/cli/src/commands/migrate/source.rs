@@ -6,7 +6,7 @@ use etcd_admin::external::{Access, Trust};
 use etcd_admin::member::ClientIdentity;
 use etcd_admin::{EtcdError, MemberClient};
 use etcd_api::backups::Backup;
-use etcd_keys::{Database, Wanted};
+use etcd_keys::{Database, ReadFilter};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use reqwest::StatusCode;
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::MigrateArgs;
 use crate::client::{Client, chain};
 use crate::commands::keys::{self, DownloadReader};
-use crate::commands::{backup, variable};
+use crate::commands::{backup, non_empty_env_var};
 use crate::failure::Failure;
 
 const HTTP_TIMEOUT: Duration = Duration::from_secs(300);
@@ -189,7 +189,7 @@ fn credentials(args: &MigrateArgs) -> Result<Option<(String, String)>, Failure> 
     if let Some((name, password)) = user.split_once(':') {
         return Ok(Some((name.to_owned(), password.to_owned())));
     }
-    let Some(password) = variable("ETCDCTL_PASSWORD") else {
+    let Some(password) = non_empty_env_var("ETCDCTL_PASSWORD") else {
         return Err(Failure::Usage(
             "--user needs a password. Set ETCDCTL_PASSWORD".to_owned(),
         ));
@@ -200,9 +200,9 @@ fn credentials(args: &MigrateArgs) -> Result<Option<(String, String)>, Failure> 
 async fn parse(
     snapshot: BoxStream<'static, Result<Vec<u8>, Failure>>,
 ) -> Result<Database, Failure> {
-    let wanted = Wanted {
-        is_checked: true,
-        ..Wanted::default()
+    let wanted = ReadFilter {
+        skips_checksum: true,
+        ..ReadFilter::default()
     };
     keys::parse(DownloadReader::new(snapshot), "the source", &wanted).await
 }

@@ -7,7 +7,7 @@ use etcd_api::requests::plan_starts::Restore;
 use etcd_api::requests::restores::RestoreKeys;
 
 use crate::arguments::flags::{Wait, Yes};
-use crate::arguments::moment::{self, At};
+use crate::arguments::recovery_point::{self, At};
 use crate::commands::{Context, partial_restore};
 use crate::failure::Failure;
 
@@ -103,7 +103,7 @@ pub(crate) async fn run(
             "--at cannot be used with --revision".to_owned(),
         ));
     }
-    moment::add_to_id(
+    recovery_point::add_to_id(
         &mut args.request.backup,
         time,
         args.at_revision.or(args.revision),
@@ -133,9 +133,9 @@ impl RestoreArgs {
                 (self.at_revision, self.unchanged_since.or(self.revision))
             };
         let mut backup = self.request.backup.clone();
-        moment::add_to_id(&mut backup, time, data_revision)?;
+        recovery_point::add_to_id(&mut backup, time, data_revision)?;
         if let Some(revision) = self.revision
-            && !backup_id::is_moment(&backup)
+            && !backup_id::is_recovery_point(&backup)
         {
             eprintln!(
                 "warning: here --revision means --unchanged-since, and the full backup is restored. For the data of revision {revision}, use --at-revision"

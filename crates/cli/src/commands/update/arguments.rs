@@ -10,7 +10,7 @@ use etcd_api::requests::parse_name;
 use super::{history, rollout};
 use crate::arguments::flags::Wait;
 use crate::arguments::parse_setting;
-use crate::commands::plans::{self, Part, Verb};
+use crate::commands::plans::{self, PlanElementArgs, Verb};
 use crate::commands::{Context, cosmos};
 use crate::failure::Failure;
 
@@ -43,23 +43,23 @@ pub(crate) enum UpdateCommand {
     },
     /// Pause the update. No further member is changed until you resume it.
     #[command(visible_alias = "interrupt")]
-    Pause(Part),
+    Pause(PlanElementArgs),
     /// Resume the update after a pause, or approve what follows a canary.
     #[command(visible_alias = "continue")]
     Resume {
         #[command(flatten)]
-        part: Part,
+        part: PlanElementArgs,
         #[command(flatten)]
         wait: Wait,
     },
     /// Mark a step, a phase or the whole update as complete.
     #[command(visible_alias = "force")]
-    ForceComplete(Part),
+    ForceComplete(PlanElementArgs),
     /// Repeat a step, a phase or the whole update.
     #[command(visible_alias = "restart")]
     ForceRestart {
         #[command(flatten)]
-        part: Part,
+        part: PlanElementArgs,
         #[command(flatten)]
         wait: Wait,
     },
@@ -149,7 +149,7 @@ async fn change_options(args: &UpdateArgs, context: &Context<'_>) -> Result<(), 
             args,
             &context.invocation(),
             output,
-            waiting.at_most,
+            waiting.time_limit,
         )
         .await?
     } else {

@@ -9,8 +9,8 @@ use etcd_conditions::Code;
 
 use crate::client::Client;
 use crate::client::request::status_request;
-use crate::commands::deployment::{Restart, in_one_line};
-use crate::commands::wait::{self, AWAY_FOR, Look, Waiting};
+use crate::commands::deployment::{RestartDetection, in_one_line};
+use crate::commands::wait::{self, PollResult, RECONNECT_TIMEOUT, WaitSettings};
 use crate::commands::{operations, watch};
 use crate::failure::Failure;
 use crate::output::Output;
@@ -27,7 +27,7 @@ pub(crate) enum Accepted {
     ByCosmos {
         /// How to recognize the new scheduler, if DC/OS restarts it. Responses from the old
         /// scheduler must be ignored.
-        restart: Option<Restart>,
+        restart: Option<RestartDetection>,
         /// The ID of the target configuration before the update, if the preview showed changes. The
         /// options have arrived once the scheduler reports another ID.
         old_target_id: Option<String>,
@@ -37,14 +37,14 @@ pub(crate) enum Accepted {
 pub(super) async fn wait(
     client: &Client,
     mut accepted: Accepted,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
     output: &Output,
 ) -> Result<(), Failure> {
     let (polling, started) = (client.for_polling(), Instant::now());
     let unfinished_message = "the scheduler has not received the options yet. See the progress with `plan watch update`";
     let id = wait::until(waiting, unfinished_message, async || {
         match &mut accepted {
-            Accepted::ByScheduler(id) => return Ok(Look::Done(id.clone())),
+            Accepted::ByScheduler(id) => return Ok(PollResult::Done(id.clone())),
             Accepted::Unchanged => {}
             Accepted::ByCosmos {
                 restart,
@@ -58,19 +58,19 @@ pub(super) async fn wait(
                 }
             }
         }
-        Ok(Look::Done(polling.call(&AwaitTarget {}).await?.id))
+        Ok(PollResult::Done(polling.call(&AwaitTarget {}).await?.id))
     });
     let id = match id.await {
         // Scheduler 1.7.0 has no operations, so watch the plan instead. `--package-version` is the
         // only update that is sent to that release.
         Err(Failure::SchedulerTooOld { .. }) => {
-            return watch::plan(client, &waiting.plan, waiting.at_most, output).await;
+            return watch::plan(client, &waiting.plan, waiting.time_limit, output).await;
         }
         id => id?,
     };
-    let rest = Waiting {
+    let rest = WaitSettings {
         plan: waiting.plan.clone(),
-        at_most: waiting.at_most.map(|limit| {
+        time_limit: waiting.time_limit.map(|limit| {
             limit.saturating_sub(std::time::Duration::from_secs(
                 started.elapsed().as_secs(),
             ))
@@ -84,18 +84,18 @@ pub(super) async fn wait(
 /// returns whether to keep waiting or to fail.
 async fn poll_delivery(
     client: &Client,
-    restart: &mut Option<Restart>,
+    restart: &mut Option<RestartDetection>,
     old_target_id: Option<&str>,
     started: Instant,
-) -> Result<Option<Look<String>>, Failure> {
-    let is_late = started.elapsed() > AWAY_FOR;
+) -> Result<Option<PollResult<String>>, Failure> {
+    let is_late = started.elapsed() > RECONNECT_TIMEOUT;
     if let Some(awaited) = *restart
         && let Some(why) = awaited.pending(client).await
     {
         return Ok(Some(if is_late {
-            Look::Failed(Failure::GaveUp(why))
+            PollResult::Failed(Failure::GaveUp(why))
         } else {
-            Look::Waits(vec![Row::scheduler_away(&in_one_line(&why))])
+            PollResult::Pending(vec![Row::scheduler_away(&in_one_line(&why))])
         }));
     }
     *restart = None;
@@ -105,7 +105,9 @@ async fn poll_delivery(
         .iter()
         .find(|condition| condition.code == Code::OptionsRefused)
     {
-        return Ok(Some(Look::Failed(Failure::NotDone(refusal.to_string()))));
+        return Ok(Some(PollResult::Failed(Failure::NotDone(
+            refusal.to_string(),
+        ))));
     }
     // A scheduler that has just started does not report the plan yet.
     let plan = status.plans.iter().find(|plan| plan.name == "update");
@@ -115,8 +117,8 @@ async fn poll_delivery(
     }
     let why = "the scheduler still runs with the previous options. See `status`";
     Ok(Some(if is_late {
-        Look::Failed(Failure::NotDone(why.to_owned()))
+        PollResult::Failed(Failure::NotDone(why.to_owned()))
     } else {
-        Look::Waits(vec![Row::scheduler_away(why)])
+        PollResult::Pending(vec![Row::scheduler_away(why)])
     }))
 }

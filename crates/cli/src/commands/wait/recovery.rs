@@ -8,7 +8,7 @@ use etcd_api::next_step::most_urgent;
 use etcd_api::status::ClusterState;
 use etcd_conditions::{Code, Condition};
 
-use super::{Look, Waiting, until};
+use super::{PollResult, WaitSettings, until};
 use crate::client::Client;
 use crate::client::request::status_request;
 use crate::commands::health;
@@ -28,7 +28,7 @@ const NEEDS_OPERATOR_AFTER: Duration = Duration::from_secs(45);
 /// `NEEDS_OPERATOR_AFTER`. The error has the cause and the next step.
 pub(crate) async fn until_healthy(
     client: &Client,
-    waiting: &Waiting,
+    waiting: &WaitSettings,
 ) -> Result<(), Failure> {
     let client = client.for_polling();
     let unfinished_message = "the service is not healthy yet. See `status`";
@@ -43,7 +43,7 @@ pub(crate) async fn until_healthy(
             });
         let is_serving = status.pods.iter().any(|pod| pod.healthy);
         if is_deployed && is_serving && health::judge(&status).healthy {
-            return Ok(Look::Done(status.headline()));
+            return Ok(PollResult::Done(status.headline()));
         }
         let conditions = &status.conditions;
         // Fail at once: refused options remain an error of the plan until an operator corrects
@@ -52,14 +52,14 @@ pub(crate) async fn until_healthy(
             .iter()
             .find(|condition| condition.code == Code::OptionsRefused)
         {
-            return Ok(Look::Failed(Failure::NotDone(refusal.to_string())));
+            return Ok(PollResult::Failed(Failure::NotDone(refusal.to_string())));
         }
         match most_urgent(conditions).filter(|next| has_command(next)) {
             None => blocked_since = None,
             Some(next) => {
                 let since = *blocked_since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= NEEDS_OPERATOR_AFTER {
-                    return Ok(Look::Failed(Failure::NotDone(format!(
+                    return Ok(PollResult::Failed(Failure::NotDone(format!(
                         "the state is restored, but the service needs an operator: {}",
                         one_line(&next.to_string())
                     ))));
@@ -72,7 +72,7 @@ pub(crate) async fn until_healthy(
             "waiting until it is healthy",
             &status.headline(),
         ));
-        Ok(Look::Waits(rows))
+        Ok(PollResult::Pending(rows))
     })
     .await?;
     if !waiting.json {

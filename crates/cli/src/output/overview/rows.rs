@@ -12,7 +12,7 @@ use crate::output::{Paint, Tone, one_line};
 
 /// Formats the member table. `columns` is the width of the terminal, or `None` if the output is not
 /// a terminal.
-pub(super) fn drawn(
+pub(super) fn format_table(
     status: &ServiceStatus,
     said: &mut Said,
     paint: Paint,

@@ -1,6 +1,6 @@
 //! The test cases: for each command that waits, the ways in which its work can fail.
 
-use etcd_api::agents::{AgentCommandResult, MAY_PASS};
+use etcd_api::agents::{AgentCommandResult, RETRYABLE_REFUSAL_CODE};
 use etcd_api::backups::BackupState::{Complete, Failed, Running};
 use etcd_api::backups::{Backup, BackupContent, BackupVerified};
 use etcd_api::diagnostic::Diagnostic;
@@ -132,7 +132,7 @@ fn drains() -> Vec<Row> {
             .on(
                 "GET /v1/agents/h/may-delete",
                 [
-                    refused("409 Conflict", MAY_PASS, "etcd-0 moves"),
+                    refused("409 Conflict", RETRYABLE_REFUSAL_CODE, "etcd-0 moves"),
                     refused("409 Conflict", "not_now", "etcd-0 is paused there"),
                 ],
             ),

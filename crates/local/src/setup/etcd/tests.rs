@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 
 fn script(path: &Path, text: &str) {
-    etcd_launch::write_program(path, text).unwrap();
+    etcd_launch::write_executable(path, text).unwrap();
 }
 
 /// A server that prints a version, with the client beside it.

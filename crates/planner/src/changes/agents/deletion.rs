@@ -10,8 +10,8 @@ use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{PersistedState, Slot};
 use crate::model::time::Turn;
-use crate::places::giving_back;
-use crate::turn::draft::Draft;
+use crate::placement::giving_back;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// Why a host may not be deleted.
@@ -75,7 +75,7 @@ fn reason_suffix(why: &Option<String>) -> String {
 
 impl HostNeeded {
     /// Whether this obstacle may clear without an operator's action, so that waiting makes sense.
-    pub fn may_pass(&self) -> bool {
+    pub fn may_clear_by_itself(&self) -> bool {
         match self {
             HostNeeded::HasMember(_)
             | HostNeeded::HasStopped(_)
@@ -97,7 +97,7 @@ impl HostNeeded {
 /// # Errors
 ///
 /// What still needs the host, or which information is missing.
-pub fn judge_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
+pub fn validate_host_deletion(model: &Model, host: &Hostname) -> Result<(), HostNeeded> {
     let state = &model.state;
     if let Some(pod) = pods_on(state, host).first() {
         return Err(obstacle_for_slot(*pod, &state.slots()[*pod]));

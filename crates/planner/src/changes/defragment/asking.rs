@@ -15,15 +15,15 @@ use crate::model::state::{
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
 
-pub(crate) struct Plan;
+pub(crate) struct MaintenancePlan;
 
-impl Procedure for Plan {
+impl Procedure for MaintenancePlan {
     fn is_idle(&self, state: &PersistedState) -> bool {
         state.maintenance().round.is_none()
     }
 
     /// It restarts no pod.
-    fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, model: &mut Model, command: &PlanCommand) -> bool {
         let (state, now) = (&mut model.state, model.clock);
         let (part, by) = (&command.part, &command.by);
         match command.verb {

@@ -14,7 +14,7 @@ use crate::health::alarms;
 use crate::model::Model;
 use crate::model::observed::DiskRoom;
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// Free space needed beside the second file. etcd continues to write its log, and
@@ -28,7 +28,7 @@ const COUNTS_FOR: Duration = Duration::from_secs(150);
 
 /// How much room the member's disk lacks, if that is known.
 pub(super) fn lacking(draft: &Draft<'_>, index: SlotName) -> Option<Cause> {
-    let room = draft.model.seen(index).disk_room?;
+    let room = draft.model.seen(index).disk_space_report?;
     let is_known = draft.now().since(room.at) <= COUNTS_FOR;
     let free = room.free_bytes;
     let in_use = draft.model.readings(index)?.db_size_in_use_bytes();
@@ -46,7 +46,7 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
     if let Some(index) =
         of_member.or_else(|| readers::slot_of(model, report.pod, report.generation))
     {
-        let before = model.seen(index).disk_room;
+        let before = model.seen(index).disk_space_report;
         let has_no_log = report.log_end == Some(LogPosition::default());
         let log_end = report.log_end.filter(|_| !has_no_log);
         let before = before.filter(|before| before.log_end == log_end);
@@ -60,7 +60,7 @@ pub(crate) fn note(model: &mut Model, report: &RoomReport, now: Timestamp) {
             data_bytes: report.data_bytes.unwrap_or_default(),
             etcd: report.etcd,
         };
-        model.see(index, |it| it.disk_room = Some(room));
+        model.update_seen(index, |it| it.disk_space_report = Some(room));
         if log_end.is_some() {
             crate::changes::agents::note_returned(model, index);
         }

@@ -12,7 +12,7 @@ use crate::model::alarm::AlarmKind;
 use crate::model::effect::{CompactionScope, Effect};
 use crate::model::state::Stage;
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// The size of live data must not change for this long before a compaction counts as

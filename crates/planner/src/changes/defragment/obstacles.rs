@@ -11,7 +11,7 @@ use crate::health::{alarms, defragmenting, member_list};
 use crate::model::effect::Effect;
 use crate::model::overrides::PlanName;
 use crate::model::state::{Failures, Stage};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// Whether the next attempt at a `request` has to wait. Reports the reason.
@@ -62,7 +62,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     let mut due = changes::all_due(draft);
     // An upgrade may wait for an alarm that only maintenance clears.
     due.retain(|due| !upgrade::waits_for_alarms(draft, due.pod));
-    if let Some(busy) = rolling::at_work(draft, &due) {
+    if let Some(busy) = rolling::current_or_next_pod(draft, &due) {
         return Some(Cause::UpdatedOrRestarted { busy });
     }
     let changes = draft.effects.iter().any(Effect::changes_members)
@@ -83,7 +83,9 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
         let Some(slot) = draft.state.slots().get(index) else {
             return Some(Cause::NotVoter(index));
         };
-        if slot.restart().is_some() || slot.is_to_be_replaced() || slot.is_told_to_stop()
+        if slot.restart().is_some()
+            || slot.is_to_be_replaced()
+            || slot.is_stop_requested()
         {
             return Some(Cause::Restarting(index));
         }

@@ -22,10 +22,10 @@ use crate::model::state::{
     Restore, Round, Stage,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// The requester that operators see for automatic defragmentation rounds.
-pub(super) const BY_OPTION: &str = "etcd.reclaim_history";
+pub(super) const AUTOMATIC_REQUESTER: &str = "etcd.reclaim_history";
 
 /// The maximum age of a usable reading of etcd's revision range. An older reading could miss a
 /// prefix restore that has started since.
@@ -80,7 +80,7 @@ fn begin_round(draft: &mut Draft<'_>) {
     let request = MaintenanceRequest {
         pod: None,
         keep_revisions: Some(0),
-        by: BY_OPTION.to_owned(),
+        by: AUTOMATIC_REQUESTER.to_owned(),
     };
     ask(&mut draft.state, &request, now);
     let reclaim = &mut draft.state.maintenance_mut().reclaim;

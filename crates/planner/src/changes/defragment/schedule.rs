@@ -7,7 +7,7 @@ use crate::health::{defragmenting, quorum};
 use crate::model::state::{Round, Step};
 use crate::model::target::DefragmentWhen;
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// The name under which operators see scheduled rounds.
 pub(super) const BY_SCHEDULE: &str = "etcd.defragment_every";

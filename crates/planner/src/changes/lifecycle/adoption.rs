@@ -27,15 +27,15 @@ use crate::copies::idle;
 use crate::health::{assess, member_list, newer_members, other_clusters, quorum};
 use crate::members::peer_url::is_same_address;
 use crate::model::Model;
-use crate::model::adoption::{Found, NotAdopted, PlaceFound, TaskFound};
+use crate::model::adoption::{FoundReservation, FoundService, FoundTask, NotAdopted};
 use crate::model::observed::{MemberAnswer, MemberSeen};
 use crate::model::offer::{Hostname, Offer};
 use crate::model::overrides::{PlanName, PlanPart};
 use crate::model::plan_command::{PlanCommand, PlanVerb};
 use crate::model::programs::EtcdVersion;
 use crate::model::state::{
-    ClusterInput, Departure, Enrolled, Initiator, Launch, Membership, PersistedState,
-    Placement, Slot, TargetId, Volume,
+    ClusterInput, Departure, EnrolledMember, Initiator, Launch, Membership,
+    PersistedState, Placement, Slot, TargetId, Volume,
 };
 use crate::model::target::Target;
 use crate::model::time::Timestamp;
@@ -48,7 +48,7 @@ use crate::waiting::Cause;
 /// Why the service cannot be adopted. Its members keep running. Without a quorum, a majority of the
 /// pods must have a volume, because fewer volumes could be leftovers of an uninstalled service.
 pub fn adopt(
-    found: &Found,
+    found: &FoundService,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<PersistedState, NotAdopted> {
@@ -58,9 +58,13 @@ pub fn adopt(
     adopt_remaining(found, (target_id, target), now)
 }
 
-fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
-    let has_volume =
-        |pod: &SlotName| found.places.iter().any(|volume| volume.pod.slot() == *pod);
+fn validate_volumes(found: &FoundService, target: &Target) -> Result<(), NotAdopted> {
+    let has_volume = |pod: &SlotName| {
+        found
+            .reservations
+            .iter()
+            .any(|volume| volume.pod.slot() == *pod)
+    };
     let pods = (0..target.members).map(SlotName::of);
     let missing = pods.filter(|pod| !has_volume(pod));
     let missing: Vec<String> = missing.map(|pod| pod.to_string()).collect();
@@ -82,7 +86,7 @@ fn validate_volumes(found: &Found, target: &Target) -> Result<(), NotAdopted> {
 ///
 /// Why the service cannot be adopted. Its members keep running.
 pub fn adopt_remaining(
-    found: &Found,
+    found: &FoundService,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Result<PersistedState, NotAdopted> {
@@ -124,7 +128,7 @@ pub(crate) fn obstacle(model: &Model) -> Option<NotAdopted> {
 /// Fills the state from a member list that a quorum has confirmed.
 fn adopt_with_quorum(
     state: &mut PersistedState,
-    found: &Found,
+    found: &FoundService,
     newest: &MemberAnswer,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
@@ -145,14 +149,14 @@ fn adopt_with_quorum(
     });
     let mut answering = found.answers.iter().map(|answer| answer.member_id);
     match answering.any(|id| lacks_task(state, newest, id)) {
-        true => Err(NotAdopted::PlacesUnknown),
+        true => Err(NotAdopted::MemberVolumesUnknown),
         false => Ok(()),
     }
 }
 
 /// Converts the reservations that Mesos lists into volume records.
-fn found_volumes(found: &Found) -> impl Iterator<Item = Volume> {
-    let volumes = found.places.iter();
+fn found_volumes(found: &FoundService) -> impl Iterator<Item = Volume> {
+    let volumes = found.reservations.iter();
     volumes.map(|volume| Volume::found(volume.pod, volume.placement.clone()))
 }
 
@@ -216,7 +220,7 @@ const UNKNOWN_MEMBER: MemberId = MemberId(0);
 /// they do not count as voters.
 fn adopt_without_quorum(
     state: &mut PersistedState,
-    found: &Found,
+    found: &FoundService,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) {
@@ -299,7 +303,10 @@ pub(super) fn retain(state: &mut PersistedState, mut volume: Volume, now: Timest
 /// Adds volumes of this service that the persisted state does not know as retained volumes, if they
 /// may hold the newest data. That is so if their agents were unreachable during an adoption, or if
 /// the cluster has no quorum and the state may be older than the volumes.
-pub(crate) fn retain_unknown_volumes(model: &mut Model, mut volumes: Vec<PlaceFound>) {
+pub(crate) fn retain_unknown_volumes(
+    model: &mut Model,
+    mut volumes: Vec<FoundReservation>,
+) {
     let state = &model.state;
     if !state.has_begun() || state.uninstall().is_some() {
         return;
@@ -313,12 +320,12 @@ pub(crate) fn retain_unknown_volumes(model: &mut Model, mut volumes: Vec<PlaceFo
     // Do not retain volumes that a newer member may be running on: they are the evidence that the
     // state is out of date.
     let may_be_in_use = state.known_cluster().is_some()
-        && (other_clusters::awaits_list(model)
+        && (other_clusters::awaits_task_list(model)
             || newer_members::tasks(model).next().is_some());
     let are_taken = !may_be_in_use
         && (state.adopted().is_some()
             || idle::is_outage_lasting(model)
-                && other_clusters::hold(&assess(model)).is_none());
+                && other_clusters::launch_hold(&assess(model)).is_none());
     model.inventory.has_unknown_volumes = !volumes.is_empty() && !are_taken;
     if !are_taken {
         return;
@@ -326,7 +333,7 @@ pub(crate) fn retain_unknown_volumes(model: &mut Model, mut volumes: Vec<PlaceFo
     for volume in volumes {
         let volume = Volume::found(volume.pod, volume.placement);
         retain(&mut model.state, volume, model.clock);
-        model.inventory.grown_at = model.clock;
+        model.inventory.last_discovery_at = model.clock;
         // An offer may already have marked this reservation as unknown. Reservations that really
         // are unknown are marked again by later offers.
         model.observed.unknown_reservations.clear();
@@ -350,7 +357,7 @@ pub(crate) fn record_pass(model: &mut Model) {
 
 /// Whether `command` is a `plan start recovery` that asks to adopt the service although too few of
 /// its volumes are left.
-pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> bool {
+pub(crate) fn requests_minority_adoption(model: &Model, command: &PlanCommand) -> bool {
     let lacks_volumes = matches!(
         model.observed.not_adopted,
         Some(NotAdopted::VolumesMissing { .. })
@@ -365,7 +372,7 @@ pub(crate) fn is_asked_for_minority(model: &Model, command: &PlanCommand) -> boo
 /// data is on the volume.
 pub(super) fn unknown_slot(
     volume: Volume,
-    task: Option<&TaskFound>,
+    task: Option<&FoundTask>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Slot {
@@ -401,7 +408,7 @@ pub(crate) fn note_not_adopted(model: &mut Model, why: NotAdopted) {
         };
         let own = agents.values().flat_map(|agent| agent.reservations.keys());
         let own = own.filter_map(|of| of.id.clone());
-        model.state.show_as_left(own);
+        model.state.record_reported_leftovers(own);
     }
     model.observed.not_adopted = Some(why);
 }
@@ -436,7 +443,7 @@ pub(crate) fn learn_members(model: &mut Model, answer: &MemberAnswer, now: Times
     // Mark the volumes of other clusters as unread. A running member's report lists only the data
     // that it has set aside, and not its own data.
     for slot in old.slots().values() {
-        let noted = slot.noted_cluster();
+        let noted = slot.found_cluster_id();
         let is_of_other_cluster = noted.is_some_and(|it| it != answer.cluster_id);
         if let Some(volume) = slot.volume()
             && is_of_other_cluster
@@ -536,7 +543,7 @@ fn take_volume_of(
     Some(volume)
 }
 
-fn task_on<'f>(found: &'f Found, volume: &Volume) -> Option<&'f TaskFound> {
+fn task_on<'f>(found: &'f FoundService, volume: &Volume) -> Option<&'f FoundTask> {
     let id = volume.id();
     found.tasks.iter().find(|task| task.reservation_id == *id)
 }
@@ -544,11 +551,11 @@ fn task_on<'f>(found: &'f Found, volume: &Volume) -> Option<&'f TaskFound> {
 fn slot(
     member: &MemberSeen,
     volume: Option<Volume>,
-    task: Option<&TaskFound>,
+    task: Option<&FoundTask>,
     (target_id, target): (&TargetId, &Target),
     now: Timestamp,
 ) -> Slot {
-    let enrolled = Enrolled {
+    let enrolled = EnrolledMember {
         member_id: member.member_id,
         peer_url: member.peer_urls.first().cloned().unwrap_or_default(),
         launched: task.is_some(),
@@ -619,7 +626,10 @@ fn unknown_departure(now: Timestamp) -> Departure {
 
 /// Fills in the volume ID, size and agent details of reservations that were adopted while their
 /// agents were unreachable, once an offer shows them.
-pub(crate) fn complete_places(state: &mut PersistedState, offers: &[Offer]) {
+pub(crate) fn complete_placements_from_offers(
+    state: &mut PersistedState,
+    offers: &[Offer],
+) {
     if state.adopted().is_none() {
         return;
     }

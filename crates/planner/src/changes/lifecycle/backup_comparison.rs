@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use etcd_launch::ClusterId;
 
-use super::choice::{self, Step};
+use super::choice::{self, ChoiceStep};
 use crate::copies::{self, Access, KnownCopy};
 use crate::health::{assess, other_clusters, quorum_loss};
 use crate::model::Model;
@@ -15,7 +15,7 @@ use crate::model::state::Lifecycle;
 
 /// If the task that reads the backups has reported nothing for this long, the operator is advised
 /// what to do next. The task keeps running.
-pub(crate) const READ_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const BACKUP_READ_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Why a backup may have newer data than the ranking shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn reading(model: &Model) -> Uncertainty<'static> {
         .backups_reported_at
         .max(model.observed.without_quorum_since.unwrap_or_default())
         .max(model.started.unwrap_or(model.clock));
-    if model.clock.since(since) < READ_WITHIN {
+    if model.clock.since(since) < BACKUP_READ_DEADLINE {
         Uncertainty::Reading
     } else {
         Uncertainty::Overdue
@@ -92,7 +92,7 @@ pub fn clusters_to_compare(model: &Model) -> Option<BTreeSet<ClusterId>> {
     let ranking = copies::rank(model);
     let has_choice = awaits_source || {
         let choice = choice::choose(model, &model.state, &ranking);
-        choice.doubt.is_some() || matches!(choice.step, Step::Recover { .. })
+        choice.doubt.is_some() || matches!(choice.step, ChoiceStep::Recover { .. })
     };
     let volumes = ranking.iter().filter(|copy| {
         let has_known_position =

@@ -9,7 +9,6 @@ use etcd_config::DeployStrategy;
 use etcd_launch::{ClusterId, ClusterToken, InitialMember, Phase, SlotName};
 
 use super::rebuild;
-use crate::floor::{plan_order, stopping};
 use crate::health::{quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::finding::Reason;
@@ -19,7 +18,8 @@ use crate::model::state::{
     RestoreSource, Slot, StopCause,
 };
 use crate::model::target::MissingProtection;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::{plan_order, stopping};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// More than etcd commits. A raft index derived from the clock is therefore above those of all earlier

@@ -10,10 +10,10 @@
 use etcd_launch::{ClusterId, SlotName};
 
 use super::backup_comparison::{self, Uncertainty};
-use super::selection::{self, Doubt, Selection};
+use super::selection::{self, Selection, SelectionUncertainty};
 use crate::changes::restore::saving;
 use crate::changes::volumes::save;
-use crate::copies::{Access, KnownCopy, Ranking, Volume, idle};
+use crate::copies::{Access, CopyVolume, KnownCopy, Ranking, idle};
 use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::state::{MemberData, PersistedState, Restore, Slot, SwitchStep};
@@ -21,20 +21,20 @@ use crate::model::state::{MemberData, PersistedState, Restore, Slot, SwitchStep}
 /// The decision about which data a cluster starts from, with the caveats that an operator should
 /// know.
 pub(crate) struct Choice<'r> {
-    pub(crate) step: Step<'r>,
+    pub(crate) step: ChoiceStep<'r>,
     /// Why an adoption does not start some or all volumes.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) doubt: Option<SelectionUncertainty>,
     /// A volume on an unreachable host that may have newer data than the chosen copy.
-    pub(crate) absent: Option<&'r Volume>,
+    pub(crate) absent: Option<&'r CopyVolume>,
 }
 
-pub(crate) enum Step<'r> {
+pub(crate) enum ChoiceStep<'r> {
     /// Start etcd on these volumes, each as the member whose data it holds.
     Start {
         cluster: ClusterId,
         /// How many pods may have a member of the cluster.
         pod_count: u16,
-        volumes: Vec<Volume>,
+        volumes: Vec<CopyVolume>,
     },
     /// The next cluster starts from this former member's data.
     StartFrom(MemberData),
@@ -65,13 +65,13 @@ pub(crate) fn choose<'r>(
             .restore()
             .and_then(|restore| source(model, state, restore))
     {
-        return without_doubt(Step::StartFrom(source));
+        return without_doubt(ChoiceStep::StartFrom(source));
     }
     if !state.is_adopting() {
         return recovery(model, ranking);
     }
     let doubt = match selection::select(model, ranking) {
-        Selection::Pending => return without_doubt(Step::Wait),
+        Selection::Pending => return without_doubt(ChoiceStep::Wait),
         Selection::Start {
             cluster,
             pod_count,
@@ -80,7 +80,7 @@ pub(crate) fn choose<'r>(
         } if has_work(state, cluster, &volumes) => {
             return Choice {
                 doubt: held_back,
-                ..without_doubt(Step::Start {
+                ..without_doubt(ChoiceStep::Start {
                     cluster,
                     pod_count,
                     volumes,
@@ -98,19 +98,20 @@ pub(crate) fn choose<'r>(
 
 /// Whether an adoption still has to select the cluster, start one of the selected volumes, or
 /// remove another cluster's volume from a slot.
-fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[Volume]) -> bool {
+fn has_work(state: &PersistedState, cluster: ClusterId, volumes: &[CopyVolume]) -> bool {
     let slot = |name: SlotName| state.slots().get(name);
     let has_started = |name| {
         slot(name)
             .is_some_and(|slot| slot.volume().is_some() && !slot.is_being_compared())
     };
-    let can_start = |volume: &Volume| {
+    let can_start = |volume: &CopyVolume| {
         let pod = volume.pod.current();
         let is_waiting = volume.is_retained || !has_started(volume.pod);
         is_waiting && !(has_started(pod) && has_started(pod.leaving()))
     };
     let is_foreign = |slot: &Slot| {
-        slot.is_being_compared() && slot.noted_cluster().is_some_and(|it| it != cluster)
+        slot.is_being_compared()
+            && slot.found_cluster_id().is_some_and(|it| it != cluster)
     };
     let has_work = state.cluster().selected().is_none()
         || volumes.iter().any(can_start)
@@ -145,8 +146,9 @@ fn source(
         .replaced()
         .iter()
         .filter(|replaced| saving::is_source(state, replaced));
-    let has_all_writes =
-        replaced.any(|replaced| reachable.len() >= state.copies_of(replaced).to_read());
+    let has_all_writes = replaced.any(|replaced| {
+        reachable.len() >= state.copies_of(replaced).required_volume_count()
+    });
 
     let slot = state
         .slots()
@@ -166,9 +168,9 @@ fn source(
 }
 
 fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
-    if idle::are_some_unknown(model) {
+    if idle::has_untracked_volumes(model) {
         return Choice {
-            step: Step::Wait,
+            step: ChoiceStep::Wait,
             doubt: None,
             absent: None,
         };
@@ -202,9 +204,9 @@ fn recovery<'r>(model: &'r Model, ranking: &'r Ranking) -> Choice<'r> {
             has_rival && is_unranked(newest) || awaits_end_of_wal(model, ranking, newest)
         });
     let step = if is_undecided {
-        Step::Wait
+        ChoiceStep::Wait
     } else {
-        Step::Recover {
+        ChoiceStep::Recover {
             newest,
             uncertainty: backup_comparison::validate(model, newest).err(),
         }
@@ -225,7 +227,7 @@ fn is_exhausted(model: &Model, copy: &KnownCopy) -> bool {
         let state = save::state(model, row);
         state.has_succeeded() || state.failure().is_some()
     });
-    has_result && !idle::are_candidates(model)
+    has_result && !idle::may_be_recovery_source(model)
 }
 
 /// Whether a running member has to report the end of its WAL before it can be compared with a
@@ -241,7 +243,7 @@ fn awaits_end_of_wal(model: &Model, ranking: &Ranking, copy: &KnownCopy) -> bool
     let is_member = !volume.is_retained && model.runs(volume.pod);
     let knows_wal = model
         .seen(volume.pod)
-        .disk_room
+        .disk_space_report
         .is_some_and(|report| report.log_end.is_some());
     has_backup && is_member && !knows_wal
 }

@@ -6,15 +6,15 @@
 
 use etcd_launch::{ClusterId, SlotName};
 
-use super::choice::{self, Step};
+use super::choice::{self, ChoiceStep};
 use super::{adoption, selection, slots};
-use crate::copies::{self, KnownCopy, Ranking, Volume};
-use crate::floor::stopping;
+use crate::copies::{self, CopyVolume, KnownCopy, Ranking};
 use crate::health::quorum_loss;
 use crate::model::Model;
 use crate::model::finding::Reason;
 use crate::model::state::{ClusterInput, Holds, Initiator, Slot, StopCause};
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 
 /// During an adoption, records which cluster's data each slot's volume holds, as reported by its
 /// executor or its etcd.
@@ -38,7 +38,7 @@ pub(crate) fn record_clusters(model: &mut Model) {
             slots::empty_slot(&mut model.state, pod, model.clock);
             continue;
         }
-        let noted = model.state.slots()[pod].noted_cluster();
+        let noted = model.state.slots()[pod].found_cluster_id();
         let answered = match (model.readings(pod), model.running(pod)) {
             (Some(answer), Some(launch)) if noted != Some(answer.cluster_id()) => {
                 Some(Holds {
@@ -88,11 +88,11 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         }
     }
     match choice::choose(draft.model, &draft.model.state, &ranking).step {
-        Step::Wait if selection::deadline(draft.model) > draft.now() => {
+        ChoiceStep::Wait if selection::deadline(draft.model) > draft.now() => {
             draft.wake_at(selection::deadline(draft.model))
         }
-        Step::Wait | Step::StartFrom(_) | Step::Recover { .. } => {}
-        Step::Start {
+        ChoiceStep::Wait | ChoiceStep::StartFrom(_) | ChoiceStep::Recover { .. } => {}
+        ChoiceStep::Start {
             cluster,
             pod_count,
             volumes,
@@ -147,7 +147,7 @@ fn start_pod(
     draft: &mut Draft<'_>,
     pod: SlotName,
     cluster: ClusterId,
-    selected: Vec<&Volume>,
+    selected: Vec<&CopyVolume>,
 ) {
     let selected = &selected[..selected.len().min(2)];
     let is_selected = |name| {
@@ -155,7 +155,7 @@ fn start_pod(
             .iter()
             .any(|volume| !volume.is_retained && volume.pod == name)
     };
-    let waiting: Vec<&Volume> = selected
+    let waiting: Vec<&CopyVolume> = selected
         .iter()
         .copied()
         .filter(|volume| volume.is_retained)
@@ -170,7 +170,7 @@ fn start_pod(
         else {
             continue;
         };
-        let is_of_other_cluster = slot.noted_cluster().is_some_and(|it| it != cluster);
+        let is_of_other_cluster = slot.found_cluster_id().is_some_and(|it| it != cluster);
         if is_selected(name) {
             let executor = &draft.model.target.program.executor;
             let slot = draft.slot_mut(name);

@@ -9,7 +9,7 @@ use super::rollback;
 use crate::health::{links, quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::state::{Lifecycle, Slot, SwitchStep};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Whether an operator has declared the pod's host to be off, with `--fenced` or `agent gone`.
 pub(crate) fn is_fenced(fenced: &[SlotName], slot: &Slot) -> bool {
@@ -61,7 +61,7 @@ pub(super) fn abandon_absent_hosts(draft: &mut Draft<'_>) {
 fn is_silent(draft: &Draft<'_>, pod: SlotName) -> bool {
     let (model, slot) = (draft.model, draft.slot(pod));
     let is_unheard = slot.runs()
-        && slot.is_told_to_stop()
+        && slot.is_stop_requested()
         && !links::is_reporting(model, pod)
         && !model.responds(pod);
     is_unheard || quorum_loss::is_host_away(model, pod)

@@ -60,7 +60,7 @@ pub(crate) mod switching;
 use crate::changes::restore::{jobs, saving, staging};
 use crate::changes::volumes::export;
 use crate::model::state::{Lifecycle, SwitchStep};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Takes the next step of a restore, a reseed or a rollback.
 pub(crate) fn advance(draft: &mut Draft<'_>) {
@@ -75,7 +75,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
     staging::forget_unneeded(draft);
     saving::forget_deleted(draft);
     export::advance(draft);
-    jobs::ask(draft);
+    jobs::send_job_requests(draft);
 }
 
 fn take_step(draft: &mut Draft<'_>) {

@@ -17,7 +17,7 @@ use crate::model::state::{
     ClusterInput, Initiator, Lifecycle, PersistedState, RestoreRequest, RestoreSource,
 };
 use crate::model::target::Target;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 const CHECK_RETRY_INTERVAL: Duration = Duration::from_secs(15);

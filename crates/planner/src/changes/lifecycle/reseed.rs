@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_launch::health::REPORT_INTERVAL;
 use etcd_launch::{SlotName, SupersededIdentity};
 
-use super::selection::Doubt;
+use super::selection::SelectionUncertainty;
 use super::{choice, slots};
 use crate::changes::replacement;
 use crate::changes::restore::RestoreRefusal;
@@ -16,7 +16,7 @@ use crate::model::Model;
 use crate::model::state::{
     ClusterInput, MemberData, PersistedState, Restore, RestoreRequest,
 };
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// How long a reseed waits for the source's executor to report whether its etcd has loaded the
 /// data.
@@ -32,7 +32,7 @@ pub(crate) fn source<'r>(
     ranking: &'r Ranking,
     pod: SlotName,
 ) -> Option<&'r KnownCopy> {
-    if !idle::are_candidates(model) || !model.state.slots().has(pod) {
+    if !idle::may_be_recovery_source(model) || !model.state.slots().has(pod) {
         return None;
     }
     ranking.readable().find(|copy| {
@@ -51,7 +51,9 @@ pub(crate) fn is_choice_open(model: &Model) -> bool {
     match choice::choose(model, &model.state, &copies::rank(model)).doubt {
         // Only one volume is held back here. Once a cluster is selected, its other volumes have
         // started and the choice is made.
-        Some(Doubt::TaskElsewhere { .. }) => model.state.cluster().selected().is_none(),
+        Some(SelectionUncertainty::TaskElsewhere { .. }) => {
+            model.state.cluster().selected().is_none()
+        }
         doubt => doubt.is_some(),
     }
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use etcd_launch::SlotName;
 
-use super::choice::{self, Step};
-use super::selection::Doubt;
+use super::choice::{self, ChoiceStep};
+use super::selection::SelectionUncertainty;
 use super::{reseed, switching};
-use crate::changes::restore::{judge_member, judge_unsaved};
+use crate::changes::restore::{validate_reseed, validate_restore_without_saving};
 use crate::copies::{self, Access, KnownCopy, Location};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::state::{Initiator, PersistedState, RestoreRequest, Slot, VolumeFault};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Requests a recovery from the newest remaining data, if `service.reseed_after` allows it. The
 /// voters that may still have their data must be too few for a quorum, and the survivor's WAL must
@@ -36,7 +36,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     {
         return;
     }
-    if other_clusters::hold(model).is_some() {
+    if other_clusters::launch_hold(model).is_some() {
         return;
     }
     let ranking = copies::rank(model);
@@ -44,11 +44,11 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     // Ignore `choice.absent`: by setting this policy, the operator has chosen not to wait for
     // unreachable hosts.
     let (
-        Step::Recover {
+        ChoiceStep::Recover {
             newest: Some(newest),
             uncertainty: None,
         },
-        None | Some(Doubt::Minority { .. }),
+        None | Some(SelectionUncertainty::Minority { .. }),
     ) = (choice.step, choice.doubt)
     else {
         return;
@@ -58,7 +58,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
         let qualifies = copy.access == Access::Readable
             && copy.cluster == newest.cluster
             && has_delay_passed(stable_since(model, pod))
-            && judge_member(model, pod, &[]).is_ok();
+            && validate_reseed(model, pod, &[]).is_ok();
         qualifies.then_some(pod)
     };
 
@@ -72,7 +72,7 @@ pub(super) fn request_if_due(draft: &mut Draft<'_>) {
     } else if let Location::Backup(id) = &newest.location
         && ranking.iter().any(|copy| survivor(copy).is_some())
         && !has_failed(&draft.state)
-        && judge_unsaved(model, &[]).is_ok()
+        && validate_restore_without_saving(model, &[]).is_ok()
     {
         let request = RestoreRequest {
             without_saving: true,
@@ -99,7 +99,9 @@ fn quorum_may_return(state: &PersistedState) -> bool {
 /// not grown.
 fn stable_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
     let seen = model.seen(pod);
-    let with_wal = seen.disk_room.filter(|report| report.log_end.is_some());
+    let with_wal = seen
+        .disk_space_report
+        .filter(|report| report.log_end.is_some());
     seen.answering_since()
         .or(with_wal.map(|report| report.log_since))
 }

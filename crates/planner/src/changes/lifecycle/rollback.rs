@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 
 use etcd_launch::volume_jobs::KeptData;
 
-use super::choice::{self, Step};
+use super::choice::{self, ChoiceStep};
 use super::fencing;
 use crate::copies;
 use crate::health::{quorum, quorum_loss};
@@ -18,7 +18,7 @@ use crate::model::Model;
 use crate::model::state::{
     ClusterInput, MemberData, MembersPhase, PersistedState, Restore, RestoreStage, Slot,
 };
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Starts rolling back the current restore, and returns whether there was anything to roll back.
 /// `why` becomes the plan's error.
@@ -125,7 +125,7 @@ pub(crate) fn rank_sources(model: &mut Model) {
         let is_of_entry =
             |source: &MemberData| source.identity.cluster_id == entry.cluster_id;
         reported.iter().any(is_of_entry)
-            && reported.len() >= model.state.copies_of(entry).to_read()
+            && reported.len() >= model.state.copies_of(entry).required_volume_count()
     });
     let ranked = if has_all_writes {
         [reported, unreported].concat()
@@ -202,9 +202,9 @@ pub(super) fn keep_source_usable(draft: &mut Draft<'_>) {
     )
     .step
     {
-        Step::StartFrom(source) if source == current => return,
-        Step::StartFrom(source) => ClusterInput::ChangeSource(source),
-        Step::Start { .. } | Step::Wait | Step::Recover { .. } => {
+        ChoiceStep::StartFrom(source) if source == current => return,
+        ChoiceStep::StartFrom(source) => ClusterInput::ChangeSource(source),
+        ChoiceStep::Start { .. } | ChoiceStep::Wait | ChoiceStep::Recover { .. } => {
             let name = draft.state.slots().name_of(current.slot);
             ClusterInput::Fail(format!(
                 "{} has lost its volume",

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use etcd_launch::{ClusterId, SlotName};
 
-use crate::copies::{self, Access, KnownCopy, Ranking, Volume};
+use crate::copies::{self, Access, CopyVolume, KnownCopy, Ranking};
 use crate::health::{other_clusters, quorum};
 use crate::model::Model;
 use crate::model::inventory::StoredBackups;
@@ -30,17 +30,17 @@ pub(super) enum Selection {
         /// How many pods may have a member of the cluster.
         pod_count: u16,
         /// The cluster's volumes that may start, the most recently used one first.
-        volumes: Vec<Volume>,
+        volumes: Vec<CopyVolume>,
         /// Why another volume of the cluster may not start, if there is one.
-        held_back: Option<Doubt>,
+        held_back: Option<SelectionUncertainty>,
     },
     /// It is unclear which data is current. An operator has to bring hosts back, or choose the
     /// data.
-    Doubt(Doubt),
+    Doubt(SelectionUncertainty),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum SelectionUncertainty {
     /// The readable volumes belong to the cluster `found`, but a task, volume or backup shows that
     /// the cluster `newer` came later.
     NewerCluster {
@@ -73,7 +73,7 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     };
     let lacks_backups = model.inventory.backups == StoredBackups::Pending;
     let is_reading = || lacks_backups || ranking.iter().any(is_pending);
-    if other_clusters::awaits_list(model) || may_wait && is_reading() {
+    if other_clusters::awaits_task_list(model) || may_wait && is_reading() {
         return Selection::Pending;
     }
 
@@ -82,11 +82,11 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
     let newest = clusters.clone().next();
     let formed = clusters.find(|cluster| !has_never_formed(ranking, *cluster));
     let Some(found) = selected.or(formed).or(newest) else {
-        return Selection::Doubt(Doubt::NoReadableVolume);
+        return Selection::Doubt(SelectionUncertainty::NoReadableVolume);
     };
 
     if let Some(newer) = later_cluster(ranking, found) {
-        return Selection::Doubt(Doubt::NewerCluster { found, newer });
+        return Selection::Doubt(SelectionUncertainty::NewerCluster { found, newer });
     }
 
     let pod_count = pod_count(model, ranking, found);
@@ -99,19 +99,23 @@ pub(super) fn select(model: &Model, ranking: &Ranking) -> Selection {
         .collect();
     own.sort_by_key(|copy| std::cmp::Reverse(copy.used_at_ms));
     let size = own.first().and_then(|copy| copy.members);
-    let (contested, volumes): (Vec<&Volume>, Vec<&Volume>) = own
+    let (contested, volumes): (Vec<&CopyVolume>, Vec<&CopyVolume>) = own
         .iter()
         .filter_map(|copy| copy.in_place())
         .partition(|volume| has_task_elsewhere(model, ranking, volume));
 
-    let held_back = contested.first().map(|volume| Doubt::TaskElsewhere {
-        found,
-        pod: volume.pod.current(),
-    });
+    let held_back = contested
+        .first()
+        .map(|volume| SelectionUncertainty::TaskElsewhere {
+            found,
+            pod: volume.pod.current(),
+        });
     // The selection is final, so do not select a minority. It could not serve, and it would shut
     // out a majority that returns later.
     if selected.is_none() && !is_majority(model, ranking, &volumes, size, pod_count) {
-        return Selection::Doubt(held_back.unwrap_or(Doubt::Minority { found }));
+        return Selection::Doubt(
+            held_back.unwrap_or(SelectionUncertainty::Minority { found }),
+        );
     }
     Selection::Start {
         cluster: found,
@@ -200,7 +204,9 @@ pub(crate) fn may_start(model: &Model, reservation: &ReservationId) -> bool {
 /// whenever another agent or volume appears.
 pub(super) fn deadline(model: &Model) -> crate::model::time::Timestamp {
     let adopted = model.state.adopted().unwrap_or_default();
-    adopted.max(model.inventory.grown_at).plus(READ_TIMEOUT)
+    adopted
+        .max(model.inventory.last_discovery_at)
+        .plus(READ_TIMEOUT)
 }
 
 /// Whether a cluster provably never served, because its restore was interrupted. The proof needs
@@ -221,9 +227,9 @@ fn has_never_formed(ranking: &Ranking, cluster: ClusterId) -> bool {
 /// A task whose cluster is known does not count here. If its cluster is a later one, the ranking
 /// holds back all volumes, even after that cluster's hosts were declared gone. If it is the same
 /// cluster, the task only belongs to a member that was replaced.
-fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool {
+fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &CopyVolume) -> bool {
     let state = &model.state;
-    let has_had_task = |other: &Volume| {
+    let has_had_task = |other: &CopyVolume| {
         if other.is_retained {
             // The volume in a slot is that of the pod's last task, so only a retained volume can be
             // older than another retained one. An empty volume ID shows that there was a task: the
@@ -252,7 +258,7 @@ fn has_task_elsewhere(model: &Model, ranking: &Ranking, volume: &Volume) -> bool
 fn is_majority(
     model: &Model,
     ranking: &Ranking,
-    volumes: &[&Volume],
+    volumes: &[&CopyVolume],
     size: Option<usize>,
     pod_count: u16,
 ) -> bool {

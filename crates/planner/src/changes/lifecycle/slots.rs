@@ -8,7 +8,7 @@ use crate::model::Model;
 use crate::model::offer::ReservationId;
 use crate::model::state::{Departure, PersistedState, PlacementStage, Volume};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 fn take_retained(state: &mut PersistedState, id: &ReservationId) -> Option<Volume> {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 
 use super::{fencing, reseed, rollback};
-use crate::changes::restore::judging::{self, CurrentData};
 use crate::changes::restore::preview::{self, SafetyBackup};
 use crate::changes::restore::staging::{self, Verdict};
+use crate::changes::restore::validation::{self, CurrentData};
 use crate::changes::restore::{self, disk_space, saving};
 use crate::copies::{self, Access};
 use crate::health::quorum;
@@ -19,7 +19,7 @@ use crate::model::state::{
     Slot,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// How often the planner checks again while it waits for a member's report.
@@ -93,7 +93,8 @@ pub(super) fn stop_members(draft: &mut Draft<'_>, restore: &Restore) {
         return;
     }
     let is_formed = draft.state.cluster().is_formed();
-    let have_returned = is_formed && judging::who_serves(draft.model).is_some();
+    let have_returned =
+        is_formed && validation::serving_member_names(draft.model).is_some();
     if restore.unchecked.is_some() && have_returned {
         // The members are serving again, and must not stop for a backup whose check was skipped.
         draft.state.cluster_mut().apply(ClusterInput::CheckAgain);
@@ -152,12 +153,13 @@ fn validate(
     if !draft.state.cluster().is_formed() {
         return Verdict::Stop;
     }
-    if let Err(refusal) = judging::validate_stop(draft.model, &draft.state.fenced(), data)
+    if let Err(refusal) =
+        validation::validate_stop(draft.model, &draft.state.fenced(), data)
     {
         return Verdict::Fail(refusal.to_string());
     }
     if gets_safety_backup {
-        match staging::go_on(draft, &draft.state.fenced()) {
+        match staging::advance_staging(draft, &draft.state.fenced()) {
             Verdict::Stop => {}
             unfinished => return unfinished,
         }
@@ -172,16 +174,17 @@ fn awaited_member(
     restore: &Restore,
     data: CurrentData,
 ) -> Option<SlotName> {
-    if let Some(pod) = judging::may_bring_quorum_back(draft, restore) {
+    if let Some(pod) = validation::may_bring_quorum_back(draft, restore) {
         return Some(pod);
     }
     let may_serve = draft.state.cluster().is_formed()
         && data != CurrentData::Reseeded
-        && judging::nobody_is_served(draft.model, &draft.state.fenced()).is_err();
+        && validation::check_no_client_is_served(draft.model, &draft.state.fenced())
+            .is_err();
     if !may_serve {
         return None;
     }
-    judging::awaiting_volume_check(draft.model).pop()
+    validation::awaiting_volume_check(draft.model).pop()
 }
 
 fn stop(
@@ -280,8 +283,8 @@ fn why_majority_fails(draft: &Draft<'_>, restore: &Restore) -> Option<String> {
         };
         initial_members += 1;
         if !member.started {
-            let own =
-                launch_config::failing(draft, pod).map(|why| format!("{pod}: {why}"));
+            let own = launch_config::repeated_start_failure(draft, pod)
+                .map(|why| format!("{pod}: {why}"));
             failures.extend(own.or_else(|| saving::why_no_space(draft)));
         }
     }

@@ -1,7 +1,7 @@
 //! `pod replace --to HOST`: a replacement whose new member may only be placed on the named agent.
 //!
 //! The old member stays, even if it is down, until that agent has offered enough resources.
-//! Meanwhile `places/placing/elsewhere.rs` refuses the offers of all other agents.
+//! Meanwhile `placement/placing/elsewhere.rs` refuses the offers of all other agents.
 
 use etcd_launch::SlotName;
 
@@ -11,7 +11,7 @@ use crate::model::assessment::Assessment;
 use crate::model::offer::{AgentFacts, Hostname};
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
 use crate::model::time::Timestamp;
-use crate::places::placing;
+use crate::placement::placing;
 
 /// Checks a request to move the pod's member to `host`, and returns the options for the
 /// replacement.

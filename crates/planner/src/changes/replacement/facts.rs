@@ -15,8 +15,8 @@ use crate::model::state::{
     PersistedState, ReplaceCause, ReplaceOptions, ReplaceRequest, Slot,
 };
 use crate::model::target::Network;
-use crate::places::{exclusion, fallback, offers_refused, placing};
-use crate::turn::draft::Draft;
+use crate::placement::{exclusion, fallback, offers_refused, placing};
+use crate::reconcile::draft::Draft;
 
 /// Returns the facts for a replacement request before any offer has been evaluated. The pod must
 /// have a slot.

@@ -9,7 +9,6 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 
 use super::{SEARCH_TIMEOUT, leave_first, repair};
-use crate::floor::stopping;
 use crate::health::{assess, member_list};
 use crate::members::giving_up;
 use crate::members::removal::DueRemovals;
@@ -18,8 +17,9 @@ use crate::model::effect::Effect;
 use crate::model::state::{
     Departure, Membership, PersistedState, ReplaceMethod, Replacement, Slot, StopCause,
 };
-use crate::places::giving_back;
-use crate::turn::draft::Draft;
+use crate::placement::giving_back;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// While a pod has both an old and a new voter, either one is removed after it has been down for
@@ -50,7 +50,7 @@ fn may_add_slot(model: &Model, old: &Slot) -> bool {
         && !retains_volume(&model.state)
         && !has_effect_in_flight(model, old.pod().slot())
         && old.runs()
-        && !old.is_told_to_stop()
+        && !old.is_stop_requested()
         && model.state.cluster().is_formed()
         && assess(model).status(old.pod().slot()).is_serving()
 }

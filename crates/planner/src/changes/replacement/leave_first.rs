@@ -4,13 +4,13 @@
 use etcd_launch::SlotName;
 
 use super::{give_up, is_up, obstacle};
-use crate::floor::stopping;
 use crate::health::{member_list, quorum, quorum_loss};
 use crate::members::giving_up;
 use crate::model::state::{
     LossCause, Membership, ReplaceInput, ReplaceMethod, Slot, StopCause,
 };
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::{StopWouldCostQuorum, WaitingReason};
 
@@ -77,7 +77,7 @@ pub(super) fn retire(draft: &mut Draft<'_>, pod: SlotName, strategy: ReplaceMeth
         // launched again, and its executor would never get to report damaged data.
         let crashes = stopping::runs_no_etcd(draft.model, &draft.state, pod);
         match cost {
-            Some(cost) if crashes && !slot.is_told_to_stop() => {
+            Some(cost) if crashes && !slot.is_stop_requested() => {
                 draft.wait(pod, cost.into())
             }
             _ => stopping::stop(draft, pod, StopCause::Replace),

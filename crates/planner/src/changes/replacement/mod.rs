@@ -43,7 +43,6 @@ pub(crate) use self::preview::preview;
 pub(crate) use self::validation::can_move_only_by_force;
 pub use self::validation::{CancelRefusal, ReplaceRefusal, validate, validate_cancel};
 use crate::changes::pause;
-use crate::floor::priority::Priority;
 use crate::health::planned;
 use crate::model::assessment::Assessment;
 use crate::model::state::{
@@ -51,7 +50,8 @@ use crate::model::state::{
     ReplaceOptions, ReplaceRequest, Replacement, Slot,
 };
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::priority::Priority;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 use crate::waiting::WaitingReason;
 
@@ -133,7 +133,7 @@ pub(crate) fn observe_membership(draft: &mut Draft<'_>) {
             || slot.placement().is_none() && *slot.membership() == Membership::Absent
         {
             slot.apply_replacement(ReplaceInput::MemberLeft);
-        } else if before.is_learner() && slot.votes() && !slot.is_told_to_stop() {
+        } else if before.is_learner() && slot.votes() && !slot.is_stop_requested() {
             slot.apply_replacement(ReplaceInput::Promoted);
         }
     }

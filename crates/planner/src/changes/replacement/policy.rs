@@ -5,12 +5,12 @@ use std::time::Duration;
 use etcd_launch::SlotName;
 
 use super::{cancel, has_begun, request_now, validate};
-use crate::floor::priority::Priority;
 use crate::health::history;
 use crate::model::Model;
 use crate::model::state::{ReplaceCause, ReplaceOptions, Slot};
 use crate::model::time::Timestamp;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::priority::Priority;
+use crate::reconcile::draft::Draft;
 
 /// Requests the replacement of a member whose downtime exceeds `service.replace_after`: one member
 /// at a time, and only while the other members have a quorum.

@@ -3,11 +3,11 @@
 
 use etcd_launch::SlotName;
 
-use crate::floor::priority::Priority;
 use crate::members::giving_up;
 use crate::model::state::Membership;
-use crate::places::placing;
-use crate::turn::draft::Draft;
+use crate::placement::placing;
+use crate::quorum_guard::priority::Priority;
+use crate::reconcile::draft::Draft;
 
 /// Releases at most one unused reservation, so that the replacement of a failed member can have its
 /// agent. No voter has ever run on that reservation, so no data is lost.

@@ -18,7 +18,7 @@ use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::offer::{AgentFacts, Hostname};
 use crate::model::state::{Membership, PersistedState, ReplaceCause, ReplaceOptions};
-use crate::places::{exclusion, placing};
+use crate::placement::{exclusion, placing};
 
 pub(crate) struct Preview {
     pub(crate) text: String,

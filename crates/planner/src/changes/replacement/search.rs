@@ -8,8 +8,8 @@ use super::strategy::{self, Choice, Refusal, Strategy, Wait};
 use super::{SEARCH_TIMEOUT, facts, give_up, is_up, join_first, obstacle, preview};
 use crate::health::member_list;
 use crate::model::state::{ReplaceCause, ReplaceInput, ReplaceRequest};
-use crate::places::offers_refused;
-use crate::turn::draft::Draft;
+use crate::placement::offers_refused;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 pub(super) fn advance(draft: &mut Draft<'_>, pod: SlotName, request: ReplaceRequest) {

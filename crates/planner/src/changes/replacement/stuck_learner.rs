@@ -12,8 +12,8 @@ use crate::model::Model;
 use crate::model::observed::LearnerProgress;
 use crate::model::state::{Membership, ReplaceMethod};
 use crate::model::time::Timestamp;
-use crate::places::{fallback, placing};
-use crate::turn::draft::Draft;
+use crate::placement::{fallback, placing};
+use crate::reconcile::draft::Draft;
 
 /// A learner without progress for this long is replaced. k3s uses the same time.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
@@ -39,7 +39,7 @@ pub(crate) fn note_progress(model: &mut Model, now: Timestamp) {
             .slots
             .entry(placement.reservation_id.clone())
             .or_default();
-        let received = seen.disk_room.map_or(0, |told| told.data_bytes);
+        let received = seen.disk_space_report.map_or(0, |told| told.data_bytes);
         let before = seen
             .learner
             .filter(|before| before.member_id == enrolled.member_id);
@@ -88,7 +88,7 @@ pub(crate) fn is_stuck(draft: &Draft<'_>, pod: SlotName) -> bool {
 /// Replaces a stuck learner: on another agent if there is one, otherwise on its own
 /// volume. A learner has never voted, so no data is lost.
 pub(crate) fn replace_stuck_learners(draft: &mut Draft<'_>) {
-    for (index, progress) in draft.model.seen_of_all(|seen| seen.learner) {
+    for (index, progress) in draft.model.seen_by_slot(|seen| seen.learner) {
         let slot = draft.slot(index);
         let is_learner = slot.membership().is_learner()
             && slot.membership().member_id() == Some(progress.member_id);

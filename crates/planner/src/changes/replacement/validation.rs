@@ -4,12 +4,12 @@ use etcd_launch::SlotName;
 
 use super::strategy::{self, Choice, Refusal};
 use super::{facts, preview};
-use crate::floor::{plan_order, stopping};
 use crate::health::{member_list, quorum};
 use crate::model::assessment::Assessment;
 use crate::model::offer::Hostname;
 use crate::model::overrides::PlanName;
 use crate::model::state::{NewPlace, ReplaceCause, ReplaceOptions};
+use crate::quorum_guard::{plan_order, stopping};
 use crate::waiting::{WaitingReason, WouldLoseQuorum};
 
 /// Why a member cannot be replaced.

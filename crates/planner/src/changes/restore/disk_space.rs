@@ -14,8 +14,8 @@ use crate::model::backup_proof::BackupCheck;
 use crate::model::observed::DiskRoom;
 use crate::model::state::{DataCopy, Restore, RestoreSource, Volume};
 use crate::model::target::Target;
-use crate::places::{proof_requests, spare_copy};
-use crate::turn::draft::Draft;
+use crate::placement::{proof_requests, spare_copy};
+use crate::reconcile::draft::Draft;
 
 /// How long a restore waits for an executor's report. The request for a report can be lost, so this
 /// covers two of the executor's periodic reports.
@@ -35,7 +35,7 @@ pub(super) fn largest_in_place(target: &Target) -> u64 {
 /// deleted if the restore needs the space.
 #[must_use]
 pub fn available(model: &Model, pod: SlotName) -> Option<DiskRoom> {
-    let mut disk = model.seen(pod).disk_room?;
+    let mut disk = model.seen(pod).disk_space_report?;
     let volume = reclaimable_volume(model, pod);
     if let Some(bytes) =
         volume.and_then(|volume| model.inventory.set_aside_bytes.get(volume.id()))

@@ -14,16 +14,16 @@ use crate::model::Model;
 use crate::model::effect::Effect;
 use crate::model::state::{Lifecycle, MembersPhase, Restore, SwitchStep};
 use crate::model::time::Timestamp;
-use crate::places::release_guard::{self, Backups, ReleasePermit, Subject, Voters};
-use crate::places::spare_copy;
-use crate::turn::draft::Draft;
+use crate::placement::release_guard::{self, Backups, ReleasePermit, Subject, Voters};
+use crate::placement::spare_copy;
+use crate::reconcile::draft::Draft;
 
 /// How often a job request to an executor is repeated. Executors report changes unprompted, so the
 /// repetition only makes up for lost messages.
-pub(crate) const ASK_AGAIN: Duration = Duration::from_secs(2);
+pub(crate) const JOB_REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Sends a request to each executor that has, or should have, a job.
-pub(crate) fn ask(draft: &mut Draft<'_>) {
+pub(crate) fn send_job_requests(draft: &mut Draft<'_>) {
     // Send no request while the members stop for a restore. A request without the staging job would
     // discard the staged data, which has to outlive the executor that built it.
     if draft.state.cluster().phase() == MembersPhase::Stopping {
@@ -87,9 +87,9 @@ pub(crate) fn ask(draft: &mut Draft<'_>) {
         match draft
             .model
             .seen(pod)
-            .volume_asked
+            .jobs_requested_at
             .filter(|asked| !is_request_outdated(draft, pod, *asked))
-            .map(|at| at.plus(ASK_AGAIN))
+            .map(|at| at.plus(JOB_REQUEST_INTERVAL))
         {
             Some(next) if next > draft.now() => draft.wake_at(next),
             _ => draft.effects.push(effect),
@@ -149,7 +149,7 @@ pub(crate) fn note_report(model: &mut Model, report: VolumeReport) {
             .record_set_aside(&volume, kept, model.target.members.into());
     }
     let now = model.clock;
-    model.see(pod, |seen| seen.volume = Some((now, report)));
+    model.update_seen(pod, |seen| seen.volume = Some((now, report)));
     rollback::rank_sources(model);
 }
 

@@ -45,7 +45,7 @@ pub fn safety_backup(model: &Model, fenced: &[SlotName]) -> SafetyBackup {
 /// The launch configurations with which voters have served.
 fn proven(model: &Model) -> impl Iterator<Item = &LaunchConfig> {
     let voters = model.state.slots().values().filter(|slot| slot.votes());
-    voters.filter_map(launch_config::proven)
+    voters.filter_map(launch_config::last_working_config)
 }
 
 /// Describes the configuration change that restored members would get from the target, if no voter
@@ -67,7 +67,7 @@ pub(crate) fn options_obstacle(model: &Assessment<'_>) -> Option<String> {
     {
         return None;
     }
-    if launch_config::failed(model, &model.state).is_none() {
+    if launch_config::failed_update_pod(model, &model.state).is_none() {
         return untested_change(model).map(|change| {
             format!(
                 "all members would start with {change}, and none has served with that yet. Wait until the update has \
@@ -100,7 +100,8 @@ pub(crate) fn remarks(
     if !model.state.cluster().is_formed() {
         return None;
     }
-    let has_update_failed = launch_config::failed(model, &model.state).is_some();
+    let has_update_failed =
+        launch_config::failed_update_pod(model, &model.state).is_some();
     let options = if has_update_failed {
         None
     } else {

@@ -22,8 +22,8 @@ use crate::model::state::{
     RestoreSource, Slot, SwitchStep, Volume, VolumeFault,
 };
 use crate::model::time::Timestamp;
-use crate::places::release_guard::{self, Backups, Hold, Subject, Voters};
-use crate::turn::draft::Draft;
+use crate::placement::release_guard::{self, Backups, ReleaseBlocker, Subject, Voters};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{SaveProgress, WaitingReason};
 
 /// A restore whose new members need the old data's disk space gives up after this many failed
@@ -83,7 +83,10 @@ pub(super) fn copies(
         let serves = model.is_seen_serving(*pod);
         let is_gone = slot.notes().host_gone || fenced.contains(pod);
         let is_empty = is_for_backup
-            && model.seen(*pod).disk_room.is_some_and(|it| it.has_no_log)
+            && model
+                .seen(*pod)
+                .disk_space_report
+                .is_some_and(|it| it.has_no_log)
             || state.volume_fault(*pod) == Some(VolumeFault::Missing);
         // Started learners count too: a learner's promotion may be in flight, or it may have the
         // last copy of the data.
@@ -269,7 +272,7 @@ pub(crate) fn forget_deleted(draft: &mut Draft<'_>) {
     // Disable the rollback in the same pass that first permits deleting the old data. That is then
     // persisted before any executor is asked to delete, so no rollback can start from deleted data.
     let may_be_deleted = deletes_old_data(state)
-        && state.unsaved().next().is_none()
+        && state.unsaved_clusters().next().is_none()
         && unconfirmed_backup(model, state, now).is_none();
     if may_be_deleted {
         state.cluster_mut().set_rollback_sources(Vec::new());
@@ -302,7 +305,7 @@ fn unconfirmed_backup<'a>(
             }
             match release_guard::permit(Subject::Copy(volume, copy), &backups, &voters) {
                 Ok(_) => return None,
-                Err(Hold::Spare) => {}
+                Err(ReleaseBlocker::Spare) => {}
                 Err(_) => unproved = unproved.or(copy.backup_id()),
             }
         }
@@ -407,7 +410,7 @@ fn why_unconfirmed(draft: &Draft<'_>) -> Option<String> {
 /// Returns why the old data could not be saved in a safety backup, once enough attempts have
 /// failed.
 fn why_unsaved(state: &PersistedState) -> Option<String> {
-    let data = state.unsaved().last()?;
+    let data = state.unsaved_clusters().last()?;
     // Do not give up yet if copies are expendable (`--without-saving-present-data`): they are
     // discarded once an upload of each copy has been tried.
     let failures = data.failures.in_a_row;
@@ -468,7 +471,7 @@ pub(crate) fn to_be_saved(
     state: &PersistedState,
 ) -> impl Iterator<Item = &ReplacedCluster> {
     let on_volumes = state
-        .unsaved()
+        .unsaved_clusters()
         .filter(|data| state.copies_of(data).volume_count() > 0);
     on_volumes.filter(|data| {
         !is_source(state, data) || data.secured.is_some() || data.failures.last.is_some()

@@ -14,14 +14,14 @@ use etcd_launch::{Identity, SlotName};
 
 use super::{disk_space, jobs};
 use crate::changes::lifecycle::bootstrap;
-use crate::floor::stopping;
 use crate::health::alarms::megabytes;
 use crate::health::{assess, quorum_loss};
 use crate::model::Model;
 use crate::model::state::{
     PersistedState, Restore, RestoreSource, RestoreStage, Staging,
 };
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::StagingProgress;
 
 /// Staging fails if an executor is silent for this long. An executor normally responds within
@@ -58,7 +58,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         let slot = state
             .slots()
             .get(pod)
-            .filter(|it| runs && it.votes() && !it.is_told_to_stop());
+            .filter(|it| runs && it.votes() && !it.is_stop_requested());
         let Some((slot, placement)) = slot.and_then(|it| Some((it, it.placement()?)))
         else {
             return Err(format!("{pod} is not running"));
@@ -73,7 +73,7 @@ pub fn capacity(model: &Model) -> Result<u64, String> {
         // data directory for options other than those that the restored member gets.
         let is_current =
             slot.last_launch_config() == Some(&target.launch_config(target.tls));
-        if !is_current || slot.has_moved() || state.runs_as_found(slot) {
+        if !is_current || slot.has_moved() || state.runs_adopted_task(slot) {
             return Err(format!("{pod} does not run with the current options"));
         }
         let disk = disk_space::available(model, pod);
@@ -151,7 +151,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>) {
 
 /// Starts or monitors the staging of a backup that has passed its check, and returns whether the
 /// members may stop.
-pub(crate) fn go_on(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
+pub(crate) fn advance_staging(draft: &mut Draft<'_>, fenced: &[SlotName]) -> Verdict {
     let Some(staging) = draft.state.staging() else {
         begin(draft);
         return if draft.state.staging().is_some() {

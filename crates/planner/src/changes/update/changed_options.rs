@@ -19,7 +19,7 @@ pub(crate) fn append_to(
         return cause.to_owned();
     };
     let mut options = Vec::new();
-    if let Some(previous) = launch_config::proven(slot) {
+    if let Some(previous) = launch_config::last_working_config(slot) {
         options.extend(of_launch_config(previous, target));
     }
     if let Some(placement) = previous_placement(state, pod) {

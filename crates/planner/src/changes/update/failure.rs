@@ -8,7 +8,7 @@ use crate::changes::upgrade;
 use crate::members::launch_config;
 use crate::model::state::{FailureCause, UpdateInput};
 use crate::model::target::LaunchConfig;
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// Ends the update of a member that does not work with its new configuration.
 pub(super) fn fail(draft: &mut Draft<'_>, pod: SlotName, cause: &str) {
@@ -82,7 +82,7 @@ pub(crate) fn clear_outdated(draft: &mut Draft<'_>) {
 }
 
 fn can_roll_back(draft: &Draft<'_>, pod: SlotName) -> bool {
-    let Some(previous) = launch_config::proven(draft.slot(pod)) else {
+    let Some(previous) = launch_config::last_working_config(draft.slot(pod)) else {
         return false;
     };
     draft.model.target.update_rollback
@@ -112,7 +112,7 @@ fn has_target_launch_config(draft: &Draft<'_>, pod: SlotName) -> bool {
     }
     // A member that is down can get the target's options before it is allowed to get the target's
     // etcd binary, so also accept the target's options with the old binary.
-    launch_config::proven(slot).is_some_and(|previous| {
+    launch_config::last_working_config(slot).is_some_and(|previous| {
         let program = previous.program.clone();
         *current == LaunchConfig { program, ..wanted }
     })

@@ -13,7 +13,7 @@
 //! * A member that may serve is stopped or removed only after its trial has passed, proved impossible, timed out, or been
 //!   waived by an operator.
 //! * What cannot be tried, such as a network, is proved by a successor before the old member leaves. If the successor
-//!   needs the old member's agent and then fails, the pod gets a member with the old settings (`places/fallback.rs`).
+//!   needs the old member's agent and then fails, the pod gets a member with the old settings (`placement/fallback.rs`).
 //! * A member that is down is updated without waiting for the others, since the update may be its repair.
 //! * The first failure stops the update, and is persisted with its cause and the changed options. Members that were
 //!   updated before it keep the new options. Only a failure for lack of an agent ends by itself, when one fits.
@@ -36,13 +36,13 @@ pub(crate) mod trial;
 
 use etcd_launch::SlotName;
 
-pub(crate) use self::plan::{Plan, why_stopped};
+pub(crate) use self::plan::{UpdatePlan, why_stopped};
 use crate::members::launch_config;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::{Slot, UpdateInput, UpdateStage};
-use crate::places::amounts;
-use crate::turn::draft::Draft;
+use crate::placement::amounts;
+use crate::reconcile::draft::Draft;
 
 /// How a member gets to the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,8 @@ pub(crate) fn observe(draft: &mut Draft<'_>) {
 /// A stop is taken back if the other members lose their quorum before it arrives. The member is then updated later.
 fn withdraw_cancelled_restart(draft: &mut Draft<'_>, pod: SlotName) {
     let slot = draft.slot(pod);
-    if slot.runs() && !slot.is_told_to_stop() && slot.replacement().request().is_none() {
+    if slot.runs() && !slot.is_stop_requested() && slot.replacement().request().is_none()
+    {
         amounts::set_resize(draft, pod, None);
         apply(draft, pod, UpdateInput::Withdraw);
     }

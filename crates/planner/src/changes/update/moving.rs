@@ -13,8 +13,8 @@ use crate::members::launch_config;
 use crate::model::state::{
     NewPlace, ReplaceCause, ReplaceOptions, UpdateFailure, UpdateInput,
 };
-use crate::places::placing;
-use crate::turn::draft::Draft;
+use crate::placement::placing;
+use crate::reconcile::draft::Draft;
 use crate::waiting::Cause;
 
 /// How long a pod whose old member has left waits for an agent that fits the new options, before
@@ -147,7 +147,8 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     }
     // If an executor refuses its ports or its volume, the slot keeps no launch and the pod tries
     // another agent. Such failures are therefore counted here.
-    if slot.launch().is_none() && slot.failures().in_a_row >= launch_config::FAILED_STARTS
+    if slot.launch().is_none()
+        && slot.failures().in_a_row >= launch_config::MAX_FAILED_STARTS
     {
         let (count, last) = (slot.failures().in_a_row, slot.failures().last.as_ref()?);
         return Some(Cause::SuccessorRefused {
@@ -158,7 +159,7 @@ fn successor_failure(draft: &Draft<'_>, pod: SlotName) -> Option<Cause> {
     if stuck_learner::is_stuck(draft, pod) {
         return Some(Cause::SuccessorGetsNoData);
     }
-    launch_config::failing(draft, pod)
+    launch_config::repeated_start_failure(draft, pod)
 }
 
 /// Resumes an update that failed for lack of an agent, once an agent offers what the target needs.

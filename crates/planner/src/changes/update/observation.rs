@@ -10,7 +10,7 @@ use crate::health::{links, member_list, quorum};
 use crate::members::launch_config;
 use crate::model::member_status::{Gap, MemberStatus};
 use crate::model::state::{Slot, UpdateInput};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// No update times out within this time after the scheduler subscribes to Mesos, because task
@@ -32,7 +32,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
         }
     }
     if let Some(cause) =
-        launch_config::failing(draft, pod).or_else(|| timeout(draft, pod))
+        launch_config::repeated_start_failure(draft, pod).or_else(|| timeout(draft, pod))
     {
         failure::fail(draft, pod, &cause.to_string());
     }
@@ -45,7 +45,7 @@ pub(super) fn observe(draft: &mut Draft<'_>, pod: SlotName) {
 /// opens itself. If all members got that configuration, no member could reach another.
 fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
     if may_affect_peers(draft.slot(pod))
-        && let Some(why) = links::unconfirmed(draft.model, pod)
+        && let Some(why) = links::unconfirmed_link_cause(draft.model, pod)
     {
         let has_had_time = quorum::has_answered_for(draft, pod, PEER_CONNECT_TIMEOUT);
         match links::failed(draft.model).find(|link| link.to == pod) {
@@ -58,8 +58,10 @@ fn finish_once_peers_connect(draft: &mut Draft<'_>, pod: SlotName) {
 }
 
 fn may_affect_peers(slot: &Slot) -> bool {
-    let (Some(old), Some(new)) = (launch_config::proven(slot), slot.launch_config())
-    else {
+    let (Some(old), Some(new)) = (
+        launch_config::last_working_config(slot),
+        slot.launch_config(),
+    ) else {
         return false;
     };
     old.tls.peer_scheme() != new.tls.peer_scheme()

@@ -12,18 +12,18 @@ use crate::model::assessment::Assessment;
 use crate::model::plan_command::{PlanCommand, PlanRefusal, PlanVerb};
 use crate::model::state::{PersistedState, Slot, Slots, UpdateInput};
 use crate::model::target::{LaunchConfig, Target};
-use crate::procedure::{Next, Procedure};
-use crate::turn::draft::Draft;
+use crate::procedure::{PodAction, Procedure};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
-pub(crate) struct Plan;
+pub(crate) struct UpdatePlan;
 
-impl Procedure for Plan {
+impl Procedure for UpdatePlan {
     fn is_due(&self, model: &Model, _: &PersistedState, slot: &Slot) -> bool {
         differs(model, slot)
     }
 
-    fn is_left(
+    fn has_work_left(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -44,32 +44,32 @@ impl Procedure for Plan {
         Some(model.target.launch_config_for(slot))
     }
 
-    fn prepare(&self, draft: &mut Draft<'_>, pod: SlotName) -> Next {
+    fn prepare(&self, draft: &mut Draft<'_>, pod: SlotName) -> PodAction {
         if let Some(reason) = upgrade::obstacle(draft, pod) {
             if let Some(rest) = upgrade::all_but_etcd(draft, pod) {
-                return Next::Restart(Some(Box::new(rest)));
+                return PodAction::Restart(Some(Box::new(rest)));
             }
             draft.wait(pod, reason);
-            return Next::Wait;
+            return PodAction::Wait;
         }
         let launch_config =
             Box::new(draft.model.target.launch_config_for(draft.slot(pod)));
         match method(draft.model, draft.slot(pod)) {
-            None => Next::Wait,
-            Some(Method::Restart) => Next::Restart(Some(launch_config)),
+            None => PodAction::Wait,
+            Some(Method::Restart) => PodAction::Restart(Some(launch_config)),
             Some(Method::Move) => prepare_move(draft, pod, launch_config),
             Some(Method::Grow) => match resize::prepare(draft, pod) {
-                resize::Next::Restart => Next::Restart(Some(launch_config)),
+                resize::Next::Restart => PodAction::Restart(Some(launch_config)),
                 resize::Next::Move => prepare_move(draft, pod, launch_config),
                 resize::Next::Wait(reason) => {
                     draft.wait(pod, reason);
-                    Next::Wait
+                    PodAction::Wait
                 }
             },
         }
     }
 
-    fn held_back(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
+    fn operator_hold(&self, draft: &Draft<'_>, index: SlotName) -> Option<WaitingReason> {
         let stays = method(draft.model, draft.slot(index)) != Some(Method::Move);
         if let Some(reason) = why_stopped(draft) {
             return Some(reason);
@@ -86,7 +86,7 @@ impl Procedure for Plan {
 
     /// Returns the approval that a canary update waits for, once the first updated member is
     /// healthy and the others have not begun.
-    fn awaits(
+    fn awaited_approval(
         &self,
         model: &Assessment<'_>,
         state: &PersistedState,
@@ -99,7 +99,7 @@ impl Procedure for Plan {
         model.state.overrides_mut().update_approved = Some(model.target_id.clone());
     }
 
-    fn judge(
+    fn validate_plan_command(
         &self,
         model: &Model,
         command: &PlanCommand,
@@ -107,7 +107,7 @@ impl Procedure for Plan {
         trial::is_waiver(model, command).then_some(Ok(()))
     }
 
-    fn carry_out(&self, model: &mut Model, command: &PlanCommand) -> bool {
+    fn execute_plan_command(&self, model: &mut Model, command: &PlanCommand) -> bool {
         if command.verb == PlanVerb::Restart {
             trial::forget_refusals(model);
         }
@@ -137,7 +137,7 @@ impl Procedure for Plan {
         target.update_strategy
     }
 
-    fn preparing(&self, model: &Model) -> Option<WaitingReason> {
+    fn activity_outside_steps(&self, model: &Model) -> Option<WaitingReason> {
         // Report a reason for the whole plan only once all members have their options. Until then,
         // each member's step shows what it waits for.
         let is_rolled_out = || {
@@ -158,7 +158,7 @@ impl Procedure for Plan {
     }
 
     fn errors(&self, model: &Model) -> Vec<String> {
-        let failed = launch_config::failed(model, &model.state);
+        let failed = launch_config::failed_update_pod(model, &model.state);
         let failed =
             failed.map(|(pod, why)| format!("the update failed on {pod}: {why}"));
         failed.into_iter().collect()
@@ -168,7 +168,8 @@ impl Procedure for Plan {
 /// Returns why no member may get a new launch configuration now: the update has failed, or
 /// authentication has to be disabled first.
 pub(crate) fn why_stopped(draft: &Draft<'_>) -> Option<WaitingReason> {
-    if let Some((pod, why)) = launch_config::failed(draft.model, &draft.state) {
+    if let Some((pod, why)) = launch_config::failed_update_pod(draft.model, &draft.state)
+    {
         return Some(WaitingReason::UpdateStopped {
             pod,
             why: why.to_owned(),
@@ -185,14 +186,14 @@ fn prepare_move(
     draft: &mut Draft<'_>,
     pod: SlotName,
     launch_config: Box<LaunchConfig>,
-) -> Next {
+) -> PodAction {
     let reason = match moving::validate(draft, pod) {
         Ok(_) if moving::is_unreachable_only_for_scheduler(draft, pod) => {
             WaitingReason::WaitingForOthers {
                 why: Cause::NotHealthy(pod),
             }
         }
-        Ok(_) => return Next::Move,
+        Ok(_) => return PodAction::Move,
         Err(ReplaceRefusal::BeingReplaced(_) | ReplaceRefusal::AlmostReplaced) => {
             WaitingReason::WaitingForOthers {
                 why: Cause::Restarting(pod),
@@ -203,8 +204,8 @@ fn prepare_move(
         },
     };
     if !draft.model.target.is_launch_config_of(draft.slot(pod)) {
-        return Next::Restart(Some(launch_config));
+        return PodAction::Restart(Some(launch_config));
     }
     draft.wait(pod, reason);
-    Next::Wait
+    PodAction::Wait
 }

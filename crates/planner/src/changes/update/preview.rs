@@ -6,16 +6,16 @@ use etcd_launch::{MemberId, SlotName};
 
 use super::{Method, method};
 use crate::changes::rollout::{
-    Circumstances, MemberChange, Misfit, Outage, Prerequisite, Rollout,
+    MemberChange, Misfit, Prerequisite, PreviewContext, Rollout, RolloutOutage,
 };
 use crate::changes::{self, decommission};
 use crate::health::assess;
 use crate::members::{launch_choice, launch_config};
 use crate::model::Model;
 use crate::model::overrides::PlanName;
-use crate::model::state::{ClusterInput, Enrolled, Membership, Slot};
+use crate::model::state::{ClusterInput, EnrolledMember, Membership, Slot};
 use crate::model::target::LaunchConfig;
-use crate::places::placing::fit;
+use crate::placement::placing::fit;
 
 /// An upper bound for the steps that one member needs in one plan. It limits the loop of the dry
 /// run.
@@ -23,7 +23,7 @@ const MAX_STEPS_PER_MEMBER: usize = 8;
 
 struct DryRun<'a> {
     model: Model,
-    circumstances: &'a Circumstances,
+    circumstances: &'a PreviewContext,
     members: BTreeMap<SlotName, MemberChange>,
     added: Vec<SlotName>,
     prerequisites: Vec<Prerequisite>,
@@ -32,7 +32,7 @@ struct DryRun<'a> {
     first_round: Option<usize>,
 }
 
-pub(crate) fn dry_run(model: &Model, circumstances: &Circumstances) -> Rollout {
+pub(crate) fn dry_run(model: &Model, circumstances: &PreviewContext) -> Rollout {
     let mut run = DryRun::new(model, circumstances);
     run.complete(PlanName::Update, Prerequisite::CanaryApproval);
     // Treat a cluster that is still forming as formed from here on, because TLS is only switched in
@@ -65,7 +65,7 @@ fn has_suitable_placement(model: &Model, slot: &Slot) -> bool {
 
 /// Returns the target's pods whose voter may be removed at any moment, either for a replacement or
 /// because the previous target scaled the cluster in.
-fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName> {
+fn undecided_pods(model: &Model, circumstances: &PreviewContext) -> Vec<SlotName> {
     let mut pods = BTreeSet::new();
     let voters = || model.state.slots().values().filter(|slot| slot.votes());
     let replaced = voters()
@@ -83,7 +83,7 @@ fn undecided_pods(model: &Model, circumstances: &Circumstances) -> Vec<SlotName>
 impl<'a> DryRun<'a> {
     /// Sets up the state from which the rollout will start: the steps in progress have finished,
     /// and every pod of the target has a voter.
-    fn new(original: &Model, circumstances: &'a Circumstances) -> Self {
+    fn new(original: &Model, circumstances: &'a PreviewContext) -> Self {
         let (state, target) = (&original.state, &original.target);
         let mut run = DryRun {
             model: original.clone(),
@@ -121,7 +121,7 @@ impl<'a> DryRun<'a> {
             for (pod, learner) in joining {
                 run.join(pod, learner);
             }
-            if !launch_config::has_begun(state, &target.program) {
+            if !launch_config::any_voter_has_etcd(state, &target.program) {
                 run.prerequisites.push(Prerequisite::Backup);
             }
         } else {
@@ -159,7 +159,7 @@ impl<'a> DryRun<'a> {
                 pod,
             )));
         }
-        slot.observe_membership(Membership::Voter(Enrolled {
+        slot.observe_membership(Membership::Voter(EnrolledMember {
             member_id: MemberId(0),
             peer_url: String::new(),
             launched: true,
@@ -186,7 +186,7 @@ impl<'a> DryRun<'a> {
         let procedure = changes::of(plan);
         for _ in 0..MAX_STEPS_PER_MEMBER * usize::from(self.model.target.members) {
             if procedure
-                .awaits(&assess(&self.model), &self.model.state)
+                .awaited_approval(&assess(&self.model), &self.model.state)
                 .is_some()
             {
                 self.prerequisites.push(approval);
@@ -301,9 +301,9 @@ impl<'a> DryRun<'a> {
         let restarts_sole_member =
             target.members == 1 && members.iter().any(|member| member.restarts > 0);
         let outage = match (restarts_sole_member, changes_membership) {
-            (false, _) => Outage::None,
-            (true, true) => Outage::Possible,
-            (true, false) => Outage::Certain,
+            (false, _) => RolloutOutage::None,
+            (true, true) => RolloutOutage::Possible,
+            (true, false) => RolloutOutage::Certain,
         };
         Rollout {
             members,

@@ -20,8 +20,8 @@ use crate::model::retries::{Call, OperationKind};
 use crate::model::state::{Resize, ResizeStage, Slot};
 use crate::model::target::Needs;
 use crate::model::time::Timestamp;
-use crate::places::{amounts, offers_refused, placing, reserving};
-use crate::turn::draft::Draft;
+use crate::placement::{amounts, offers_refused, placing, reserving};
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// An older offer does not show what the agent has free now.

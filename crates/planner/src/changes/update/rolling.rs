@@ -9,7 +9,6 @@ use etcd_launch::SlotName;
 use super::trial::{self, TrialPermit, Tried};
 use super::{Method, apply, failure, method, moving};
 use crate::changes::pause;
-use crate::floor::{draining, stopping};
 use crate::health::{alarms, assess, member_list, member_status, quorum};
 use crate::members::launch_config;
 use crate::model::Model;
@@ -18,9 +17,10 @@ use crate::model::member_status::Gap;
 use crate::model::overrides::PlanName;
 use crate::model::state::{PersistedState, Slot, StopCause, UpdateInput, UpdateRestart};
 use crate::model::target::LaunchConfig;
-use crate::places::{amounts, spare_copy};
-use crate::procedure::{Next, Procedure};
-use crate::turn::draft::Draft;
+use crate::placement::{amounts, spare_copy};
+use crate::procedure::{PodAction, Procedure};
+use crate::quorum_guard::{draining, stopping};
+use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
 /// A pod that has to be restarted.
@@ -115,9 +115,11 @@ pub(crate) fn restart_one_pod(draft: &mut Draft<'_>, mut due: Vec<Due>) {
         }
     } else if let Tried::GoOn(permit) = tried {
         match procedure.prepare(draft, index) {
-            Next::Restart(launch_config) => restart(draft, index, launch_config, permit),
-            Next::Move => moving::begin(draft, index, permit),
-            Next::Wait => {}
+            PodAction::Restart(launch_config) => {
+                restart(draft, index, launch_config, permit)
+            }
+            PodAction::Move => moving::begin(draft, index, permit),
+            PodAction::Wait => {}
         }
     } else if stops_soon {
         // Only the trial run is outstanding, and draining the member from load balancers need not
@@ -169,7 +171,7 @@ pub(crate) fn is_stopping(slot: &Slot) -> bool {
 
 /// The pod that is being restarted, or is restarted next. Paused pods and failed updates do
 /// not count.
-pub(crate) fn at_work(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
+pub(crate) fn current_or_next_pod(draft: &Draft<'_>, due: &[Due]) -> Option<SlotName> {
     let begun = draft.slot_names().into_iter().find(|index| {
         let slot = draft.slot(*index);
         slot.updating().is_some() || is_stopping(slot)
@@ -197,7 +199,7 @@ fn held_back(draft: &Draft<'_>, due: &Due) -> Option<WaitingReason> {
     if let Some(paused) = pause::why_paused(draft.slot(due.pod)) {
         return Some(paused);
     }
-    due.procedure.held_back(draft, due.pod)
+    due.procedure.operator_hold(draft, due.pod)
 }
 
 /// Returns the sort key for the restart order. Pods without a running etcd come first, since the
@@ -234,7 +236,7 @@ fn obstacle(draft: &Draft<'_>, next: SlotName) -> Option<Cause> {
     // Normally wait for any other member whose update is unfinished. The exception: that member is
     // moving or lacks a leader, while `next` keeps failing. It then depends on `next`, which may
     // need the new options to recover.
-    let fails = || launch_config::failing(draft, next).is_some();
+    let fails = || launch_config::repeated_start_failure(draft, next).is_some();
     let updating = slots.find(|(index, slot)| {
         let is_updating = *index != next && slot.votes() && slot.updating().is_some();
         let needs_others = slot.is_to_be_replaced() || lacks_only_a_leader(draft, *index);

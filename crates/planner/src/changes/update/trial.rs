@@ -10,9 +10,8 @@ use std::time::Duration;
 use etcd_config::hide_url_passwords;
 use etcd_launch::{SlotName, TrialAnswer, TrialVerdict};
 
-use super::Plan;
+use super::UpdatePlan;
 use super::rolling::Due;
-use crate::floor::stopping;
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::effect::Effect;
@@ -24,7 +23,8 @@ use crate::model::state::{Slot, UpdatePermit};
 use crate::model::target::LaunchConfig;
 use crate::model::time::Timestamp;
 use crate::procedure::Procedure;
-use crate::turn::draft::Draft;
+use crate::quorum_guard::stopping;
+use crate::reconcile::draft::Draft;
 use crate::waiting::WaitingReason;
 
 /// A check takes seconds, mostly to download another etcd.
@@ -227,7 +227,9 @@ pub(super) fn is_waiver(model: &Model, command: &PlanCommand) -> bool {
         && !is_waived(model)
         && pauses.all(|pause| pause.at.plan != PlanName::Update)
         && model.state.slots().iter().any(lacks_etcd)
-        && Plan.awaits(&assess(model), &model.state).is_none()
+        && UpdatePlan
+            .awaited_approval(&assess(model), &model.state)
+            .is_none()
 }
 
 fn trial_id(model: &Model, slot: &Slot) -> String {
@@ -323,13 +325,13 @@ pub(crate) fn note_asked(model: &mut Model, index: SlotName, id: &str, now: Time
             verdict: None,
         },
     };
-    model.see(index, |it| it.trial = Some(trial));
+    model.update_seen(index, |it| it.trial = Some(trial));
 }
 
 /// Records the result of a check. Ignores results of an earlier request.
 pub(crate) fn note_answer(model: &mut Model, answer: TrialAnswer) {
     if let Some(index) = model.state.slot_of_executor(answer.pod, answer.generation) {
-        model.see(index, |seen| {
+        model.update_seen(index, |seen| {
             if let Some(trial) = seen.trial.as_mut().filter(|it| it.id == answer.id) {
                 trial.verdict = Some(answer.verdict);
             }

@@ -17,7 +17,7 @@ use crate::model::state::{
     DataCopy, Export, Listing, MembersPhase, Owner, PersistedState, ReplacedCluster,
     Upload, Volume, VolumeBackup,
 };
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// How long the exporter waits for executors' reports, which normally arrive within seconds of a
 /// launch. After that, it works with the copies that are known.
@@ -176,7 +176,7 @@ fn next_of_restore(draft: &mut Draft<'_>) -> Option<(ReservationId, KeptData)> {
         return None;
     }
     reopen_copies_without_successor(draft);
-    let unsaved: Vec<ReplacedCluster> = draft.state.unsaved().cloned().collect();
+    let unsaved: Vec<ReplacedCluster> = draft.state.unsaved_clusters().cloned().collect();
     unsaved
         .iter()
         .rev()

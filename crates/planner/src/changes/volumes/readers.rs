@@ -16,15 +16,15 @@ use etcd_launch::{
 
 use super::export;
 use crate::changes::restore::jobs;
-use crate::copies::{READ_WITHIN, idle};
+use crate::copies::{VOLUME_READ_TIMEOUT, idle};
 use crate::model::Model;
-use crate::model::effect::{Effect, LaunchOrder, Operation};
+use crate::model::effect::{Effect, LaunchOrder, OfferOperation};
 use crate::model::event::{TaskStatus, TaskVerdict};
 use crate::model::inventory::{Reader, ReaderTask};
 use crate::model::observed::TaskState;
 use crate::model::offer::{ExecutorId, Offer, ReservationId, TaskId};
 use crate::model::state::{Failures, Holds, Placement, Volume, VolumeFault};
-use crate::turn::draft::Draft;
+use crate::reconcile::draft::Draft;
 
 /// The kill grace period of a reader task. It is short because a reader has no work to finish.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
             .find(|offer| offers_reservation(offer, placement))
         {
             let order = launch_order(draft, pod, placement);
-            draft.accept(pod, offer, vec![Operation::Launch(Box::new(order))]);
+            draft.accept(pod, offer, vec![OfferOperation::Launch(Box::new(order))]);
         }
     }
 
@@ -90,7 +90,7 @@ pub(crate) fn advance(draft: &mut Draft<'_>) {
         let Some(task) = reader.task.as_ref().filter(|task| task.is_running) else {
             continue;
         };
-        let next = task.asked_at.map(|at| at.plus(jobs::ASK_AGAIN));
+        let next = task.asked_at.map(|at| at.plus(jobs::JOB_REQUEST_INTERVAL));
         if let Some(next) = next.filter(|next| *next > draft.now()) {
             draft.wake_at(next);
             continue;
@@ -284,7 +284,7 @@ fn forget_task(
         .slot_with(volume)
         .filter(|slot| !model.runs(*slot))
     {
-        model.see(slot, |seen| seen.disk_room = None);
+        model.update_seen(slot, |seen| seen.disk_space_report = None);
     }
     Some(task)
 }
@@ -360,7 +360,7 @@ pub(crate) fn record_report(model: &mut Model, report: VolumeReport) {
     }
     if let Some((_, holds)) = in_place
         && slot.is_none()
-        && model.state.cluster().is_unknown()
+        && model.state.cluster().is_identity_unknown()
     {
         // Persist the guard file's contents, because an export sets that file aside, and its start
         // time may be the only evidence that this cluster is the newest.
@@ -409,7 +409,7 @@ pub(crate) fn record_pass(model: &mut Model) {
         Some((volume.clone(), reader.task.as_ref()?.heard_at))
     });
     for (volume, heard_at) in tasks.collect::<Vec<_>>() {
-        if now.since(heard_at) >= READ_WITHIN {
+        if now.since(heard_at) >= VOLUME_READ_TIMEOUT {
             stop(model, &volume, Some("its executor does not answer"));
         } else if !wanted.contains(&volume) {
             stop(model, &volume, None);

@@ -16,7 +16,7 @@ use crate::model::Model;
 use crate::model::backup_proof::BackupCheck;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::overrides::{PlanName, PlanPart};
-use crate::model::state::{DataCopy, Decision, Volume};
+use crate::model::state::{DataCopy, ReleaseDecision, Volume};
 
 /// Why a request to release a pod's retained volumes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -196,9 +196,9 @@ pub(crate) fn release(model: &mut Model, part: &PlanPart) {
 fn delete(model: &mut Model, id: &ReservationId) {
     let decision = match model.state.volume(id).map(|volume| state(model, volume)) {
         Some(state) if state.is_in_progress() || state.has_succeeded() => {
-            Decision::DeleteIfSaved
+            ReleaseDecision::DeleteIfSaved
         }
-        _ => Decision::Discard,
+        _ => ReleaseDecision::Discard,
     };
     model
         .state

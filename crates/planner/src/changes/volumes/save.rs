@@ -9,12 +9,12 @@ use etcd_launch::volume_jobs::JobState;
 
 use super::export;
 use crate::changes::lifecycle::selection;
-use crate::copies::{READ_WITHIN, READER_ATTEMPTS};
+use crate::copies::{READER_ATTEMPTS, VOLUME_READ_TIMEOUT};
 use crate::health::{quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::offer::{Hostname, ReservationId};
 use crate::model::state::{Custody, DataCopy, Failures, Listing, Volume, VolumeBackup};
-use crate::places::release_guard::{self, Hold, Voters};
+use crate::placement::release_guard::{self, ReleaseBlocker, Voters};
 
 /// Why a request to save a pod's retained volumes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -167,7 +167,7 @@ pub(crate) fn has_unsaved_data(model: &Model, volume: &Volume) -> bool {
 
 /// Whether the backup or the newer cluster that had this copy's writes is gone.
 pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
-    custody_hold(model, copy) == Some(Hold::SuccessorLost)
+    custody_hold(model, copy) == Some(ReleaseBlocker::SuccessorLost)
 }
 
 /// Whether the backup or the newer cluster that had this copy's writes is gone, or its existence
@@ -175,11 +175,11 @@ pub(crate) fn has_lost_successor(model: &Model, copy: &DataCopy) -> bool {
 pub(crate) fn lacks_successor(model: &Model, copy: &DataCopy) -> bool {
     matches!(
         custody_hold(model, copy),
-        Some(Hold::SuccessorLost | Hold::BackupUnconfirmed)
+        Some(ReleaseBlocker::SuccessorLost | ReleaseBlocker::BackupUnconfirmed)
     )
 }
 
-fn custody_hold(model: &Model, copy: &DataCopy) -> Option<Hold> {
+fn custody_hold(model: &Model, copy: &DataCopy) -> Option<ReleaseBlocker> {
     let voters = Voters::of(&model.state, true);
     release_guard::check_custody(copy, &model.inventory.known_backups, &voters).err()
 }
@@ -187,7 +187,7 @@ fn custody_hold(model: &Model, copy: &DataCopy) -> Option<Hold> {
 fn voters_have_its_writes(model: &Model, volume: &Volume) -> bool {
     let clusters = volume.former_members().map(|member| member.cluster_id);
     Voters::of(&model.state, quorum::is_confirmed(model))
-        .cover(clusters)
+        .check_writes_covered(clusters)
         .is_ok()
 }
 
@@ -307,7 +307,7 @@ fn reader_failure(model: &Model, volume: &Volume) -> Option<String> {
     let waits_since = reader
         .wanted_since
         .max(reader.failures.retry_at.unwrap_or_default());
-    if reader.task.is_none() && model.clock.since(waits_since) >= READ_WITHIN {
+    if reader.task.is_none() && model.clock.since(waits_since) >= VOLUME_READ_TIMEOUT {
         return Some(
             "the agent does not offer the volume with its CPUs and memory".to_owned(),
         );

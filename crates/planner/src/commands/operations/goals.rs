@@ -8,7 +8,7 @@ use etcd_launch::{ClusterId, MemberId, SlotName};
 use crate::changes::agents::{self, HostNeeded};
 use crate::changes::progress::{self, Work};
 use crate::changes::volumes::save::{self, VolumeState};
-use crate::changes::{self, decommission, left_undone, shutdown};
+use crate::changes::{self, decommission, shutdown, undone_steps};
 use crate::health::assess;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -27,7 +27,7 @@ const ANNOUNCEMENT_EXPIRES_AFTER: Duration = Duration::from_secs(300);
 /// The progress of a running operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    pub stage: Stage,
+    pub stage: GoalStage,
     /// The plan that shows the operation's steps, if there is one.
     pub plan: Option<PlanName>,
     /// What the operation waits for, if its plan does not show that.
@@ -36,7 +36,7 @@ pub struct Progress {
 
 /// The stages of a running operation that API clients need to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum GoalStage {
     /// The scheduler is working on the operation, or waits for something that the plan shows.
     Working,
     /// A restore has stopped no member yet.
@@ -60,8 +60,8 @@ pub fn progress(model: &Model, operation: &Operation) -> Progress {
     // This stage is the fallback for an operation whose result is about to be persisted. A restore
     // reports `Preparing` until then, so that no client concludes that the members were stopped.
     let stage = match operation.goal {
-        Goal::Restore { .. } => Stage::Preparing,
-        _ => Stage::Working,
+        Goal::Restore { .. } => GoalStage::Preparing,
+        _ => GoalStage::Working,
     };
     evaluation
         .continue_value()
@@ -69,12 +69,12 @@ pub fn progress(model: &Model, operation: &Operation) -> Progress {
 }
 
 const WORKING: Progress = Progress {
-    stage: Stage::Working,
+    stage: GoalStage::Working,
     plan: None,
     reason: None,
 };
 
-fn waits(stage: Stage, plan: PlanName, reason: Option<String>) -> Evaluation {
+fn waits(stage: GoalStage, plan: PlanName, reason: Option<String>) -> Evaluation {
     Continue(Progress {
         stage,
         plan: Some(plan),
@@ -83,7 +83,7 @@ fn waits(stage: Stage, plan: PlanName, reason: Option<String>) -> Evaluation {
 }
 
 fn waits_for_plan(plan: PlanName) -> Evaluation {
-    waits(Stage::Working, plan, None)
+    waits(GoalStage::Working, plan, None)
 }
 
 pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluation {
@@ -100,16 +100,22 @@ pub(super) fn evaluate(model: &Assessment<'_>, operation: &Operation) -> Evaluat
         }
         Goal::StartCluster => waits_for_plan(PlanName::Recovery),
         Goal::Update(_) if model.state.is_stopped() => waits(
-            Stage::AwaitingQuorum,
+            GoalStage::AwaitingQuorum,
             PlanName::Update,
             Some("the cluster is stopped, and gets the options after `start`".to_owned()),
         ),
         Goal::AnnouncedUpdate(_) => of_announcement(model, operation),
         Goal::Pod(pod, goal) => of_pod(model, operation, *pod, goal),
-        Goal::Drain(host) => match agents::judge_deletion(model, host) {
+        Goal::Drain(host) => match agents::validate_host_deletion(model, host) {
             Ok(()) => Break(Succeeded),
-            Err(need) if need.may_pass() || need == HostNeeded::NothingListed => {
-                waits(Stage::Working, PlanName::Recovery, Some(need.to_string()))
+            Err(need)
+                if need.may_clear_by_itself() || need == HostNeeded::NothingListed =>
+            {
+                waits(
+                    GoalStage::Working,
+                    PlanName::Recovery,
+                    Some(need.to_string()),
+                )
             }
             Err(need) => Break(Failed(need.to_string())),
         },
@@ -170,14 +176,14 @@ fn of_gone_host(
             .placement()
             .is_some_and(|placement| reservations.contains(&placement.reservation_id))
     });
-    let mut undone = left_undone::steps(model, PlanName::Recovery).into_iter();
+    let mut undone = undone_steps::steps(model, PlanName::Recovery).into_iter();
     if let Some(step) = undone.find(|step| pods.contains(&step.pod)) {
         return Break(Failed(step.cause_and_remedy().0));
     }
     // The host has come back, and `agents::note_returned` has cleared the mark that it is gone.
     if let Some(pod) = still_there.iter().find(|pod| {
         pods.contains(pod)
-            && progress::is_at_rest(model, **pod)
+            && progress::is_pod_steady(model, **pod)
             && !model.state.slots()[**pod].notes().host_gone
     }) {
         return Break(Failed(format!(
@@ -185,7 +191,9 @@ fn of_gone_host(
         )));
     }
     let mut wanted = pods.iter().filter(|pod| model.target.wants(**pod));
-    if wanted.all(|pod| progress::is_at_rest(model, *pod) && !still_there.contains(pod)) {
+    if wanted
+        .all(|pod| progress::is_pod_steady(model, *pod) && !still_there.contains(pod))
+    {
         Break(Succeeded)
     } else {
         waits_for_plan(PlanName::Recovery)
@@ -225,7 +233,7 @@ fn of_pod(
             if let Some(result) = superseded_restart(model, operation, slot, *member) {
                 return Break(result);
             }
-            let is_restart_pending = slot.restart().is_some() || slot.is_told_to_stop();
+            let is_restart_pending = slot.restart().is_some() || slot.is_stop_requested();
             match slot.running() {
                 _ if is_restart_pending => false,
                 Some(launch) if Some(&launch.task_id) == old_task.as_ref() => {
@@ -264,7 +272,7 @@ fn of_pod(
         PodGoal::Pause => paused
             .and_then(Slot::running)
             .is_some_and(|launch| launch.paused),
-        PodGoal::Resume => serves && slot.paused().is_none() && !slot.is_told_to_stop(),
+        PodGoal::Resume => serves && slot.paused().is_none() && !slot.is_stop_requested(),
     };
     match (is_reached, slot.is_deployed()) {
         (true, _) => Break(Succeeded),
@@ -397,7 +405,7 @@ fn fail_if_left_undone(
     model: &Assessment<'_>,
     plan: PlanName,
 ) -> ControlFlow<OperationResult> {
-    match left_undone::by(model, plan).join("; ") {
+    match undone_steps::undone_step_messages(model, plan).join("; ") {
         undone if undone.is_empty() => Continue(()),
         undone => Break(Failed(undone)),
     }
@@ -406,10 +414,10 @@ fn fail_if_left_undone(
 /// Returns the progress of a plan that has work left. The stage is `AwaitingClients` if the plan is
 /// paused until the clients are ready.
 fn progress_of_plan(model: &Assessment<'_>, plan: PlanName) -> Evaluation {
-    match changes::of(plan).awaits(model, &model.state) {
+    match changes::of(plan).awaited_approval(model, &model.state) {
         Some(
             pause @ (WaitingReason::ClientsSwitch { .. } | WaitingReason::ClientsRenew),
-        ) => waits(Stage::AwaitingClients, plan, Some(pause.to_string())),
+        ) => waits(GoalStage::AwaitingClients, plan, Some(pause.to_string())),
         _ => waits_for_plan(plan),
     }
 }
@@ -466,9 +474,9 @@ fn of_restore(model: &Assessment<'_>, number: u32) -> Evaluation {
         });
     };
     let has_work = has_work(model, PlanName::Restore)?;
-    match changes::of(PlanName::Restore).preparing(model) {
+    match changes::of(PlanName::Restore).activity_outside_steps(model) {
         Some(WaitingReason::PreparingRestore { .. }) => {
-            waits(Stage::Preparing, PlanName::Restore, None)
+            waits(GoalStage::Preparing, PlanName::Restore, None)
         }
         _ if has_work || restore.awaits_check() || !model.state.cluster().is_formed() => {
             waits_for_plan(PlanName::Restore)
@@ -529,14 +537,14 @@ fn succeed_once_members_serve(model: &Assessment<'_>) -> Evaluation {
     let a_voter_is_starting = slots.iter().any(|(pod, slot)| {
         let status = model.status(pod);
         let is_expected = slot.votes() && slot.paused().is_none() && !status.is_fault();
-        is_expected && (slot.is_told_to_stop() || !status.is_serving())
+        is_expected && (slot.is_stop_requested() || !status.is_serving())
     });
-    let stage = if !cluster.is_formed() || cluster.is_unknown() {
-        Stage::Deploying
+    let stage = if !cluster.is_formed() || cluster.is_identity_unknown() {
+        GoalStage::Deploying
     } else if !all_are_paused && !one_serves {
-        Stage::AwaitingQuorum
+        GoalStage::AwaitingQuorum
     } else if a_voter_is_starting {
-        Stage::Working
+        GoalStage::Working
     } else {
         return Break(Succeeded);
     };

@@ -30,12 +30,12 @@ pub enum Relation {
     /// The new operation supersedes the running operation.
     Superseded,
     /// The running operation fails unless it finishes before the new operation interferes with it.
-    MayFail(Setback),
+    MayFail(FailureMode),
     /// The new operation fails if the running operation interferes with it.
-    MayPrevent(Setback),
+    MayPrevent(FailureMode),
     /// Either operation may fail, depending on timing. The first field is how the running operation
     /// would fail, and the second how the new one would.
-    Conflicts(Setback, Setback),
+    Conflicts(FailureMode, FailureMode),
     /// The new operation changes no member until the running operation has finished its changes to
     /// members.
     GoesFirst,
@@ -49,7 +49,7 @@ pub enum Relation {
 
 /// How an operation fails if another operation interferes with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setback {
+pub enum FailureMode {
     /// A restart does not happen, because the pod's member is replaced first.
     NewMember,
     /// A restore fails before it has stopped any member.
@@ -69,19 +69,19 @@ pub enum Setback {
 }
 
 /// Formats the setback as the phrase that completes the sentence "The operation ...".
-impl fmt::Display for Setback {
+impl fmt::Display for FailureMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Setback::NewMember => "ends without a restart if the pod gets a new member first",
-            Setback::NothingRestored => {
+            FailureMode::NewMember => "ends without a restart if the pod gets a new member first",
+            FailureMode::NothingRestored => {
                 "fails, and restores nothing, if the members or their options change before it has stopped them"
             }
-            Setback::ClusterRestored => "ends unfinished if the restore stops the members first",
-            Setback::PodLeaves => "fails if the pod leaves the service first",
-            Setback::HostNeeded => "fails if a member or a volume is left on the host, which then cannot be deleted",
-            Setback::NotDefragmented => "fails if the members leave before they are defragmented",
-            Setback::StepsSkipped => "fails, and leaves the skipped members as they are",
-            Setback::KeysNotRestored => "fails with some keys not restored, unless it ends before the members stop",
+            FailureMode::ClusterRestored => "ends unfinished if the restore stops the members first",
+            FailureMode::PodLeaves => "fails if the pod leaves the service first",
+            FailureMode::HostNeeded => "fails if a member or a volume is left on the host, which then cannot be deleted",
+            FailureMode::NotDefragmented => "fails if the members leave before they are defragmented",
+            FailureMode::StepsSkipped => "fails, and leaves the skipped members as they are",
+            FailureMode::KeysNotRestored => "fails with some keys not restored, unless it ends before the members stop",
         })
     }
 }
@@ -155,7 +155,7 @@ fn of_plan_command(command: &Command, running: &Goal) -> Option<Relation> {
     };
     match verb {
         PlanVerb::ForceComplete if is_its_plan => {
-            Some(Relation::MayFail(Setback::StepsSkipped))
+            Some(Relation::MayFail(FailureMode::StepsSkipped))
         }
         PlanVerb::Interrupt | PlanVerb::Stop if is_its_plan => Some(Relation::Paused),
         _ => None,
@@ -194,7 +194,7 @@ impl StateAfterCommand {
         if matches!(running, Goal::PrefixRestore { .. })
             && matches!(new, Goal::Restore { .. } | Goal::Uninstall)
         {
-            return Some(Relation::MayFail(Setback::KeysNotRestored));
+            return Some(Relation::MayFail(FailureMode::KeysNotRestored));
         }
         if !changes_members(running) || !changes_members(new) {
             return None;
@@ -231,57 +231,58 @@ impl StateAfterCommand {
 
     /// Returns how working towards the goal `work` can keep `goal` from being reached, or `None` if
     /// it cannot.
-    fn endangers(&self, work: &Goal, goal: &Goal) -> Option<Setback> {
+    fn endangers(&self, work: &Goal, goal: &Goal) -> Option<FailureMode> {
         let model = &self.model;
         let leaves = |pod: &SlotName| !model.target.wants(pod.current());
         let pods_on = |host| agents::pods_on(&model.state, host);
         let is_update = matches!(work, Goal::Update(_) | Goal::Rollout(..));
         let (setback, applies) = match (work, goal) {
             (Goal::Restore { .. }, Goal::Pod(_, PodGoal::Restart { .. })) => {
-                (Setback::NewMember, true)
+                (FailureMode::NewMember, true)
             }
             (
                 Goal::Pod(replaced, PodGoal::Replace { .. }),
                 Goal::Pod(pod, PodGoal::Restart { .. }),
-            ) => (Setback::NewMember, replaced == pod),
+            ) => (FailureMode::NewMember, replaced == pod),
             (
                 Goal::Drain(host) | Goal::GoneHost(host, ..),
                 Goal::Pod(pod, PodGoal::Restart { .. }),
-            ) => (Setback::NewMember, pods_on(host).contains(pod)),
+            ) => (FailureMode::NewMember, pods_on(host).contains(pod)),
             // A restore fails if the members or options change between its check and the stop. Once
             // it stops the members, it replaces them all, which ends other work on them.
             (_, Goal::Restore { .. }) => (
-                Setback::NothingRestored,
+                FailureMode::NothingRestored,
                 is_update || replaces_a_member(work),
             ),
             (Goal::Restore { .. }, _) => (
-                Setback::ClusterRestored,
+                FailureMode::ClusterRestored,
                 replaces_a_member(goal)
                     || *goal == DEFRAGMENTATION
                     || matches!(goal, Goal::Pod(_, PodGoal::Keep(_))),
             ),
-            (_, Goal::Pod(pod, _)) => (Setback::PodLeaves, is_update && leaves(pod)),
+            (_, Goal::Pod(pod, _)) => (FailureMode::PodLeaves, is_update && leaves(pod)),
             // An update can defeat a drain: a new member may be placed on the drained host, and a
             // pod that is scaled in leaves its volume there.
             (_, Goal::Drain(host)) if is_update => (
-                Setback::HostNeeded,
+                FailureMode::HostNeeded,
                 self.moves_members()
                     || self.adds_members()
                     || pods_on(host).iter().any(leaves),
             ),
             (Goal::Pod(pod, PodGoal::Pause), Goal::Drain(host)) => {
-                (Setback::HostNeeded, pods_on(host).contains(pod))
+                (FailureMode::HostNeeded, pods_on(host).contains(pod))
             }
-            (_, Goal::Drain(_)) => {
-                (Setback::HostNeeded, replaces_a_member(work) && work != goal)
-            }
+            (_, Goal::Drain(_)) => (
+                FailureMode::HostNeeded,
+                replaces_a_member(work) && work != goal,
+            ),
             (_, Goal::Plan(PlanName::Maintenance)) if is_update => (
-                Setback::NotDefragmented,
+                FailureMode::NotDefragmented,
                 self.moves_members()
                     || self.defragments_one && model.pods().any(|pod| leaves(&pod)),
             ),
             (_, Goal::Plan(PlanName::Maintenance)) => (
-                Setback::NotDefragmented,
+                FailureMode::NotDefragmented,
                 self.defragments_one && replaces_a_member(work),
             ),
             _ => return None,

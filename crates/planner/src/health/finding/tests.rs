@@ -42,10 +42,10 @@ fn all_tables() -> Vec<WitnessTable> {
     let executors =
         statements(&[Executor::Served, Executor::Failed, Executor::FailedAndIdle]);
     let peers = statements(&[
-        Peers::FollowIt,
+        Peers::FollowAsLeader,
         Peers::Connected,
         Peers::LinksOpen,
-        Peers::MissIt,
+        Peers::CannotReachMember,
     ]);
     let masters = statements(&[
         Mesos::Stopped(StopReason::NotRunning),
@@ -153,8 +153,8 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
     let is_down = finding.down_since().is_some();
     let serves_probe = matches!(probe, Some(SERVES | ProbeAnswer::Rejected));
     let has_served_read = serves_probe || executor == Some(ExecutorAnswer::Served);
-    let is_seen_by_others =
-        peers == Some(PeersAnswer::FollowIt) || table.served_without_gap == Some(FRESH);
+    let is_seen_by_others = peers == Some(PeersAnswer::FollowAsLeader)
+        || table.served_without_gap == Some(FRESH);
     let executor_fails = matches!(
         executor,
         Some(ExecutorAnswer::Failed | ExecutorAnswer::FailedAndIdle)
@@ -166,8 +166,9 @@ fn broken_rule(table: &WitnessTable, finding: Finding) -> Option<&'static str> {
             mesos,
             Some(MesosAnswer::WithoutEtcd | MesosAnswer::EtcdStarted)
         );
-    let is_missed =
-        is_seen_not_to_serve || executor_fails || peers == Some(PeersAnswer::MissIt);
+    let is_missed = is_seen_not_to_serve
+        || executor_fails
+        || peers == Some(PeersAnswer::CannotReachMember);
     let has_excuse = has_served_read
         || is_seen_by_others
         || table.agent_unregistered == Some(FRESH)

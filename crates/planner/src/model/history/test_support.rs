@@ -1,10 +1,10 @@
 //! Lets tests build a history without the probes that lead to it.
 
 use crate::model::observed::{Observed, Probe};
-use crate::model::seen::Seen;
+use crate::model::seen::SlotObservations;
 use crate::model::time::Timestamp;
 
-impl Seen {
+impl SlotObservations {
     pub fn probe(&self) -> Option<&Probe> {
         self.probes.last.as_ref()
     }
@@ -32,6 +32,8 @@ impl Seen {
 
 impl Observed {
     pub fn probes_mut(&mut self) -> impl Iterator<Item = &mut Probe> {
-        self.slots.values_mut().filter_map(Seen::probe_mut)
+        self.slots
+            .values_mut()
+            .filter_map(SlotObservations::probe_mut)
     }
 }

@@ -161,7 +161,9 @@ impl Cluster {
             ClusterState::Bootstrapping(_) => Lifecycle::Bootstrapping,
             ClusterState::AbandoningBootstrap { .. } => Lifecycle::AbandoningBootstrap,
             ClusterState::Formed { .. } if self.is_restoring() => Lifecycle::Staging,
-            ClusterState::Formed { .. } if self.is_unknown() => Lifecycle::Adopting,
+            ClusterState::Formed { .. } if self.is_identity_unknown() => {
+                Lifecycle::Adopting
+            }
             ClusterState::Formed { .. } if self.stopped().is_some() => Lifecycle::Stopped,
             ClusterState::Formed { .. } => Lifecycle::Running,
             ClusterState::Joining { .. } => Lifecycle::Joining,
@@ -256,7 +258,7 @@ impl Cluster {
     /// Returns the cluster ID that executors and the API get. It is [`ClusterId::UNKNOWN`] during
     /// an adoption.
     pub fn reported_id(&self) -> Option<ClusterId> {
-        if self.is_unknown() {
+        if self.is_identity_unknown() {
             return Some(ClusterId::UNKNOWN);
         }
         self.id()
@@ -264,7 +266,7 @@ impl Cluster {
 
     /// Returns the initial cluster token with which members are launched.
     pub(super) fn token(&self) -> Option<ClusterToken> {
-        if self.is_unknown() {
+        if self.is_identity_unknown() {
             return Some(adopted_token(self.selected().unwrap_or(ClusterId::UNKNOWN)));
         }
         Some(self.incarnation()?.token.clone())
@@ -280,7 +282,7 @@ impl Cluster {
 
     /// Whether an adoption is in progress, and no quorum has confirmed yet which cluster the
     /// volumes belong to.
-    pub fn is_unknown(&self) -> bool {
+    pub fn is_identity_unknown(&self) -> bool {
         matches!(self.identity(), Some(ClusterIdentity::Adopting { .. }))
     }
 

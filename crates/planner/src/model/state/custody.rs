@@ -508,7 +508,7 @@ impl PersistedState {
     /// Discards all unsaved copies of replaced clusters that are known at this time, for the
     /// command `backup discard-kept-data`.
     pub(crate) fn discard_replaced(&mut self) {
-        for replaced in self.unsaved().cloned().collect::<Vec<_>>() {
+        for replaced in self.unsaved_clusters().cloned().collect::<Vec<_>>() {
             self.discard(&replaced, |_| true);
             if let Some(replaced) = self.replaced_mut(replaced.cluster_id) {
                 replaced.secured.get_or_insert_default();

@@ -2,7 +2,7 @@
 //! transitions in other files.
 
 use super::*;
-use crate::model::adoption::Found;
+use crate::model::adoption::FoundService;
 use crate::model::overrides::PlanName;
 
 /// Changes that the scheduler may also make during startup, before the planner runs.
@@ -88,7 +88,11 @@ impl PersistedState {
 impl PersistedState {
     /// Creates the initial state for adopting an existing service whose persisted state is lost. No
     /// member is known yet.
-    pub(crate) fn adopting(target: TargetId, found: &Found, now: Timestamp) -> Self {
+    pub(crate) fn adopting(
+        target: TargetId,
+        found: &FoundService,
+        now: Timestamp,
+    ) -> Self {
         let mut state = PersistedState {
             framework_id: Some(found.framework_id.clone()),
             framework_user: Some(found.framework_user.clone()),
@@ -120,7 +124,7 @@ impl PersistedState {
         self.adopted = Some(now);
     }
 
-    pub(crate) fn show_as_left(
+    pub(crate) fn record_reported_leftovers(
         &mut self,
         reservations: impl IntoIterator<Item = ReservationId>,
     ) {

@@ -163,7 +163,7 @@ impl Slot {
 
     /// Whether the scheduler has asked the slot's latest task to stop. The task may have ended
     /// since.
-    pub(crate) fn is_told_to_stop(&self) -> bool {
+    pub(crate) fn is_stop_requested(&self) -> bool {
         self.launch()
             .is_some_and(|launch| launch.stop_asked.is_some())
     }

@@ -16,14 +16,14 @@ pub enum Membership {
     #[default]
     Absent,
     /// An initial member, which is a voter from the start.
-    InitialMember(Enrolled),
+    InitialMember(EnrolledMember),
     /// The scheduler is adding a learner with this peer URL, and does not know yet whether etcd has
     /// added it. This state is persisted before the call to etcd.
     Adding { peer_url: String },
     /// A learner that is not promoted yet.
-    Learner(Enrolled),
+    Learner(EnrolledMember),
     /// A voter that joined the cluster after it had formed.
-    Voter(Enrolled),
+    Voter(EnrolledMember),
     /// A member whose data is permanently gone. It must be removed from the cluster, and never be
     /// started with this ID again.
     Lost {
@@ -31,7 +31,7 @@ pub enum Membership {
         why: LossCause,
         /// The voter to reinstate if the cluster loses its quorum before the removal. Set only if
         /// the voter was given up without any change to the data on its volume.
-        may_return: Option<Enrolled>,
+        may_return: Option<EnrolledMember>,
     },
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for LossCause {
 /// The latest position that a member's WAL is known to have reached on disk. It serves to detect a
 /// disk that was rolled back, since etcd itself does not notice that its data is an older copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
+pub struct WalHighWaterMark {
     /// The member whose WAL has reached the position. The position does not apply to other members.
     pub member_id: MemberId,
     pub position: LogPosition,
@@ -72,7 +72,7 @@ pub struct Reached {
 
 /// A member that is registered in etcd's member list, and whether it was ever launched and started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Enrolled {
+pub struct EnrolledMember {
     pub member_id: MemberId,
     /// The member's peer URL in etcd's member list.
     pub peer_url: String,
@@ -105,7 +105,7 @@ impl Membership {
 
     /// Returns the member if the pod may be launched with it, that is, if it is an initial member,
     /// a learner or a voter.
-    pub fn enrolled(&self) -> Option<&Enrolled> {
+    pub fn enrolled(&self) -> Option<&EnrolledMember> {
         match self {
             Membership::InitialMember(enrolled)
             | Membership::Learner(enrolled)
@@ -116,7 +116,7 @@ impl Membership {
         }
     }
 
-    pub fn enrolled_mut(&mut self) -> Option<&mut Enrolled> {
+    pub fn enrolled_mut(&mut self) -> Option<&mut EnrolledMember> {
         match self {
             Membership::InitialMember(enrolled)
             | Membership::Learner(enrolled)
@@ -211,7 +211,7 @@ impl Slot {
         if let Some(member_id) = self.membership.member_id()
             && before != Some(position)
         {
-            self.reached = Some(Reached {
+            self.reached = Some(WalHighWaterMark {
                 member_id,
                 position,
                 at,
@@ -227,7 +227,7 @@ impl Slot {
         // Align the TLS stage with the peer URL now. The cluster may form before this member is
         // launched, and the launch must not use the slot's former URL scheme.
         self.match_peer_url(&peer_url);
-        self.membership = Membership::InitialMember(Enrolled {
+        self.membership = Membership::InitialMember(EnrolledMember {
             member_id,
             peer_url,
             launched: false,
@@ -277,7 +277,7 @@ impl Slot {
     }
 
     /// Allows a lost member to be reinstated as `voter`, as long as etcd has not removed it.
-    pub(crate) fn allow_return(&mut self, voter: Option<Enrolled>) {
+    pub(crate) fn allow_return(&mut self, voter: Option<EnrolledMember>) {
         if let Membership::Lost { may_return, .. } = &mut self.membership {
             *may_return = voter;
         }

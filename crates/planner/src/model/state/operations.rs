@@ -177,7 +177,7 @@ impl Operation {
 
     /// Turns an announced update into the actual `update`, once the scheduler has been restarted
     /// with the new options.
-    pub(crate) fn deliver(&mut self, update: UpdateGoal) {
+    pub(crate) fn begin_announced_update(&mut self, update: UpdateGoal) {
         self.request = describe_update(&update.options);
         truncate_text(&mut self.request, MAX_REQUEST_BYTES);
         self.goal = Goal::Update(update);

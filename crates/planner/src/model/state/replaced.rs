@@ -137,7 +137,7 @@ impl<'a> ReplacedCopies<'a> {
     /// Returns how many volumes must be read to be sure that one of them has every acknowledged
     /// write. Each volume that is not known to be a voter's raises the number by one, since it may
     /// not have been part of any majority.
-    pub(crate) fn to_read(&self) -> usize {
+    pub(crate) fn required_volume_count(&self) -> usize {
         self.read_quorum
             + self
                 .last_member_copies()
@@ -156,7 +156,7 @@ impl<'a> ReplacedCopies<'a> {
         let no_newer = whole
             .clone()
             .filter(|other| other.found.is_some() && other.rank() <= copy.rank());
-        no_newer.count() >= self.to_read().min(whole.count())
+        no_newer.count() >= self.required_volume_count().min(whole.count())
     }
 }
 
@@ -185,7 +185,7 @@ impl PersistedState {
 
     /// Returns the replaced clusters that still need a safety backup: their data exists only on
     /// volumes, or a copy has been found whose writes no backup has.
-    pub fn unsaved(&self) -> impl Iterator<Item = &ReplacedCluster> {
+    pub fn unsaved_clusters(&self) -> impl Iterator<Item = &ReplacedCluster> {
         let replaced = self.replaced.iter();
         replaced.filter(|replaced| {
             replaced.secured.is_none() || !self.copies_of(replaced).sources().is_empty()

@@ -9,8 +9,8 @@ use etcd_launch::{PodGeneration, PodIndex, SlotName, SupersededIdentity};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Failures, Launch, Membership, Paused, PlaceNotes, Placement, PlacementStage, Reached,
-    Replacement, RestartRequest, SlotId, Update, UpdateFailure, Volume,
+    Failures, Launch, Membership, Paused, PlaceNotes, Placement, PlacementStage,
+    Replacement, RestartRequest, SlotId, Update, UpdateFailure, Volume, WalHighWaterMark,
 };
 use crate::model::offer::Hostname;
 use crate::model::target::LaunchConfig;
@@ -29,7 +29,7 @@ pub struct Slot {
     pub(super) membership: Membership,
     /// The IDs of the slot's former members, which must never be used again.
     pub(super) superseded: BTreeSet<SupersededIdentity>,
-    pub(super) reached: Option<Reached>,
+    pub(super) reached: Option<WalHighWaterMark>,
 
     pub(super) launch: Option<Launch>,
     pub(super) failures: Failures,
@@ -128,7 +128,7 @@ impl Slot {
         self.volume().map(Volume::placement)
     }
 
-    /// Returns the slot's reservation for modification. Only the code in `places/` should change
+    /// Returns the slot's reservation for modification. Only the code in `placement/` should change
     /// its stage or resize it.
     pub(crate) fn placement_mut(&mut self) -> Option<&mut Placement> {
         self.volume.as_mut().map(Volume::placement_mut)

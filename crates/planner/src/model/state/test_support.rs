@@ -120,7 +120,7 @@ editable!(Slot {
     edit_down_since => down_since: Option<Timestamp>,
     edit_membership => membership: Membership,
     edit_superseded => superseded: BTreeSet<SupersededIdentity>,
-    edit_reached => reached: Option<Reached>,
+    edit_reached => reached: Option<WalHighWaterMark>,
     edit_launch => launch: Option<Launch>,
     edit_failures => failures: Failures,
     edit_launch_config => launch_config: Option<LaunchConfig>,

@@ -163,7 +163,7 @@ impl PersistedState {
 
     /// Whether the slot's task was already running when the scheduler adopted the service, so that
     /// its options are unknown.
-    pub fn runs_as_found(&self, slot: &Slot) -> bool {
+    pub fn runs_adopted_task(&self, slot: &Slot) -> bool {
         let launch = slot.running();
         launch.is_some_and(|launch| self.adopted.is_some_and(|at| launch.issued <= at))
     }
@@ -178,13 +178,13 @@ impl PersistedState {
         let slot = self.slots.get(index);
         !generation.is_reader()
             && slot.is_some_and(|slot| {
-                slot.generation == generation || self.runs_as_found(slot)
+                slot.generation == generation || self.runs_adopted_task(slot)
             })
     }
 
     /// Whether the cluster is still forming from restored data that begins at an explicit Raft
     /// index (`first_raft_index`), so that initial members may still have to restore that data.
-    pub fn advances_raft_index(&self) -> bool {
+    pub fn is_forming_from_restored_index(&self) -> bool {
         let attempt = self.cluster.incarnation();
         self.cluster.phase() == MembersPhase::Forming
             && attempt.is_some_and(|it| it.first_raft_index.is_some())
@@ -226,7 +226,7 @@ impl PersistedState {
     /// Whether an adoption is in progress: the cluster's identity is still unknown, and its members
     /// may start or run. This also holds while a restore is being staged.
     pub(crate) fn is_adopting(&self) -> bool {
-        self.cluster.is_formed() && self.cluster.is_unknown()
+        self.cluster.is_formed() && self.cluster.is_identity_unknown()
     }
 
     /// The ID of the formed cluster. `None` if no cluster has formed, or if it is still being

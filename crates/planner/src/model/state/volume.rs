@@ -27,9 +27,9 @@ pub enum Owner {
     Slot,
     /// The pod has moved off the volume, but still retains it.
     Pod(Departure, Retention),
-    /// The pod no longer needs the volume. The `Decision` is present if an operator has decided
+    /// The pod no longer needs the volume. The `ReleaseDecision` is present if an operator has decided
     /// what happens to its data.
-    Nobody(Departure, Option<Decision>),
+    Nobody(Departure, Option<ReleaseDecision>),
 }
 
 /// For how long a pod keeps a volume that it has left.
@@ -44,7 +44,7 @@ pub enum Retention {
 /// An operator's permission to destroy a volume, even though the current voters may lack some of
 /// its writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Decision {
+pub enum ReleaseDecision {
     /// The volume may be destroyed once backups contain all its data.
     DeleteIfSaved,
     /// The volume may be destroyed regardless of its data.
@@ -185,7 +185,7 @@ impl Volume {
     /// the volume.
     pub fn has_unsaved_data(&self) -> bool {
         let is_discarded =
-            matches!(self.owner, Owner::Nobody(_, Some(Decision::Discard)));
+            matches!(self.owner, Owner::Nobody(_, Some(ReleaseDecision::Discard)));
         !is_discarded
             && (self.contents.is_unread()
                 || self.contents.copies.iter().any(DataCopy::is_unsaved))
@@ -231,7 +231,7 @@ impl Volume {
         self.owner = Owner::Slot;
     }
 
-    /// Retains a volume that its pod has left until an operator releases it. Any earlier `Decision`
+    /// Retains a volume that its pod has left until an operator releases it. Any earlier `ReleaseDecision`
     /// about its data is dropped.
     pub(crate) fn retain_for_operator(&mut self) {
         if let Some(mut departure) = self.departure().cloned() {
@@ -241,11 +241,11 @@ impl Volume {
     }
 
     /// Ends the claim of the pod that has left the volume.
-    pub(crate) fn disown(&mut self, decision: Option<Decision>) {
+    pub(crate) fn disown(&mut self, decision: Option<ReleaseDecision>) {
         if let Some(departure) = self.departure().cloned() {
             self.owner = Owner::Nobody(departure, decision);
         }
-        if decision == Some(Decision::Discard) {
+        if decision == Some(ReleaseDecision::Discard) {
             self.contents.copies.clear();
             self.contents.listing = Listing::Unread;
         }
@@ -253,7 +253,7 @@ impl Volume {
 
     /// Records an operator's release of the volume. This clears the volume's fault, because the
     /// operator was asked to repair an unwritable volume before releasing it.
-    pub(crate) fn release(&mut self, decision: Option<Decision>) {
+    pub(crate) fn release(&mut self, decision: Option<ReleaseDecision>) {
         self.fault = None;
         self.disown(decision);
     }

@@ -13,7 +13,7 @@ use crate::model::offer::ReservationId;
 
 impl Slot {
     /// The ID of the cluster whose data an adoption found on this slot's volume.
-    pub(crate) fn noted_cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn found_cluster_id(&self) -> Option<ClusterId> {
         Some(self.notes().holds?.cluster_id)
     }
 }
@@ -70,7 +70,9 @@ impl PersistedState {
     /// voter's data.
     pub(crate) fn kept_for_operator(&self) -> impl Iterator<Item = &Volume> {
         let left = self.left_volumes.iter();
-        left.filter(|volume| volume.awaits_operator() && !self.cluster.is_unknown())
+        left.filter(|volume| {
+            volume.awaits_operator() && !self.cluster.is_identity_unknown()
+        })
     }
 
     /// Whether a restore keeps a former voter's volume from being released, even if the restore
@@ -80,7 +82,7 @@ impl PersistedState {
     pub(crate) fn is_held_by_restore(&self, volume: &Volume) -> bool {
         let has_stopped = self.restore().is_some() && !self.cluster.is_formed();
         let is_unsaved = self
-            .unsaved()
+            .unsaved_clusters()
             .any(|replaced| volume.has_had_member_of(replaced.cluster_id));
         !volume.awaits_operator() && !volume.is_given_up() && (has_stopped || is_unsaved)
     }

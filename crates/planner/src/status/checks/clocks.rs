@@ -19,7 +19,7 @@ pub(super) fn conditions(model: &Model) -> Vec<Condition> {
         && !others.is_empty()
         && others
             .iter()
-            .all(|(_, skew)| skew.is_some_and(|skew| skew.is_like(*first)))
+            .all(|(_, skew)| skew.is_some_and(|skew| skew.rounds_equal(*first)))
     {
         let cause =
             format!("the scheduler's clock is {first} those of the members' hosts");

@@ -68,7 +68,7 @@ fn debug_flags(model: &Model) -> Vec<Condition> {
     let flags = etcd_config::extra_flags::parse(&model.target.tuning.extra_flags);
     let others: Vec<String> = flags
         .iter()
-        .filter(|flag| flag.disclosure().is_none())
+        .filter(|flag| flag.exposure_warning().is_none())
         .map(ToString::to_string)
         .collect();
     let fix = Action::set(&[("etcd.extra_flags", &others.join(","))]);
@@ -77,7 +77,7 @@ fn debug_flags(model: &Model) -> Vec<Condition> {
         .filter_map(|flag| {
             Some(fixable_condition(
                 Code::DebugRequests,
-                flag.disclosure()?,
+                flag.exposure_warning()?,
                 fix.clone(),
             ))
         })

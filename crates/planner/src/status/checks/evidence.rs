@@ -235,7 +235,7 @@ fn remedies_for_expired_ca(model: &Assessment<'_>) -> Vec<Remedy> {
         return vec![Remedy::command("Replace the expired CA with", rotate)];
     }
     if changes::of(PlanName::RotateCa)
-        .awaits(model, &model.state)
+        .awaited_approval(model, &model.state)
         .is_none()
     {
         return vec![Remedy::manual(

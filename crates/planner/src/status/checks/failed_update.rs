@@ -8,7 +8,7 @@ use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 
 pub(super) fn condition(model: &Assessment<'_>) -> Option<Condition> {
-    let (pod, why) = launch_config::failed(model, &model.state)?;
+    let (pod, why) = launch_config::failed_update_pod(model, &model.state)?;
     let failure = launch_config::update_failure(model, &model.state.slots()[pod])?;
     let outcome = match (failure.is_rolled_back(), model.status(pod).is_serving()) {
         (true, true) => ". The member runs with its old options",

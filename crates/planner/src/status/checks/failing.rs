@@ -12,7 +12,7 @@ use crate::health::{history, links, planned, quorum, serving};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::finding::Reason;
-use crate::model::member_status::{Gap, MemberStatus, Operation, Symptom};
+use crate::model::member_status::{Gap, MemberStatus, PlannedWork, Symptom};
 use crate::model::observed::TaskState;
 use crate::model::state::{EndKind, Slot};
 use crate::model::time::Timestamp;
@@ -117,7 +117,7 @@ fn explanation(model: &Assessment<'_>, pod: SlotName, slot: &Slot) -> Option<Str
     }
     // A new member logs errors until its peers know it, so its log explains nothing. If the join
     // gets stuck, the member gets a different symptom.
-    if model.status(pod).symptom() == Some(Symptom::Recovering(Operation::Join)) {
+    if model.status(pod).symptom() == Some(Symptom::Recovering(PlannedWork::Join)) {
         return None;
     }
     // Ignore errors that etcd logged before the fault began, since they are not its cause.
@@ -214,7 +214,7 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
     let launch = model.running(pod);
     let is_slow_start = status
         == MemberStatus::OutOfService {
-            operation: Operation::Start,
+            operation: PlannedWork::Start,
         }
         && launch.is_some_and(|launch| {
             let since = launch.issued.max(model.started.unwrap_or_default());
@@ -222,7 +222,7 @@ pub(crate) fn last_resort(model: &Assessment<'_>, pod: SlotName) -> Option<Remed
         });
     let is_slow_defragmentation = status
         == MemberStatus::OutOfService {
-            operation: Operation::Defragmentation,
+            operation: PlannedWork::Defragmentation,
         }
         && model.clock.since(model.finding(pod).since) >= ADVICE_DELAY;
     let is_long_unobserved = matches!(status, MemberStatus::Unobserved { since, .. } if model.clock.since(since) >= ADVICE_DELAY);
@@ -248,7 +248,9 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let symptom = status.symptom();
     let is_joining_or_leaving = matches!(
         symptom,
-        Some(Symptom::Recovering(Operation::Join | Operation::Removal))
+        Some(Symptom::Recovering(
+            PlannedWork::Join | PlannedWork::Removal
+        ))
     );
     if model.is_unreachable(pod) || is_joining_or_leaving || slot.paused().is_some() {
         return Vec::new();
@@ -256,14 +258,15 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let Some(launch) = slot.running() else {
         let awaits_offer =
             slot.failures().in_a_row == 0 && slot.membership().enrolled().is_some();
-        let is_overdue = symptom == Some(Symptom::NotRunning) || !slot.is_told_to_stop();
+        let is_overdue =
+            symptom == Some(Symptom::NotRunning) || !slot.is_stop_requested();
         return if awaits_offer && is_overdue {
             members::bring_back_host(model, pod, slot)
         } else {
             Vec::new()
         };
     };
-    if slot.is_told_to_stop() {
+    if slot.is_stop_requested() {
         return Vec::from_iter(host_remedy(model, pod));
     }
     let updating = slot.updating();
@@ -308,8 +311,8 @@ pub(super) fn remedies(model: &Assessment<'_>, pod: SlotName) -> Vec<Remedy> {
     let executor_logs = Action::executor_logs(pod);
     let logs = Action::logs(pod);
     // If a restart has already led to this state, advise a replacement instead of another restart.
-    let was_restarted =
-        launch.follows_stop && model.clock.since(launch.issued) >= planned::STARTS_WITHIN;
+    let was_restarted = launch.follows_stop
+        && model.clock.since(launch.issued) >= planned::MEMBER_START_TIMEOUT;
     let repair = if was_restarted && model.has_quorum() {
         Action::replace(pod)
     } else {

@@ -12,7 +12,7 @@ use crate::changes::lifecycle::rollback;
 use crate::health::{defragmenting, quorum, quorum_loss};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
-use crate::model::member_status::{MemberStatus, Operation};
+use crate::model::member_status::{MemberStatus, PlannedWork};
 use crate::model::overrides::PlanName;
 use crate::model::state::{MembersPhase, Slot, VolumeFault};
 use crate::status::input::Input;
@@ -57,7 +57,7 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
             MemberStatus::Serving if is_defragmented => Condition::new(
                 Code::MemberChanging,
                 pod,
-                Operation::Defragmentation.to_string(),
+                PlannedWork::Defragmentation.to_string(),
             ),
             MemberStatus::Serving => {
                 serving.push(pod);
@@ -215,7 +215,7 @@ pub(super) fn bring_back_host(
         );
         return vec![Remedy::manual(text)];
     }
-    let is_gone = agents::judge_gone(model, &host).is_ok();
+    let is_gone = agents::validate_agent_gone(model, &host).is_ok();
     let host = host.0;
     // Advise a replacement only if there is a quorum. Without one, any member may have the last
     // copy of a write.

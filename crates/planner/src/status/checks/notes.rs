@@ -6,7 +6,7 @@ use super::replaced_data;
 use crate::health::quorum;
 use crate::model::Model;
 use crate::model::state::Slot;
-use crate::places::placing;
+use crate::placement::placing;
 
 pub(super) fn conditions(model: &Model) -> Vec<Condition> {
     let mut notes: Vec<Condition> = replaced_data::notes(model).collect();

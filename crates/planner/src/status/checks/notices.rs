@@ -5,8 +5,8 @@ use etcd_conditions::{Action, Code, Condition, PlanCommand, Remedy};
 use etcd_launch::SlotName;
 
 use super::{notes, role, waiting};
-use crate::changes::left_undone::{self, Undone};
 use crate::changes::replacement;
+use crate::changes::undone_steps::{self, Undone};
 use crate::changes::volumes::retained;
 use crate::model::Model;
 use crate::model::assessment::Assessment;
@@ -15,7 +15,7 @@ use crate::model::overrides::PlanName;
 use crate::model::state::{
     NewPlace, PlacementStage, ReplaceCause, ReplaceOptions, Volume,
 };
-use crate::places::{exclusion, placing};
+use crate::placement::{exclusion, placing};
 use crate::status::input::Input;
 use crate::status::volumes;
 
@@ -37,7 +37,7 @@ pub(super) fn conditions(input: &Input<'_>) -> Vec<Condition> {
     if model.state.uninstall().is_none() {
         conditions.extend(model.pods().filter_map(|pod| excluded_host(model, pod)));
         for plan in PlanName::ALL {
-            let undone = left_undone::steps(model, plan).into_iter();
+            let undone = undone_steps::steps(model, plan).into_iter();
             conditions
                 .extend(undone.map(|step| role::with_quota(input, undone_step(&step))));
         }
@@ -137,7 +137,7 @@ fn options(input: &Input<'_>) -> Vec<Condition> {
     let adopted = state
         .slots()
         .iter()
-        .filter(|(_, slot)| state.runs_as_found(slot));
+        .filter(|(_, slot)| state.runs_adopted_task(slot));
     let adopted: Vec<String> = adopted.map(|(pod, _)| pod.to_string()).collect();
     if !adopted.is_empty() {
         let cause = format!(

@@ -75,7 +75,7 @@ fn exhausted_member(model: &Assessment<'_>, fault: &Condition) -> Option<SlotNam
 }
 
 fn is_exhausted(model: &Model, pod: SlotName) -> bool {
-    let report = model.seen(pod).disk_room;
+    let report = model.seen(pod).disk_space_report;
     let is_current =
         report.is_some_and(|report| model.clock.since(report.at) < COUNT_EXPIRES_AFTER);
     is_current
@@ -85,7 +85,7 @@ fn is_exhausted(model: &Model, pod: SlotName) -> bool {
 
 /// Returns the member's open-file count and limit, if it uses at least `percent` of the limit.
 fn open_files(model: &Model, pod: SlotName, percent: u64) -> Option<OpenFiles> {
-    let files = model.seen(pod).disk_room?.etcd?.open_files?;
+    let files = model.seen(pod).disk_space_report?.etcd?.open_files?;
     (files.used * 100 >= files.limit * percent).then_some(files)
 }
 

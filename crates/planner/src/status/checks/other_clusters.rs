@@ -6,7 +6,7 @@ use etcd_conditions::{Candidate, Code, Condition, Pod, Precondition, Remedy, Ver
 use etcd_launch::ClusterId;
 
 use crate::health::newer_members;
-use crate::health::other_clusters::{self, Hold};
+use crate::health::other_clusters::{self, LaunchHold};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::task_list::LabelledTask;
@@ -42,7 +42,7 @@ fn of_newer_members(model: &Assessment<'_>) -> Option<Condition> {
 /// Returns the fault of a persisted state that predates a restore or reseed. The condition lists
 /// the data copies of both clusters.
 fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
-    let Some(Hold::LaterCluster(later)) = other_clusters::hold(model) else {
+    let Some(LaunchHold::LaterCluster(later)) = other_clusters::launch_hold(model) else {
         return None;
     };
     let tasks = tasks_of(model, later);
@@ -67,7 +67,7 @@ fn of_later_cluster(model: &Assessment<'_>) -> Option<Condition> {
 
 /// Returns a notice for each earlier cluster whose tasks still run but do not block the scheduler.
 pub(super) fn of_earlier_clusters(model: &Assessment<'_>) -> Vec<Condition> {
-    let running = other_clusters::spared(model).filter(|task| task.is_reachable);
+    let running = other_clusters::spared_tasks(model).filter(|task| task.is_reachable);
     let clusters: BTreeSet<ClusterId> = running.map(|task| task.cluster_id).collect();
     let describe = |cluster| {
         let cause = format!(
@@ -81,7 +81,8 @@ pub(super) fn of_earlier_clusters(model: &Assessment<'_>) -> Vec<Condition> {
 }
 
 fn tasks_of<'m>(model: &'m Assessment<'_>, cluster: ClusterId) -> Vec<&'m LabelledTask> {
-    let tasks = other_clusters::spared(model).filter(|task| task.cluster_id == cluster);
+    let tasks =
+        other_clusters::spared_tasks(model).filter(|task| task.cluster_id == cluster);
     let mut tasks: Vec<&LabelledTask> = tasks.collect();
     tasks.sort_by_key(|task| task.pod);
     tasks

@@ -4,10 +4,9 @@ use etcd_conditions::{Action, Code, Condition, Pod, Remedy, Verdict};
 use etcd_launch::SlotName;
 
 use super::{certificates, members, risks};
-use crate::changes::lifecycle::choice::{self, Step};
-use crate::changes::lifecycle::selection::Doubt;
+use crate::changes::lifecycle::choice::{self, ChoiceStep};
+use crate::changes::lifecycle::selection::SelectionUncertainty;
 use crate::copies;
-use crate::floor::plan_order;
 use crate::health::quorum_loss::{self, Outage};
 use crate::health::{links, quorum};
 use crate::model::Model;
@@ -15,6 +14,7 @@ use crate::model::assessment::Assessment;
 use crate::model::finding::ProbeResult;
 use crate::model::member_status::Symptom;
 use crate::model::state::Lifecycle;
+use crate::quorum_guard::plan_order;
 use crate::status::candidates;
 use crate::status::input::Input;
 use crate::status::remedies::{hosts, recovery};
@@ -176,22 +176,28 @@ fn of_adoption(model: &Assessment<'_>) -> Option<(String, Vec<Remedy>)> {
     let is_selected = model.state.cluster().selected().is_some();
     let choice = choice::choose(model, &model.state, &ranking);
     let doubt = match choice.doubt {
-        Some(doubt) if is_selected || !matches!(choice.step, Step::Start { .. }) => doubt,
+        Some(doubt)
+            if is_selected || !matches!(choice.step, ChoiceStep::Start { .. }) =>
+        {
+            doubt
+        }
         None if is_selected => return None,
         _ => {
             return Some(("the scheduler has lost its state, and reads the volumes before it starts a member".to_owned(), vec![Remedy::manual(recovery::WAITING_FOR_MEMBERS)]));
         }
     };
     let why = match doubt {
-        Doubt::NoReadableVolume if ranking.iter().next().is_some() => return None,
-        Doubt::NoReadableVolume => "no volume has data".to_owned(),
-        Doubt::NewerCluster { found, newer } => format!(
+        SelectionUncertainty::NoReadableVolume if ranking.iter().next().is_some() => {
+            return None;
+        }
+        SelectionUncertainty::NoReadableVolume => "no volume has data".to_owned(),
+        SelectionUncertainty::NewerCluster { found, newer } => format!(
             "it starts no volume of cluster {found}, because cluster {newer} ran later"
         ),
-        Doubt::TaskElsewhere { found, pod } => format!(
+        SelectionUncertainty::TaskElsewhere { found, pod } => format!(
             "it does not start the volume of {pod} from cluster {found}, because that pod last ran on another one, which may have a newer cluster"
         ),
-        Doubt::Minority { found } => {
+        SelectionUncertainty::Minority { found } => {
             format!("too few volumes of cluster {found} can be read for a quorum")
         }
     };

@@ -109,7 +109,7 @@ fn remedy(model: &Assessment<'_>, subject: &Subject, code: Code) -> Remedy {
         (Code::StopWouldCostQuorum | Code::RemovalBlocked | Code::OthersNotWell, _) => {
             let missing = model.state.slots().iter().find(|(other, slot)| {
                 Some(*other) != pod.map(|pod| pod.0)
-                    && (slot.is_told_to_stop() || !model.status(*other).is_serving())
+                    && (slot.is_stop_requested() || !model.status(*other).is_serving())
             });
             let missing = missing
                 .map_or("the member that is named".to_owned(), |(other, _)| {

@@ -27,7 +27,7 @@ fn condition(model: &Model, call: Call, attempts: &Attempts) -> Option<Condition
         refusal.is_some_and(|refusal| refusal.reason.contains(NOT_AUTHORIZED));
     let refusal = refusal.filter(|refusal| is_denied || refusal.count > 1);
     let reason = match (call, refusal) {
-        _ if !is_denied && !attempts.is_beyond_routine(call) => return None,
+        _ if !is_denied && !attempts.exceeds_normal_attempts(call) => return None,
         (_, Some(refusal)) => &refusal.reason,
         // A failed launch has its reason in the task status, which the condition `back_off` shows.
         (Call::Operation(_, OperationKind::Launch), None) => return None,

@@ -9,7 +9,7 @@ use crate::changes::replacement::{self, policy};
 use crate::health::history;
 use crate::health::member_status::DOWN_AFTER;
 use crate::model::assessment::Assessment;
-use crate::model::finding::{Doubt, Standing, Witness};
+use crate::model::finding::{HealthUncertainty, Standing, WitnessKind};
 use crate::model::state::{ReplaceCause, ReplaceOptions};
 
 /// Returns one condition for each reason instead of for each pod, since an outage gives all members
@@ -43,20 +43,24 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
 fn reason(model: &Assessment<'_>, pod: SlotName) -> Option<String> {
     let slot = &model.state.slots()[pod];
     let reason = match model.finding(pod).standing {
-        Standing::Up(Witness::Executor) => "its executor sees the member serve",
-        Standing::Up(Witness::Peers) => "the other members follow it as their leader",
-        Standing::Up(Witness::Probe | Witness::Mesos) => "the member still serves reads",
-        Standing::Unconfirmed(Doubt::NotProbedYet) => {
+        Standing::Up(WitnessKind::Executor) => "its executor sees the member serve",
+        Standing::Up(WitnessKind::Peers) => "the other members follow it as their leader",
+        Standing::Up(WitnessKind::Probe | WitnessKind::Mesos) => {
+            "the member still serves reads"
+        }
+        Standing::Unconfirmed(HealthUncertainty::NotProbedYet) => {
             "the scheduler has not checked the member yet"
         }
-        Standing::Unconfirmed(Doubt::AgentReturned) => "its agent has just returned",
-        Standing::Unconfirmed(Doubt::AgentUnregistered) => {
+        Standing::Unconfirmed(HealthUncertainty::AgentReturned) => {
+            "its agent has just returned"
+        }
+        Standing::Unconfirmed(HealthUncertainty::AgentUnregistered) => {
             "the new Mesos master still waits for its agent"
         }
-        Standing::Unconfirmed(Doubt::PeersConnected) => {
+        Standing::Unconfirmed(HealthUncertainty::PeersConnected) => {
             "the other members still reach it"
         }
-        Standing::Unconfirmed(Doubt::NoWitness) => {
+        Standing::Unconfirmed(HealthUncertainty::NoWitness) => {
             "neither an executor nor another member confirms that it is down"
         }
         Standing::Down(_) if !history::counts_for_replacement(model, pod) => {

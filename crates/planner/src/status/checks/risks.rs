@@ -18,7 +18,7 @@ pub(super) fn conditions(model: &Assessment<'_>) -> Vec<Condition> {
     risks::unmanaged_down(model)
         .map(unmanaged_member)
         .chain(failed_links(model))
-        .chain(risks::on_deleted_files(model).map(|pod| deleted_data(model, pod)))
+        .chain(risks::pods_with_deleted_data(model).map(|pod| deleted_data(model, pod)))
         .collect()
 }
 

@@ -17,7 +17,7 @@ use crate::model::assessment::Assessment;
 use crate::model::overrides::PlanName;
 use crate::model::state::VolumeFault;
 use crate::model::state::{NewPlace, Slot};
-use crate::places::placing::fit;
+use crate::placement::placing::fit;
 use crate::status::input::{Control, Input};
 use crate::waiting::{RetainedVolume, WaitingReason, silent_with_restored_cas};
 
@@ -43,7 +43,7 @@ pub(super) fn of_service(input: &Input<'_>) -> Vec<Condition> {
             )];
         }
         WaitingReason::NotAdopted {
-            why: NotAdopted::NoAuthorities(framework),
+            why: NotAdopted::CasMissing(framework),
         } if model.inventory.has_restored_cas => {
             let (cause, remedies) = silent_with_restored_cas(framework);
             return vec![Condition::of_service(Code::NotAdopted, cause).with(remedies)];

@@ -6,12 +6,17 @@ use etcd_conditions::{Action, Pod, Precondition, Remedy};
 use etcd_launch::SlotName;
 
 use super::hosts;
-use crate::changes::lifecycle::backup_comparison::{self, READ_WITHIN, Uncertainty};
-use crate::changes::lifecycle::choice::{self, Step};
+use crate::changes::lifecycle::backup_comparison::{
+    self, BACKUP_READ_DEADLINE, Uncertainty,
+};
+use crate::changes::lifecycle::choice::{self, ChoiceStep};
 use crate::changes::lifecycle::reseed;
-use crate::changes::restore::{RestoreRefusal, judge, judge_member, judge_unsaved};
+use crate::changes::restore::{
+    RestoreRefusal, validate_backup_restore, validate_reseed,
+    validate_restore_without_saving,
+};
 use crate::changes::volumes::save;
-use crate::copies::{self, Access, KnownCopy, Location, Ranking, Volume};
+use crate::copies::{self, Access, CopyVolume, KnownCopy, Location, Ranking};
 use crate::health::{links, quorum};
 use crate::model::Model;
 use crate::model::state::VolumeFault;
@@ -29,12 +34,15 @@ pub(crate) fn remedies(model: &Model) -> Vec<Remedy> {
     let choice = choice::choose(model, &model.state, &ranking);
     let recovery = match (choice.absent, choice.step) {
         (Some(volume), _) => bring_back(model, volume),
-        (None, Step::Start { .. } | Step::StartFrom(_) | Step::Wait) => {
+        (
+            None,
+            ChoiceStep::Start { .. } | ChoiceStep::StartFrom(_) | ChoiceStep::Wait,
+        ) => {
             vec![Remedy::manual(WAITING_FOR_MEMBERS)]
         }
         (
             None,
-            Step::Recover {
+            ChoiceStep::Recover {
                 newest,
                 uncertainty,
             },
@@ -83,7 +91,7 @@ fn start_over(model: &Model, ranking: &Ranking) -> Option<Remedy> {
     Some(Remedy::new(text, [uninstall]).only_if(Precondition::NeverHadData))
 }
 
-fn bring_back(model: &Model, volume: &Volume) -> Vec<Remedy> {
+fn bring_back(model: &Model, volume: &CopyVolume) -> Vec<Remedy> {
     let (pod, host) = (volume.pod, &volume.host);
     if !volume.is_retained {
         let first =
@@ -119,9 +127,9 @@ pub(crate) fn command(
             let has_member = model.state.cluster().is_formed()
                 && volumes.any(|volume| !volume.is_retained);
             if has_member {
-                judge_unsaved(model, &[]).map(|()| restore(true))
+                validate_restore_without_saving(model, &[]).map(|()| restore(true))
             } else {
-                judge(model, &[]).map(|()| restore(false))
+                validate_backup_restore(model, &[]).map(|()| restore(false))
             }
         }
         Location::InPlace(volume) | Location::SetAside(volume) => {
@@ -131,7 +139,7 @@ pub(crate) fn command(
                 None => copy.in_place().is_some() && !volume.is_retained,
             };
             if is_source {
-                judge_member(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
+                validate_reseed(model, volume.pod, &[]).map(|()| Action::Reseed { pod })
             } else if save::can_be_saved(model, &volume.reservation) {
                 Ok(Action::SaveVolume { pod })
             } else {
@@ -182,7 +190,7 @@ fn recover(model: &Model, ranking: &Ranking, best: Option<&KnownCopy>) -> Vec<Re
             return [Remedy::manual(text)].into_iter().chain(fences).collect();
         }
     };
-    if ranking.rests_on_clocks() && best.is_some() {
+    if ranking.relies_on_host_clocks() && best.is_some() {
         remedies.push(Remedy::manual(
             "The copies of different clusters cannot be compared, so their order follows the hosts' clocks",
         ));
@@ -195,12 +203,12 @@ fn without_copy(model: &Model) -> Result<Remedy, RestoreRefusal> {
     // If all volumes are empty, advise restoring without a safety backup when the normal restore is
     // refused. A pod whose volume no new member reads would block the safety backup, although it
     // has nothing to save.
-    let without_saving =
-        judge(model, &[]).is_err() && copies::rank(model).iter().all(KnownCopy::is_empty);
+    let without_saving = validate_backup_restore(model, &[]).is_err()
+        && copies::rank(model).iter().all(KnownCopy::is_empty);
     if without_saving {
-        judge_unsaved(model, &[])?;
+        validate_restore_without_saving(model, &[])?;
     } else {
-        judge(model, &[])?;
+        validate_backup_restore(model, &[])?;
     }
     let restore = |backup: &str| Action::Restore {
         backup: backup.to_owned(),
@@ -258,7 +266,7 @@ fn uncertain_backups(why: Uncertainty<'_>, best: Option<&KnownCopy>) -> Remedy {
         (Uncertainty::Overdue, _) => format!(
             "The newest backup may have the newest data, and has not been read within {} s. The scheduler keeps \
                  reading it. If `backup list` does not answer, repair the backup store",
-            READ_WITHIN.as_secs()
+            BACKUP_READ_DEADLINE.as_secs()
         ),
         (Uncertainty::Unreadable(why), None) => {
             format!("Bring back the backup store first: {why}")

@@ -2,7 +2,7 @@
 //! that its `Display` text leaves out.
 
 use etcd_planner::Effect;
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::programs::Programs;
 use etcd_planner::model::state::Placement;
 use serde_json::{Value, json};
@@ -118,17 +118,17 @@ pub(super) fn arguments(effect: &Effect) -> Value {
     }
 }
 
-fn operation(operation: &Operation) -> Value {
+fn operation(operation: &OfferOperation) -> Value {
     match operation {
-        Operation::Reserve(placement) | Operation::CreateVolume(placement) => {
+        OfferOperation::Reserve(placement) | OfferOperation::CreateVolume(placement) => {
             reservation(placement)
         }
-        Operation::ReserveMore { id, placement, .. }
-        | Operation::UnreserveSurplus { id, placement, .. }
-        | Operation::ResizeVolume { id, placement, .. } => {
+        OfferOperation::ReserveMore { id, placement, .. }
+        | OfferOperation::UnreserveSurplus { id, placement, .. }
+        | OfferOperation::ResizeVolume { id, placement, .. } => {
             json!([id.0, reservation(placement)])
         }
-        Operation::Launch(order) => json!([
+        OfferOperation::Launch(order) => json!([
             order.task_id.0,
             order.executor_id.0,
             reservation(&order.placement),

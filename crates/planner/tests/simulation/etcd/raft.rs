@@ -11,14 +11,14 @@ const UNCOMMITTED: u64 = 20;
 /// A firewall rule that blocks connections to peer ports. A field that is `None` matches
 /// everything.
 #[derive(Clone, Debug)]
-pub(crate) struct Block {
+pub(crate) struct FirewallRule {
     /// The source address. Both it and `to` have the format of [`Member::listens_at`].
     pub(crate) from: Option<String>,
     pub(crate) to: Option<String>,
     pub(crate) scheme: Option<&'static str>,
 }
 
-impl Block {
+impl FirewallRule {
     pub(crate) fn covers(&self, from: &str, to: &str) -> bool {
         self.from.as_ref().is_none_or(|own| own == from)
             && self.to.as_ref().is_none_or(|own| own == to)
@@ -43,8 +43,8 @@ impl Member {
         self.peer_url == Member::FOREIGN_URL
     }
 
-    pub(crate) fn can_dial(&self, other: &Member, blocks: &[Block]) -> bool {
-        let applies = |block: &Block| {
+    pub(crate) fn can_dial(&self, other: &Member, blocks: &[FirewallRule]) -> bool {
+        let applies = |block: &FirewallRule| {
             block.covers(&self.listens_at, &other.listens_at)
                 && block
                     .scheme
@@ -58,7 +58,7 @@ impl Member {
 
     /// Whether the two members can exchange Raft messages. A connection in one direction is enough:
     /// the side that dials posts its own messages, and reads the other side's from a stream.
-    fn talks_to(&self, other: &Member, blocks: &[Block]) -> bool {
+    fn talks_to(&self, other: &Member, blocks: &[FirewallRule]) -> bool {
         std::ptr::eq(self, other)
             || self.can_dial(other, blocks)
             || other.can_dial(self, blocks)
@@ -79,7 +79,7 @@ impl Cluster {
     fn winner(
         &self,
         voters: &[(MemberId, &Member)],
-        blocks: &[Block],
+        blocks: &[FirewallRule],
     ) -> Option<MemberId> {
         let all = self
             .members
@@ -113,7 +113,12 @@ impl Cluster {
 
     /// Whether the cluster would still have a leader after any `failures` of its voters have
     /// failed.
-    pub(crate) fn tolerates(&self, failures: u32, blocks: &[Block], tick: u64) -> bool {
+    pub(crate) fn tolerates(
+        &self,
+        failures: u32,
+        blocks: &[FirewallRule],
+        tick: u64,
+    ) -> bool {
         let voters = self.active_voters(tick);
         let mut choices =
             (0..1_u32 << voters.len()).filter(|failed| failed.count_ones() <= failures);
@@ -131,7 +136,7 @@ impl Cluster {
     /// leader. Fails if the leader lacks an acknowledged write.
     pub(super) fn replicate(
         &mut self,
-        blocks: &[Block],
+        blocks: &[FirewallRule],
         tick: u64,
     ) -> Result<(), String> {
         let winner = self.winner(&self.active_voters(tick), blocks);

@@ -7,7 +7,7 @@ use etcd_planner::changes::volumes::save;
 use etcd_planner::model::state::VolumeFault;
 use etcd_planner::status::command_for;
 
-use super::shut_out::OBEDIENT;
+use super::shut_out::ADVISED_OPERATOR;
 use super::{TaskPhase, World};
 
 impl World {
@@ -37,7 +37,7 @@ impl World {
             return Some(refusal.to_string());
         }
         let refusal = command_for(action)?
-            .judge(&self.model, String::new())
+            .validate(&self.model, String::new())
             .err()?;
         Some(refusal.to_string())
     }
@@ -84,12 +84,12 @@ impl World {
             // A warning about crashes stays after the crashes have ended, so use a last resort only
             // while something is still wrong.
             Some(Precondition::NothingElseHelps) => {
-                self.permanent.exist() || !self.is_well()
+                self.permanent.exist() || !self.is_converged()
             }
             Some(Precondition::NeverHadData) => self.formed.is_empty(),
             _ if remedy.actions.contains(&Action::DiscardKeptData) => {
-                self.stored.unsaved().all(|data| {
-                    self.logs_left(data.cluster_id)
+                self.stored.unsaved_clusters().all(|data| {
+                    self.surviving_wals(data.cluster_id)
                         .all(|wal| wal.log <= self.backed_up(data.cluster_id))
                 })
             }
@@ -147,7 +147,8 @@ impl World {
                 _ => {}
             }
             if let Some(command) = command_for(action)
-                && let Ok((event, _)) = command.judge(&self.model, OBEDIENT.into())
+                && let Ok((event, _)) =
+                    command.validate(&self.model, ADVISED_OPERATOR.into())
             {
                 self.check_followed(action);
                 self.inbox.push(event);

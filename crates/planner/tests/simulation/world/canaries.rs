@@ -10,7 +10,7 @@ use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 
 use super::World;
-use super::meeting_changes::Change;
+use super::overlapping_changes::Change;
 
 /// The heartbeat interval, in ms, that the unapproved update sets. It identifies the tasks that run
 /// the update.
@@ -74,7 +74,7 @@ impl World {
                 }
                 world.replace_dead_members();
             }
-            world.is_well()
+            world.is_converged()
         })
     }
 
@@ -101,7 +101,7 @@ impl World {
                 pod: survivor,
                 fenced: fenced.clone(),
             };
-            if let Ok((event, _)) = reseed.judge(&self.model, "alice".into()) {
+            if let Ok((event, _)) = reseed.validate(&self.model, "alice".into()) {
                 self.inbox.push(event);
                 return self.pass_unapproved(300);
             }

@@ -17,7 +17,7 @@ impl World {
                     return Err(format!("{offer_id} accepted twice"));
                 }
                 for operation in operations {
-                    if let Operation::Launch(order) = operation {
+                    if let OfferOperation::Launch(order) = operation {
                         self.check_launch(&order.spec, &decision.state)?;
                         self.note_adopted_start(
                             &order.spec,
@@ -105,7 +105,7 @@ impl World {
             None => {}
         }
         self.check_replaced()?;
-        self.check_promise()?;
+        self.check_promised_safety_backup()?;
         let cluster = self.stored.cluster();
         // After a loss of the state, the cluster's ID is unknown until a member has reported it.
         self.formed.extend(self.stored.known_cluster());
@@ -161,7 +161,7 @@ impl World {
 
     /// Whether the service has converged: all pods of the target are healthy voters of the one
     /// formed cluster, and no work is pending for them.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn is_converged(&self) -> bool {
         let state = &self.model.state;
         let asked = state.rolling_restart().map(|asked| asked.since);
         let restarted_since = |pod: &etcd_planner::model::state::Slot| {
@@ -242,7 +242,7 @@ impl World {
 
     /// Returns the number of former reservations that are no longer needed and still have to be
     /// released.
-    pub(crate) fn places_to_give_back(&self) -> u64 {
+    pub(crate) fn reservations_to_release(&self) -> u64 {
         let places = self.model.state.left_volumes().iter();
         places.filter(|place| place.is_unowned()).count() as u64
     }
@@ -303,7 +303,7 @@ impl World {
     /// Whether fewer than a majority of the voters still have their data, so that only an operator
     /// may decide how to continue. One lost disk can cause this, if it is lost before the last
     /// initial member has ever started.
-    pub(crate) fn is_quorum_lost_for_good(&self) -> bool {
+    pub(crate) fn is_quorum_permanently_lost(&self) -> bool {
         let Some(cluster) = self
             .formed
             .first()

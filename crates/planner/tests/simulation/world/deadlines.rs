@@ -64,7 +64,7 @@ impl World {
         if self.standstill.state != state
             || is_explained
             || self.faulty()
-            || self.is_well()
+            || self.is_converged()
         {
             self.standstill = Standstill {
                 state,

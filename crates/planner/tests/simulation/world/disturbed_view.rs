@@ -151,7 +151,9 @@ impl World {
     /// no member is stopped or replaced. Afterwards, if there is a spare agent, a host really dies
     /// and the service has to recover.
     pub(crate) fn outlast_view_fault(&mut self, fault: ViewFault) -> Result<(), String> {
-        self.run_until(300, |world| world.is_well() && world.is_called_healthy())?;
+        self.run_until(300, |world| {
+            world.is_converged() && world.is_reported_healthy()
+        })?;
         let tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
         let start = self.tick;
         let end = start + 90 + self.chance.below(60);
@@ -187,15 +189,15 @@ impl World {
         {
             return Err("no condition names the scheduler's host".into());
         }
-        self.run_until(120, World::is_called_healthy)?;
+        self.run_until(120, World::is_reported_healthy)?;
         if self.agents.len() == tasks.len() {
             return Ok(());
         }
         self.kill_any_member_host();
-        self.run_until(400, |world| world.is_well())
+        self.run_until(400, |world| world.is_converged())
     }
 
-    pub(super) fn is_called_healthy(&mut self) -> bool {
+    pub(super) fn is_reported_healthy(&mut self) -> bool {
         Verdict::of(&self.conditions()) == Verdict::Healthy
     }
 
@@ -216,7 +218,7 @@ impl World {
         for agent in agents {
             if matches!(fault, ViewFault::Partition | ViewFault::ClientPortsBlocked) {
                 self.shut_out
-                    .walls
+                    .firewalled_until
                     .insert(agent, end + self.chance.below(10));
             }
             if matches!(fault, ViewFault::Partition | ViewFault::AgentsUnreachable) {
@@ -236,7 +238,7 @@ impl World {
         for task in self.tasks.values() {
             let is_followed = Some(task.spec.identity.member_id) == leader
                 && self.reaches_the_cluster();
-            if self.why_unheard(task.agent).is_none()
+            if self.injected_probe_error(task.agent).is_none()
                 || self.hears_executor(task.agent)
                 || is_followed
             {

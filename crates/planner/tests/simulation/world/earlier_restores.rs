@@ -141,7 +141,7 @@ pub(crate) fn world_of(sample: &Sample, seed: u64, service: Service) -> World {
             cluster.members.insert(*id, member);
         }
     }
-    for unsaved in state.unsaved() {
+    for unsaved in state.unsaved_clusters() {
         world.restores.protected.insert(unsaved.cluster_id, 0);
     }
 

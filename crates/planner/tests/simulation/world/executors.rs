@@ -387,7 +387,7 @@ impl World {
             if let Some(answer) = &mut answer {
                 self.liar.distort(pod, answer);
             }
-            let unheard = task.and_then(|task| self.why_unheard(task.agent));
+            let unheard = task.and_then(|task| self.injected_probe_error(task.agent));
             let answer = match unheard
                 .clone()
                 .filter(|unheard| serves || !unheard.wants_user)
@@ -461,7 +461,7 @@ impl World {
 
     pub(super) fn hears_executor(&self, agent: usize) -> bool {
         self.agents[agent].down_until <= self.tick
-            && !self.is_deaf()
+            && !self.are_executor_messages_lost()
             && !self.permanent.silences_executor(agent)
             && !self.sources.is_silent(Source::Executor, agent)
     }
@@ -474,7 +474,8 @@ impl World {
             let agent = &self.agents[task.agent];
             let answer = self.answer_of(&task.spec.identity);
             let serves = answer.is_some_and(|answer| answer.linearizable);
-            let is_news = self.shut_out.told.insert(id.clone(), serves) != Some(serves);
+            let is_news = self.shut_out.last_seen_serving.insert(id.clone(), serves)
+                != Some(serves);
             if is_news && serves {
                 self.view.serving_since.insert(id.clone(), self.tick);
             } else if is_news {

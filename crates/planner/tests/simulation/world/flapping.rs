@@ -7,7 +7,7 @@ use etcd_conditions::Verdict;
 use etcd_launch::MemberId;
 
 use super::World;
-use crate::etcd::Block;
+use crate::etcd::FirewallRule;
 
 const WINDOW: usize = 120;
 
@@ -25,7 +25,7 @@ impl World {
     /// Repeatedly suspends some members or cuts them off from their peers, and checks that `status`
     /// reports it and recovers afterwards.
     pub(crate) fn flap(&mut self) -> Result<(), String> {
-        self.run_until(300, |world| world.is_well())?;
+        self.run_until(300, |world| world.is_converged())?;
         let mut victims = self.member_ids();
         let before = victims.clone();
         victims.rotate_left(self.pick(before.len() as u64));
@@ -56,7 +56,7 @@ impl World {
 
     /// Stalls the leader once, and checks that the resulting election is not reported as a fault.
     pub(crate) fn elect_once(&mut self) -> Result<(), String> {
-        self.run_until(300, |world| world.is_well())?;
+        self.run_until(300, |world| world.is_converged())?;
         let leader = self.current_cluster().unwrap().leader.unwrap();
         let (begin, length) = (self.chance.below(20), 1 + self.chance.below(4));
         for second in 0..60 {
@@ -93,11 +93,13 @@ impl World {
             if is_victim && !suspends {
                 let host = Some(self.url_host_part(task.agent));
                 let directions = [(None, host.clone()), (host, None)];
-                self.etcd.blocks.extend(directions.map(|(from, to)| Block {
-                    from,
-                    to,
-                    scheme: None,
-                }));
+                self.etcd
+                    .blocks
+                    .extend(directions.map(|(from, to)| FirewallRule {
+                        from,
+                        to,
+                        scheme: None,
+                    }));
             }
         }
     }

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_launch::health::{HealthReport, LinkState, PeerLinks, REPORT_INTERVAL};
 use etcd_launch::{FORMAT, MemberId, SlotName, TlsStage};
 use etcd_planner::Event;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::event::TaskStatus;
 use etcd_planner::model::offer::{ReservationId, TaskId, VolumeId};
 use etcd_planner::model::state::{MembersPhase, NewPlace, ReplaceOptions};
 
 use super::sources::Source;
 use super::{TaskPhase, World};
-use crate::etcd::{Block, Disk, Member};
+use crate::etcd::{Disk, FirewallRule, Member};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum HiddenFault {
@@ -61,7 +61,7 @@ impl HiddenFault {
         [ExpiredCertificate, LockingFlag, ClosedSparePorts];
     /// Faults that mostly have no dedicated status check. `Hang` is included so that a silent or
     /// repeating source of observations has a real fault to miss.
-    pub(crate) const UNNAMED: [Self; 5] = [
+    pub(crate) const WITHOUT_OWN_CHECK: [Self; 5] = [
         SilentSource,
         RepeatingSource,
         AppliesNothing,
@@ -97,7 +97,11 @@ pub(super) struct HiddenFaults {
 impl HiddenFaults {
     /// Whether the scheduler has had time to notice the last injected fault, the last reopened peer
     /// link, and a member's start at `started_at`.
-    pub(super) fn is_seen(&self, started_at: Option<u64>, tick: u64) -> bool {
+    pub(super) fn has_had_time_to_notice(
+        &self,
+        started_at: Option<u64>,
+        tick: u64,
+    ) -> bool {
         let last = self
             .injected_at
             .max(self.unblocked_at)
@@ -164,7 +168,7 @@ impl World {
                     .try_into()
                     .unwrap(),
             );
-            let asked = Command::RestartPod { pod }.judge(&self.model, String::new());
+            let asked = Command::RestartPod { pod }.validate(&self.model, String::new());
             self.inbox.extend(asked.map(|(event, _)| event));
         }
         if self.faults.blocked_schemes {
@@ -223,7 +227,7 @@ impl World {
         if cluster.is_some_and(|cluster| cluster.leader.is_none()) {
             self.broken = Some("the switch of TLS has cost the quorum".into());
         }
-        if !self.is_well() || !self.chance.once_in(10) {
+        if !self.is_converged() || !self.chance.once_in(10) {
             return;
         }
         let scheme = Some(if self.model.target.tls == TlsStage::On {
@@ -233,11 +237,12 @@ impl World {
         });
         let agent = self.pick(self.agents.len() as u64);
         let to = self.chance.once_in(3).then(|| self.url_host_part(agent));
-        self.etcd.blocks = Vec::from_iter(self.chance.once_in(2).then_some(Block {
-            from: None,
-            to,
-            scheme,
-        }));
+        self.etcd.blocks =
+            Vec::from_iter(self.chance.once_in(2).then_some(FirewallRule {
+                from: None,
+                to,
+                scheme,
+            }));
         self.set_tls();
     }
 
@@ -291,13 +296,13 @@ impl World {
                     Some(self.url_host_part(agent)),
                 );
                 if self.chance.once_in(2) {
-                    self.etcd.blocks.push(Block {
+                    self.etcd.blocks.push(FirewallRule {
                         from: to.clone(),
                         to: from.clone(),
                         scheme: None,
                     });
                 }
-                self.etcd.blocks.push(Block {
+                self.etcd.blocks.push(FirewallRule {
                     from,
                     to,
                     scheme: None,
@@ -327,10 +332,10 @@ impl World {
                 self.break_a_source(agent, fault == RepeatingSource)
             }
             ExpiredCertificate => drop(self.hidden.expired.insert(agent)),
-            LockingFlag if self.is_well() => {
+            LockingFlag if self.is_converged() => {
                 self.set_target(self.model.target.members, BAD_FLAG_HEARTBEAT_MS)
             }
-            ClosedSparePorts if self.is_well() => {
+            ClosedSparePorts if self.is_converged() => {
                 self.replace_against_a_firewall(self.tasks[id].spec.pod)
             }
             LockingFlag | ClosedSparePorts => {}
@@ -346,7 +351,7 @@ impl World {
     fn replace_against_a_firewall(&mut self, pod: SlotName) {
         for spare in 0..self.agents.len() {
             if self.tasks.values().all(|task| task.agent != spare) {
-                self.etcd.blocks.push(Block {
+                self.etcd.blocks.push(FirewallRule {
                     from: None,
                     to: Some(self.url_host_part(spare)),
                     scheme: None,

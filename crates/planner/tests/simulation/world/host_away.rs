@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use etcd_launch::{ClusterId, SlotName, TlsStage};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::health::quorum;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
@@ -48,7 +48,7 @@ const OPERATIONS: [Operation; 10] = [
 ];
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Row {
+pub(crate) struct HostAwayCase {
     operation: Operation,
     has_spare_agent: bool,
     host_returns: bool,
@@ -57,7 +57,7 @@ pub(crate) struct Row {
     phase: usize,
 }
 
-impl Row {
+impl HostAwayCase {
     /// How many consecutive seeds cover all combinations of operation, spare agent, returning host
     /// and phase.
     pub(crate) const COUNT: u64 = OPERATIONS.len() as u64 * 4 * MAX_PHASES;
@@ -65,7 +65,7 @@ impl Row {
     pub(crate) fn of(seed: u64) -> Self {
         let seed = usize::try_from(seed).unwrap();
         let (operation, variant) = (seed % OPERATIONS.len(), seed / OPERATIONS.len());
-        Row {
+        HostAwayCase {
             operation: OPERATIONS[operation],
             has_spare_agent: variant % 2 == 0,
             host_returns: variant % 4 == 0 || variant % 4 == 3,
@@ -90,13 +90,14 @@ impl Row {
 impl World {
     /// Runs the operation without faults, and returns the ticks at which its phases begin. A phase
     /// begins with each new waiting reason or stage.
-    pub(crate) fn phases(&mut self, row: Row) -> Result<Vec<u64>, String> {
+    pub(crate) fn phases(&mut self, row: HostAwayCase) -> Result<Vec<u64>, String> {
         self.prepare_for(row)?;
         self.request(row)?;
         let (mut seen, mut phases) = (BTreeSet::new(), Vec::new());
         for _ in 0..DONE_WITHIN {
             self.advance(row)?;
-            if self.is_well() && phases.len() < usize::try_from(MAX_PHASES).unwrap() {
+            if self.is_converged() && phases.len() < usize::try_from(MAX_PHASES).unwrap()
+            {
                 return Ok(phases);
             }
             let known = seen.len();
@@ -131,7 +132,7 @@ impl World {
 
     pub(crate) fn operate_with_host_away(
         &mut self,
-        row: Row,
+        row: HostAwayCase,
         phases: &[u64],
     ) -> Result<(), String> {
         let cluster = self.prepare_for(row)?;
@@ -179,21 +180,21 @@ impl World {
                 }
                 self.power_on_all();
             }
-            if self.tick > start + away_for + NOTICED_WITHIN && self.is_well() {
+            if self.tick > start + away_for + NOTICED_WITHIN && self.is_converged() {
                 return self.check_end_state();
             }
         }
         self.run_until(1, |_| false)
     }
 
-    fn prepare_for(&mut self, row: Row) -> Result<ClusterId, String> {
+    fn prepare_for(&mut self, row: HostAwayCase) -> Result<ClusterId, String> {
         // Turn off the scheduled backups that come with `obeys`, because they would hide the loss
         // of a volume.
         self.obeys = false;
         if row.operation == Operation::CaRotation {
             self.model.target.tls = TlsStage::On;
         }
-        self.run_until(DONE_WITHIN, |world| world.is_well())?;
+        self.run_until(DONE_WITHIN, |world| world.is_converged())?;
         self.pass_unattended(15)?;
         if row.operation == Operation::Reseed {
             let [survivor, second, third] =
@@ -210,7 +211,7 @@ impl World {
 
     /// Requests the row's operation. Returns the refusal if the command fails its validation, which
     /// is also its dry run.
-    fn request(&mut self, row: Row) -> Result<(), String> {
+    fn request(&mut self, row: HostAwayCase) -> Result<(), String> {
         let pods = self.stored.slots().names();
         let fenced = pods
             .filter(|pod| {
@@ -255,13 +256,13 @@ impl World {
             }
         };
         let (event, _) = command
-            .judge(&self.model, "alice".into())
+            .validate(&self.model, "alice".into())
             .map_err(|refusal| refusal.to_string())?;
         self.inbox.push(event);
         Ok(())
     }
 
-    fn advance(&mut self, row: Row) -> Result<(), String> {
+    fn advance(&mut self, row: HostAwayCase) -> Result<(), String> {
         let is_restoring = self
             .stored
             .restore()

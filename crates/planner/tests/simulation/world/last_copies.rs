@@ -57,7 +57,7 @@ impl World {
                 command: Command::DiscardKeptData,
                 ..
             } => {
-                let clusters = state.unsaved().map(|data| data.cluster_id);
+                let clusters = state.unsaved_clusters().map(|data| data.cluster_id);
                 copies.discarded_clusters.extend(clusters);
             }
             Event::Command {

@@ -166,7 +166,7 @@ impl World {
     /// Deploys the service, lets one random thing happen (nothing, a reboot or routine work), and
     /// returns its cost. `lies` are injected at their ticks, counted from the end of the
     /// deployment.
-    pub(crate) fn operate(
+    pub(crate) fn run_with_lies(
         &mut self,
         seed: u64,
         lies: &BTreeMap<u64, Lie>,
@@ -224,7 +224,7 @@ impl World {
             before_tick(self, tick);
             self.step()?;
             self.add_to(cost);
-            if !self.is_well() {
+            if !self.is_converged() {
                 cost.ticks = tick;
             } else if tick > cost.ticks.max(at_least) + SETTLE_TICKS {
                 return Ok(());

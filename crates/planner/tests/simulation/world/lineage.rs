@@ -251,7 +251,7 @@ impl World {
             };
         }
         let (event, _) = command_for(action)?
-            .judge(&self.model, String::new())
+            .validate(&self.model, String::new())
             .ok()?;
         let mut model = self.model.clone();
         model.apply(event, self.now);

@@ -2,7 +2,7 @@
 //! next scheduler adopts the service from what the master and the members report.
 
 use etcd_planner::model::adoption::{
-    Found, NotAdopted, PlaceFound, TaskFound, needs_found,
+    FoundReservation, FoundService, FoundTask, NotAdopted, needs_of_found_reservation,
 };
 use etcd_planner::model::offer::ExecutorId;
 use etcd_planner::model::state::{Holds, PlacementStage};
@@ -16,7 +16,7 @@ pub(super) const LOST_ONCE_IN: u64 = 80;
 
 const USER: &str = "root";
 
-pub(super) fn ids(identity: &Identity) -> SupersededIdentity {
+pub(super) fn cluster_and_member_ids(identity: &Identity) -> SupersededIdentity {
     SupersededIdentity {
         cluster_id: identity.cluster_id,
         member_id: identity.member_id,
@@ -29,7 +29,8 @@ pub(super) fn ids(identity: &Identity) -> SupersededIdentity {
 pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
     let named = disk.guard.as_ref().map(|(identity, _)| identity);
     let matches_launch = |named: &&Identity| {
-        spec.identity.is_unknown() || ids(named) == ids(&spec.identity)
+        spec.identity.is_unknown()
+            || cluster_and_member_ids(named) == cluster_and_member_ids(&spec.identity)
     };
     let own = (!spec.identity.is_unknown()).then_some(&spec.identity);
     named.filter(matches_launch).or(own).cloned()
@@ -60,9 +61,9 @@ impl World {
 
     /// Searches for an earlier service and tries to adopt it. Returns whether the scheduler may
     /// then subscribe to Mesos.
-    pub(super) fn looks_around(&mut self) -> bool {
+    pub(super) fn try_adoption(&mut self) -> bool {
         let found = self.found();
-        if found.places.is_empty() {
+        if found.reservations.is_empty() {
             // If all hosts of an earlier service are gone, the scheduler cannot know of it, so a
             // new cluster may form.
             self.formed.clear();
@@ -82,7 +83,7 @@ impl World {
             }
             Err(why) => {
                 self.note(|| why.to_string());
-                self.do_what_it_says(&why);
+                self.follow_adoption_advice(&why);
                 self.inbox.push(Event::NotAdopted(why));
                 false
             }
@@ -90,7 +91,7 @@ impl World {
     }
 
     /// Makes the operator follow the advice in the reason why the service was not adopted.
-    pub(super) fn do_what_it_says(&mut self, why: &NotAdopted) {
+    pub(super) fn follow_adoption_advice(&mut self, why: &NotAdopted) {
         if let NotAdopted::MoreMembers(members) = why
             && *members > self.model.target.members
         {
@@ -135,7 +136,7 @@ impl World {
     }
 
     /// Returns the reservations that the master lists for the agents that are up.
-    pub(super) fn places_on_agents(&self) -> Vec<PlaceFound> {
+    pub(super) fn listed_reservations(&self) -> Vec<FoundReservation> {
         let present = self.agents.iter().filter(|agent| is_agent_present(agent));
         let places = present.flat_map(|agent| {
             let reserved = agent.reserved.values();
@@ -144,7 +145,7 @@ impl World {
         places.collect()
     }
 
-    pub(super) fn found(&self) -> Found {
+    pub(super) fn found(&self) -> FoundService {
         let members = || {
             self.tasks
                 .iter()
@@ -153,7 +154,7 @@ impl World {
         // For a lost agent, the master only knows the resources that its tasks use.
         let lost = members().map(|(_, task)| task);
         let lost = lost.filter(|task| !is_agent_present(&self.agents[task.agent]));
-        let lost = lost.map(|task| PlaceFound {
+        let lost = lost.map(|task| FoundReservation {
             pod: task.spec.pod.pod(),
             placement: Placement {
                 hostname: Hostname(self.agents[task.agent].id.0.clone()),
@@ -163,8 +164,8 @@ impl World {
                 ..task.placement.clone()
             },
         });
-        let mut places: Vec<PlaceFound> =
-            self.places_on_agents().into_iter().chain(lost).collect();
+        let mut places: Vec<FoundReservation> =
+            self.listed_reservations().into_iter().chain(lost).collect();
         for place in &mut places {
             let volume = &place.placement.reservation_id;
             let task =
@@ -179,21 +180,21 @@ impl World {
         }
         let answers = self.tasks.values();
         let answers = answers.filter_map(|task| self.answer_of(&task.spec.identity));
-        Found {
+        FoundService {
             framework_id: self.framework_id(),
             reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
             framework_user: USER.into(),
-            places,
+            reservations: places,
             tasks: self.member_tasks(),
             answers: answers.collect(),
         }
     }
 
     /// Returns the tasks that the master lists, except for volume readers.
-    pub(super) fn member_tasks(&self) -> Vec<TaskFound> {
+    pub(super) fn member_tasks(&self) -> Vec<FoundTask> {
         let tasks = self.tasks.iter();
         let members = tasks.filter(|(_, task)| !task.spec.generation.is_reader());
-        let found = members.map(|(id, task)| TaskFound {
+        let found = members.map(|(id, task)| FoundTask {
             reservation_id: task.placement.reservation_id.clone(),
             task_id: id.clone(),
             executor_id: ExecutorId(format!("of-{id}")),
@@ -208,11 +209,12 @@ impl World {
         found.collect()
     }
 
-    fn place_found(&self, agent: &Agent, held: &Reserved) -> PlaceFound {
+    fn place_found(&self, agent: &Agent, held: &Reserved) -> FoundReservation {
         let mut tasks = self.tasks.values().map(|task| &task.placement);
         let used = tasks.find(|it| it.reservation_id == held.placement.reservation_id);
         let wanted = &self.model.target.needs;
-        let mut needs = needs_found(&held.amounts, held.volume_size, wanted);
+        let mut needs =
+            needs_of_found_reservation(&held.amounts, held.volume_size, wanted);
         if let Some(used) = used {
             needs.client_port = used.needs.client_port;
             needs.peer_port = used.needs.peer_port;
@@ -231,7 +233,7 @@ impl World {
             over_since: None,
             ..held.placement.clone()
         };
-        PlaceFound {
+        FoundReservation {
             pod: held.pod.pod(),
             placement,
         }

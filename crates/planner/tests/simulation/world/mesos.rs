@@ -33,7 +33,7 @@ fn reservations_on(agent: &Agent) -> BTreeMap<ReservedFor, ReservedPorts> {
 
 impl World {
     pub(super) fn connect(&mut self) {
-        if self.connected || !self.stored.has_begun() && !self.looks_around() {
+        if self.connected || !self.stored.has_begun() && !self.try_adoption() {
             return;
         }
         self.connected = true;
@@ -60,7 +60,7 @@ impl World {
 
     pub(super) fn list_agents(&mut self) {
         self.inbox.push(Event::Agents(self.agent_facts()));
-        self.observe(Observation::Reservations(self.places_on_agents()));
+        self.observe(Observation::Reservations(self.listed_reservations()));
     }
 
     /// What the master knows of its agents.
@@ -450,7 +450,7 @@ impl World {
                 request,
                 ..
             } => {
-                self.ask_volume(*pod, executor_id, request);
+                self.deliver_volume_request(*pod, executor_id, request);
                 Ok(())
             }
             // Nobody asks for it here.
@@ -491,8 +491,8 @@ impl World {
         let is_formed = self.stored.cluster().is_formed();
         // Without a leader no quorum is left to lose, and the scheduler cannot know of the last seconds.
         let started_at = cluster.members.get(&id).map(|member| member.started_at);
-        let is_stable =
-            cluster.leader.is_some() && self.hidden.is_seen(started_at, self.tick);
+        let is_stable = cluster.leader.is_some()
+            && self.hidden.has_had_time_to_notice(started_at, self.tick);
         // No client is served either if no voter applies entries, and a restart is then the repair.
         let mut voting = cluster.members.values().filter(|member| !member.is_learner);
         let is_all_stuck = voting.all(|member| member.is_stuck_at.is_some());
@@ -608,7 +608,7 @@ impl World {
         pod: SlotName,
         agent_id: &AgentId,
         offer_id: &OfferId,
-        operations: &[Operation],
+        operations: &[OfferOperation],
     ) -> Result<(), String> {
         let number = self.agent_number(agent_id).ok_or("no such agent")?;
         let valid = self.agents[number].offered.as_ref() == Some(offer_id);
@@ -620,7 +620,7 @@ impl World {
             && self.agents[number].down_until <= self.tick;
         for operation in operations {
             match operation {
-                Operation::Reserve(placement) if up => {
+                OfferOperation::Reserve(placement) if up => {
                     // Now and then the agent drops a reservation.
                     if self.faulty() && self.chance.once_in(40) {
                         self.note(|| "a reservation is dropped".into());
@@ -638,7 +638,7 @@ impl World {
                         },
                     );
                 }
-                Operation::CreateVolume(placement) if up => {
+                OfferOperation::CreateVolume(placement) if up => {
                     if let Some(reserved) = self.agents[number]
                         .reserved
                         .get_mut(&placement.reservation_id)
@@ -648,7 +648,7 @@ impl World {
                             .insert(placement.volume_id.clone(), Disk::default());
                     }
                 }
-                Operation::ReserveMore {
+                OfferOperation::ReserveMore {
                     placement, amount, ..
                 } if up => {
                     let dropped = self.faulty() && self.chance.once_in(10);
@@ -661,7 +661,7 @@ impl World {
                         add(&mut held.amounts, amount);
                     }
                 }
-                Operation::UnreserveSurplus {
+                OfferOperation::UnreserveSurplus {
                     placement, amount, ..
                 } if up => {
                     let id = &placement.reservation_id;
@@ -675,7 +675,7 @@ impl World {
                         }
                     }
                 }
-                Operation::ResizeVolume { placement, to, .. } if up => {
+                OfferOperation::ResizeVolume { placement, to, .. } if up => {
                     let id = &placement.reservation_id;
                     let is_used = self.used_of(number, id).is_some();
                     let dropped = self.faulty() && self.chance.once_in(10);
@@ -691,12 +691,12 @@ impl World {
                         held.volume_size = *to;
                     }
                 }
-                Operation::Reserve(_)
-                | Operation::ResizeVolume { .. }
-                | Operation::CreateVolume(_)
-                | Operation::ReserveMore { .. }
-                | Operation::UnreserveSurplus { .. } => {}
-                Operation::Launch(order) => {
+                OfferOperation::Reserve(_)
+                | OfferOperation::ResizeVolume { .. }
+                | OfferOperation::CreateVolume(_)
+                | OfferOperation::ReserveMore { .. }
+                | OfferOperation::UnreserveSurplus { .. } => {}
+                OfferOperation::Launch(order) => {
                     let held = self.agents[number]
                         .reserved
                         .get(&order.placement.reservation_id);

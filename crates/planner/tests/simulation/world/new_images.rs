@@ -1,7 +1,7 @@
 //! Simulates a script that replaces all hosts one after the other, as for a new machine image. The
 //! script relies only on the exit codes of `agent drain` and `agent may-delete`.
 
-use etcd_planner::changes::agents::{HostNeeded, judge_deletion, judge_drain};
+use etcd_planner::changes::agents::{HostNeeded, validate_drain, validate_host_deletion};
 use etcd_planner::model::command::Command;
 
 use super::*;
@@ -20,7 +20,7 @@ impl World {
             return;
         };
         let host = Hostname(self.agents[number].host.clone());
-        let judged = judge_deletion(&self.model, &host);
+        let judged = validate_host_deletion(&self.model, &host);
         self.note(|| format!("may agent-{number} be deleted? {judged:?}"));
         let by = "a script".to_owned();
         match judged {
@@ -28,8 +28,8 @@ impl World {
             Err(HostNeeded::HasStopped(pod)) => {
                 self.inbox.push(Command::ResumePod { pod }.by("alice"));
             }
-            Err(why) if why.may_pass() => {}
-            Err(_) if judge_drain(&self.model, &host).is_ok() => {
+            Err(why) if why.may_clear_by_itself() => {}
+            Err(_) if validate_drain(&self.model, &host).is_ok() => {
                 self.inbox.push(Command::DrainAgent { host }.by(by));
             }
             Err(_) => {}

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_launch::{ClusterId, MemberId, SlotName};
 use etcd_planner::Event;
-use etcd_planner::commands::operations::{Setback, StartedWith, progress, record_start};
+use etcd_planner::commands::operations::{
+    FailureMode, StartedWith, progress, record_start,
+};
 use etcd_planner::model::offer::{Hostname, TaskId};
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::model::plan_command::PlanVerb;
@@ -26,7 +28,7 @@ pub(super) struct Evidence {
     at_start: BTreeMap<OperationId, Snapshot>,
     /// For each operation that ended without success, the setbacks that had occurred by the time it
     /// ended.
-    setbacks: BTreeMap<OperationId, Vec<Setback>>,
+    setbacks: BTreeMap<OperationId, Vec<FailureMode>>,
 }
 
 /// The state of the simulation when an operation was first persisted.
@@ -313,7 +315,11 @@ impl World {
 
     /// Returns the setbacks, such as a restored cluster or a replaced member, that the simulation
     /// shows for an operation that is ending without success.
-    fn setbacks(&self, operation: &Operation, state: &PersistedState) -> Vec<Setback> {
+    fn setbacks(
+        &self,
+        operation: &Operation,
+        state: &PersistedState,
+    ) -> Vec<FailureMode> {
         let start = &self.evidence.at_start[&operation.id];
         let has_new_cluster = state.cluster().id() != start.cluster;
         let is_gone = |pod: &SlotName, member: MemberId| {
@@ -325,18 +331,18 @@ impl World {
         };
         let mut setbacks = Vec::new();
         if has_new_cluster {
-            setbacks.push(Setback::ClusterRestored);
+            setbacks.push(FailureMode::ClusterRestored);
         }
         if start
             .members
             .iter()
             .any(|(pod, (member, _))| is_gone(pod, *member))
         {
-            setbacks.push(Setback::NotDefragmented);
+            setbacks.push(FailureMode::NotDefragmented);
         }
         match &operation.goal {
             Goal::Pod(pod, _) if !self.model.target.wants(*pod) => {
-                setbacks.push(Setback::PodLeaves)
+                setbacks.push(FailureMode::PodLeaves)
             }
             Goal::Pod(pod, _)
                 if start
@@ -344,13 +350,13 @@ impl World {
                     .get(pod)
                     .is_some_and(|(member, _)| is_gone(pod, *member)) =>
             {
-                setbacks.push(Setback::NewMember);
+                setbacks.push(FailureMode::NewMember);
             }
             Goal::Drain(host) if !self.is_empty(host) => {
-                setbacks.push(Setback::HostNeeded)
+                setbacks.push(FailureMode::HostNeeded)
             }
             Goal::Restore { .. } if !has_new_cluster => {
-                setbacks.push(Setback::NothingRestored)
+                setbacks.push(FailureMode::NothingRestored)
             }
             _ => {}
         }
@@ -358,7 +364,7 @@ impl World {
     }
 
     /// Whether `setback` had occurred when operation `id` ended without success.
-    pub(super) fn has_suffered(&self, id: OperationId, setback: Setback) -> bool {
+    pub(super) fn has_suffered(&self, id: OperationId, setback: FailureMode) -> bool {
         self.evidence
             .setbacks
             .get(&id)
@@ -377,7 +383,7 @@ impl World {
         let decision = self.decide();
         // A drain lasts until the old volume is known to be gone, so it may still be running in a
         // converged service.
-        let has_old_volumes = self.places_to_give_back() > 0;
+        let has_old_volumes = self.reservations_to_release() > 0;
         let mut running = decision.state.operations().running();
         match running.find(|operation| {
             !(has_old_volumes && matches!(operation.goal, Goal::Drain(_)))

@@ -3,7 +3,7 @@
 use etcd_conditions::{Action, Code, Condition};
 use etcd_planner::WaitingReason;
 use etcd_planner::changes::{agents, defragment, pause, replacement, restart, restore};
-use etcd_planner::commands::judging::{Command, CommandRefusal};
+use etcd_planner::commands::validation::{Command, CommandRefusal};
 use etcd_planner::health::assess;
 use etcd_planner::model::overrides::{PhaseName, PlanName, PlanPart};
 use etcd_planner::model::plan_command::{PlanCommand, PlanVerb};
@@ -61,9 +61,12 @@ impl World {
         if self.faults.follows_status() {
             self.follow_status();
         } else if self.obeys && self.tick.is_multiple_of(GOES_ON_EVERY) {
-            match self.faulty() && self.shut_out.panics && self.chance.once_in(4) {
-                true => self.panic(),
-                false => self.obey(),
+            match self.faulty()
+                && self.shut_out.restores_hastily
+                && self.chance.once_in(4)
+            {
+                true => self.restore_hastily(),
+                false => self.apply_advised_remedies(),
             }
         }
         if self.faulty() {
@@ -190,7 +193,7 @@ impl World {
             condition.code == Code::NoQuorum && !self.model.state.cluster().is_formed()
         };
         if conditions.iter().any(awaits_backup)
-            && restore::judge(&self.model, &[]).is_ok()
+            && restore::validate_backup_restore(&self.model, &[]).is_ok()
         {
             self.restore_a_backup();
         }
@@ -200,7 +203,7 @@ impl World {
             && self.formed.is_empty()
         {
             self.install_again();
-        } else if self.model.state.cluster().is_unknown() {
+        } else if self.model.state.cluster().is_identity_unknown() {
             // In doubt, an adoption leaves the choice to the operator.
             let has_choice = |condition: &&Condition| {
                 let needs_choice = |row: &etcd_conditions::Candidate| {
@@ -218,7 +221,8 @@ impl World {
     fn begin_anew(&mut self) {
         let by = || "alice".to_owned();
         let can_begin = |pod: &SlotName| {
-            self.faults.reseeds && restore::judge_member(&self.model, *pod, &[]).is_ok()
+            self.faults.reseeds
+                && restore::validate_reseed(&self.model, *pod, &[]).is_ok()
         };
         let pods = self.model.state.slots().names().filter(can_begin);
         // The command shows how new the data of each member is.
@@ -364,11 +368,11 @@ impl World {
             Event::Command {
                 command: Command::AgentGone { host, .. },
                 ..
-            } => agents::judge_gone(model, host).is_err(),
+            } => agents::validate_agent_gone(model, host).is_err(),
             Event::Command {
                 command: Command::Reseed { pod, fenced, .. },
                 ..
-            } => restore::judge_member(model, *pod, fenced).is_err(),
+            } => restore::validate_reseed(model, *pod, fenced).is_err(),
             Event::Command {
                 command:
                     Command::Restore {
@@ -377,11 +381,11 @@ impl World {
                         ..
                     },
                 ..
-            } => restore::judge_unsaved(model, fenced).is_err(),
+            } => restore::validate_restore_without_saving(model, fenced).is_err(),
             Event::Command {
                 command: Command::Restore { fenced, .. },
                 ..
-            } => restore::judge(model, fenced).is_err(),
+            } => restore::validate_backup_restore(model, fenced).is_err(),
             Event::Command {
                 command: Command::PausePod { pod, .. },
                 ..
@@ -485,7 +489,7 @@ impl World {
         // The command is applied later, and a stop may be complete by then.
         let shutdown = self.model.state.cluster().shutdown();
         if shutdown.is_none_or(|shutdown| shutdown.stage == ShutdownStage::Starting)
-            && restore::judge(&self.model, &[]).is_ok()
+            && restore::validate_backup_restore(&self.model, &[]).is_ok()
         {
             self.note(|| "restore a backup".to_owned());
             let (backup, by) = ("1".into(), "alice");
@@ -781,7 +785,7 @@ impl World {
             part: part.clone(),
         };
         let is_refused = matches!(
-            release.judge(&self.model, String::new()),
+            release.validate(&self.model, String::new()),
             Err(CommandRefusal::Release(_))
         );
         let has_failed = etcd_planner::status::volumes::rows(&self.model)

@@ -22,7 +22,7 @@ use crate::chance::by_seed;
 const ENDS_WITHIN: u64 = 1_500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum OverlappedCommand {
     Restart,
     Replace,
     Reset,
@@ -42,28 +42,32 @@ pub(crate) enum Kind {
     Uninstall,
 }
 
-impl Kind {
-    const FIRST: [Kind; 12] = [
-        Kind::Restart,
-        Kind::Replace,
-        Kind::Reset,
-        Kind::Pause,
-        Kind::Drain,
-        Kind::Defragment,
-        Kind::RollingRestart,
-        Kind::Tune,
-        Kind::Move,
-        Kind::Grow,
-        Kind::Shrink,
-        Kind::Restore,
+impl OverlappedCommand {
+    const FIRST: [OverlappedCommand; 12] = [
+        OverlappedCommand::Restart,
+        OverlappedCommand::Replace,
+        OverlappedCommand::Reset,
+        OverlappedCommand::Pause,
+        OverlappedCommand::Drain,
+        OverlappedCommand::Defragment,
+        OverlappedCommand::RollingRestart,
+        OverlappedCommand::Tune,
+        OverlappedCommand::Move,
+        OverlappedCommand::Grow,
+        OverlappedCommand::Shrink,
+        OverlappedCommand::Restore,
     ];
 
     /// Returns the pair of commands for `seed`. Any 168 consecutive seeds cover every pair, and the
     /// first few cover every command.
-    pub(crate) fn pair(seed: u64) -> [Kind; 2] {
-        let second = [&Kind::FIRST[..], &[Kind::Undo, Kind::Uninstall]].concat();
+    pub(crate) fn pair(seed: u64) -> [OverlappedCommand; 2] {
+        let second = [
+            &OverlappedCommand::FIRST[..],
+            &[OverlappedCommand::Undo, OverlappedCommand::Uninstall],
+        ]
+        .concat();
         [
-            by_seed(seed, &Kind::FIRST),
+            by_seed(seed, &OverlappedCommand::FIRST),
             by_seed(seed / 12 + 5 * (seed % 12), &second),
         ]
     }
@@ -76,7 +80,7 @@ type Claim = Option<Relation>;
 impl World {
     pub(crate) fn preview_beside(
         &mut self,
-        [first, second]: [Kind; 2],
+        [first, second]: [OverlappedCommand; 2],
     ) -> Result<(), String> {
         self.only_obeys = true;
         self.roll_out()?;
@@ -104,7 +108,7 @@ impl World {
             self.any_pod()
         };
         let command = match second {
-            Kind::Undo => self.undo(first, pod, (original_id, original)),
+            OverlappedCommand::Undo => self.undo(first, pod, (original_id, original)),
             kind => self.command_of(kind, other),
         };
         let claim = overlaps(&self.model.state, &self.model.target, &command)
@@ -119,7 +123,7 @@ impl World {
         };
         let said = command
             .clone()
-            .judge(&self.model, String::new())
+            .validate(&self.model, String::new())
             .ok()
             .and_then(|(_, said)| said);
         let Some(own) = self.send_command(command.clone(), "bob") else {
@@ -127,10 +131,10 @@ impl World {
         };
         // The details of a preview must come true, unless it has named a conflict or a restore
         // gives every pod a new member.
-        let has_details = first != Kind::Restore;
+        let has_details = first != OverlappedCommand::Restore;
         if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
             && has_details
-            && first != Kind::Pause
+            && first != OverlappedCommand::Pause
             && matches!(claim, Some(Relation::Continues | Relation::MayFail(_)))
         {
             self.compare_queued_replacement(pod, how, &said)?;
@@ -141,8 +145,13 @@ impl World {
         }
         self.finish_operations()?;
         if let Some(rollout) = rollout.filter(|_| has_details) {
-            let replaced_anyway =
-                matches!(first, Kind::Replace | Kind::Reset | Kind::Drain).then_some(pod);
+            let replaced_anyway = matches!(
+                first,
+                OverlappedCommand::Replace
+                    | OverlappedCommand::Reset
+                    | OverlappedCommand::Drain
+            )
+            .then_some(pod);
             compare_members(&rollout, &voters, &self.voters_by_pod(), replaced_anyway)
                 .map_err(|error| format!("{error}: {rollout:?}"))?;
         }
@@ -162,29 +171,29 @@ impl World {
         )
     }
 
-    fn command_of(&mut self, kind: Kind, pod: SlotName) -> Command {
+    fn command_of(&mut self, kind: OverlappedCommand, pod: SlotName) -> Command {
         let mut target = self.model.target.clone();
         match kind {
-            Kind::Restart => return Command::RestartPod { pod },
-            Kind::Replace => return Command::replace(pod, NewPlace::Any),
-            Kind::Reset => return Command::replace(pod, NewPlace::InPlace),
-            Kind::Pause => return Command::PausePod { pod },
-            Kind::Drain => {
+            OverlappedCommand::Restart => return Command::RestartPod { pod },
+            OverlappedCommand::Replace => return Command::replace(pod, NewPlace::Any),
+            OverlappedCommand::Reset => return Command::replace(pod, NewPlace::InPlace),
+            OverlappedCommand::Pause => return Command::PausePod { pod },
+            OverlappedCommand::Drain => {
                 let task = self.tasks.values().find(|task| task.spec.pod == pod);
                 let host =
                     Hostname(self.agents[task.map_or(0, |task| task.agent)].host.clone());
                 return Command::DrainAgent { host };
             }
-            Kind::Defragment => {
+            OverlappedCommand::Defragment => {
                 return Command::Maintain {
                     pod: None,
                     keep_revisions: None,
                 };
             }
-            Kind::RollingRestart => {
+            OverlappedCommand::RollingRestart => {
                 return tell(PlanVerb::Start, PlanName::RollingRestart);
             }
-            Kind::Restore => {
+            OverlappedCommand::Restore => {
                 return Command::Restore {
                     backup: "1".to_owned(),
                     deletes_old: false,
@@ -192,36 +201,43 @@ impl World {
                     fenced: Vec::new(),
                 };
             }
-            Kind::Uninstall | Kind::Undo => {
+            OverlappedCommand::Uninstall | OverlappedCommand::Undo => {
                 return Command::Uninstall {
                     service: target.service,
                     skip_lost_agents: false,
                 };
             }
-            Kind::Tune => target.tuning.snapshot_count += 1,
-            Kind::Move => target.needs.peer_port += 1,
-            Kind::Grow => target.members += 2,
-            Kind::Shrink => target.members -= 2,
+            OverlappedCommand::Tune => target.tuning.snapshot_count += 1,
+            OverlappedCommand::Move => target.needs.peer_port += 1,
+            OverlappedCommand::Grow => target.members += 2,
+            OverlappedCommand::Shrink => target.members -= 2,
         }
         self.change_to(TargetId(format!("t{}", self.tick)), target)
     }
 
     fn undo(
         &self,
-        first: Kind,
+        first: OverlappedCommand,
         pod: SlotName,
         (id, target): (TargetId, Target),
     ) -> Command {
         match first {
-            Kind::Replace | Kind::Reset | Kind::Drain => Command::CancelReplace { pod },
-            Kind::Pause => Command::ResumePod { pod },
-            Kind::Defragment => tell(PlanVerb::Stop, PlanName::Maintenance),
-            Kind::RollingRestart => tell(PlanVerb::Stop, PlanName::RollingRestart),
-            Kind::Restore => tell(PlanVerb::Stop, PlanName::Restore),
-            Kind::Tune | Kind::Move | Kind::Grow | Kind::Shrink => {
-                self.change_to(id, target)
+            OverlappedCommand::Replace
+            | OverlappedCommand::Reset
+            | OverlappedCommand::Drain => Command::CancelReplace { pod },
+            OverlappedCommand::Pause => Command::ResumePod { pod },
+            OverlappedCommand::Defragment => tell(PlanVerb::Stop, PlanName::Maintenance),
+            OverlappedCommand::RollingRestart => {
+                tell(PlanVerb::Stop, PlanName::RollingRestart)
             }
-            Kind::Restart | Kind::Undo | Kind::Uninstall => {
+            OverlappedCommand::Restore => tell(PlanVerb::Stop, PlanName::Restore),
+            OverlappedCommand::Tune
+            | OverlappedCommand::Move
+            | OverlappedCommand::Grow
+            | OverlappedCommand::Shrink => self.change_to(id, target),
+            OverlappedCommand::Restart
+            | OverlappedCommand::Undo
+            | OverlappedCommand::Uninstall => {
                 tell(PlanVerb::ForceComplete, PlanName::Recovery)
             }
         }
@@ -258,7 +274,7 @@ impl World {
         by: &str,
     ) -> Option<OperationId> {
         let text = command.to_string();
-        let validated = command.judge(&self.model, by.to_owned());
+        let validated = command.validate(&self.model, by.to_owned());
         self.note(|| {
             format!(
                 "{by}: {text}: {:?}",

@@ -7,7 +7,7 @@
 //! The hosts then return in any order, or never.
 
 use etcd_launch::SlotName;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::health::{member_status, quorum};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
@@ -37,7 +37,7 @@ enum Operation {
 }
 
 impl World {
-    pub(crate) fn recover_with_a_past(
+    pub(crate) fn recover_with_history(
         &mut self,
         ends_with_scale_in: bool,
     ) -> Result<(), String> {
@@ -230,7 +230,7 @@ impl World {
             }
         };
         let (event, _) = command
-            .judge(&self.model, "alice".into())
+            .validate(&self.model, "alice".into())
             .map_err(|refusal| format!("{operation:?}: {refusal}"))?;
         self.inbox.push(event);
         self.pass(1).map(|()| hosts)
@@ -254,7 +254,7 @@ impl World {
     }
 
     fn block_all_peers(&mut self) {
-        self.etcd.blocks = vec![crate::etcd::Block {
+        self.etcd.blocks = vec![crate::etcd::FirewallRule {
             from: None,
             to: None,
             scheme: None,
@@ -352,7 +352,7 @@ impl World {
         self.lineage.given_up.clear();
         // Without the state, the remaining evidence decides which cluster may serve.
         self.formed.clear();
-        !self.found().places.is_empty()
+        !self.found().reservations.is_empty()
     }
 
     fn recover(
@@ -389,7 +389,7 @@ impl World {
                 None => self.step()?,
             }
             if Some(self.tick - NOTICED_WITHIN.min(self.tick)) > last_return
-                && self.is_well()
+                && self.is_converged()
             {
                 return self.check_end_state();
             }

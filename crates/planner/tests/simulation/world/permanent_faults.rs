@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use etcd_conditions::{Action, Remedy, Verdict};
 
 use super::{TaskPhase, World};
-use crate::etcd::Block;
+use crate::etcd::FirewallRule;
 
 /// The time limit in ticks, which is enough for two faults that each need a failed restart and a
 /// replacement.
@@ -70,7 +70,7 @@ impl World {
     /// Gives the hosts of a minority of the members a permanent fault each, and runs until the
     /// cluster is healthy without those hosts.
     pub(crate) fn outlive_permanent_faults(&mut self) -> Result<(), String> {
-        self.run_until(REPAIRED_WITHIN, |world| world.is_well())?;
+        self.run_until(REPAIRED_WITHIN, |world| world.is_converged())?;
         let cluster_id = self.formed.first().copied();
         let mut agents: Vec<usize> = self.tasks.values().map(|task| task.agent).collect();
         for _ in 0..=self.chance.below(u64::from(self.model.target.members / 2)) {
@@ -140,7 +140,7 @@ impl World {
         if fault == PermanentFault::PeerPortIsClosed {
             let host = Some(self.url_host_part(agent));
             for (from, to) in [(None, host.clone()), (host, None)] {
-                self.etcd.blocks.push(Block {
+                self.etcd.blocks.push(FirewallRule {
                     from,
                     to,
                     scheme: None,

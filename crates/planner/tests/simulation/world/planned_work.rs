@@ -1,7 +1,7 @@
 //! Simulates an operator's routine work, in runs whose only fault is a crash of the scheduler.
 
 use etcd_launch::SlotName;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::model::state::{NewPlace, ReplaceOptions};
@@ -13,7 +13,7 @@ const BEGINS_ONCE_IN: u64 = 5;
 
 impl World {
     pub(super) fn do_planned_work(&mut self) {
-        if self.is_well() && self.chance.once_in(BEGINS_ONCE_IN) {
+        if self.is_converged() && self.chance.once_in(BEGINS_ONCE_IN) {
             self.begin_planned_work();
         }
     }
@@ -62,7 +62,7 @@ impl World {
                 );
             }
         };
-        if let Ok((event, _)) = command.judge(&self.model, "alice".into()) {
+        if let Ok((event, _)) = command.validate(&self.model, "alice".into()) {
             self.note(|| format!("planned: {event:?}"));
             self.inbox.push(event);
         }

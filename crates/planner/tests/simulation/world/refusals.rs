@@ -2,7 +2,7 @@
 //! as printed.
 
 use etcd_conditions::{Action, PlanCommand, Pod};
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::overrides::{PhaseName, PlanName};
 use etcd_planner::status::command_for;
 
@@ -22,7 +22,8 @@ const NOT_FOR_THE_PLANNER: [&str; 7] = [
 
 impl World {
     pub(super) fn check_refusals(&self, pod: Pod) -> Result<(), String> {
-        let refusal = |command: Command| command.judge(&self.model, String::new()).err();
+        let refusal =
+            |command: Command| command.validate(&self.model, String::new()).err();
         let tried = [
             Action::ReplacePod {
                 pod,

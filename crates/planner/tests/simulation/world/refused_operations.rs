@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use etcd_conditions::Condition;
 use etcd_launch::SlotName;
-use etcd_planner::model::effect::Operation;
+use etcd_planner::model::effect::OfferOperation;
 use etcd_planner::model::event::{OperationStatus, OperationVerdict, TaskVerdict};
 use etcd_planner::model::observed::TaskEnd;
 use etcd_planner::model::offer::OperationId;
@@ -62,14 +62,14 @@ impl World {
         true
     }
 
-    fn refuse_one(&mut self, operation: &Operation) -> Option<OperationId> {
+    fn refuse_one(&mut self, operation: &OfferOperation) -> Option<OperationId> {
         match operation {
-            Operation::Reserve(placement) => Some(placement.reserve_operation()),
-            Operation::CreateVolume(placement) => Some(placement.create_operation()),
-            Operation::ReserveMore { id, .. }
-            | Operation::UnreserveSurplus { id, .. }
-            | Operation::ResizeVolume { id, .. } => Some(id.clone()),
-            Operation::Launch(order) => {
+            OfferOperation::Reserve(placement) => Some(placement.reserve_operation()),
+            OfferOperation::CreateVolume(placement) => Some(placement.create_operation()),
+            OfferOperation::ReserveMore { id, .. }
+            | OfferOperation::UnreserveSurplus { id, .. }
+            | OfferOperation::ResizeVolume { id, .. } => Some(id.clone()),
+            OfferOperation::Launch(order) => {
                 let mut status =
                     self.status(&order.task_id, TaskVerdict::Over(TaskEnd::Failed), None);
                 status.words = REASON.into();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use etcd_launch::SlotName;
-use etcd_planner::commands::judging::Command;
+use etcd_planner::commands::validation::Command;
 use etcd_planner::model::offer::{Hostname, VolumeId};
 use etcd_planner::model::state::{NewPlace, ReplaceOptions};
 
@@ -284,7 +284,7 @@ impl World {
             },
             None => Command::ReplacePod { pod, how: case.how },
         };
-        let (event, preview) = match command.judge(&self.model, "alice".to_owned()) {
+        let (event, preview) = match command.validate(&self.model, "alice".to_owned()) {
             Ok((event, said)) => (event, said.unwrap_or_default()),
             Err(_) if may_be_refused(case) => return Ok(()),
             Err(refusal) => return Err(refusal.to_string()),
@@ -460,7 +460,7 @@ impl World {
         for tick in 0..ENDS_WITHIN_TICKS {
             if Some(tick) == cancel_at
                 && let Ok((event, _)) = (Command::CancelReplace { pod })
-                    .judge(&self.model, "alice".to_owned())
+                    .validate(&self.model, "alice".to_owned())
             {
                 // As in the real event loop, no planner pass runs between validating a command and
                 // applying its event.
@@ -504,7 +504,11 @@ impl World {
                     volume: task.placement.volume_id.clone(),
                 })
             });
-            quiet_ticks = if self.is_well() { quiet_ticks + 1 } else { 0 };
+            quiet_ticks = if self.is_converged() {
+                quiet_ticks + 1
+            } else {
+                0
+            };
             if quiet_ticks > QUIET_TICKS {
                 break;
             }

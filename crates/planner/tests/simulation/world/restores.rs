@@ -9,7 +9,7 @@ use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{ExecutorId, ReservationId};
 use etcd_planner::model::state::{MemberData, MembersPhase, VolumeFault};
 
-use super::shut_out::OBEDIENT;
+use super::shut_out::ADVISED_OPERATOR;
 use super::store::Deleter;
 use super::*;
 
@@ -61,7 +61,7 @@ impl World {
         ) && (self.faults.restores > 0 || self.lineage.is_checked)
         {
             // The command gives up only the data that `status` has reported as unsaved.
-            for data in self.model.state.unsaved() {
+            for data in self.model.state.unsaved_clusters() {
                 self.restores.protected.remove(&data.cluster_id);
             }
         }
@@ -111,7 +111,7 @@ impl World {
     /// Checks that the volumes still have every acknowledged write whenever the preview of a
     /// restore promises a complete safety backup. Once the restore has stopped the cluster,
     /// `check_deleted` protects these writes.
-    pub(super) fn check_promise(&self) -> Result<(), String> {
+    pub(super) fn check_promised_safety_backup(&self) -> Result<(), String> {
         let cluster = self.model.state.cluster();
         let Some(cluster_id) = cluster.reported_id().filter(|_| cluster.is_formed())
         else {
@@ -148,7 +148,7 @@ impl World {
             .get(&cluster_id)
             .map_or(0, |cluster| cluster.committed);
         let left = self
-            .logs_left(cluster_id)
+            .surviving_wals(cluster_id)
             .map(|wal| wal.log)
             .max()
             .unwrap_or(0);
@@ -229,7 +229,7 @@ impl World {
         let restore = next.restore().filter(|it| !it.without_saving);
         if restore.and_then(Restore::source).is_some() {
             let is_advised =
-                restore.is_some_and(|restore| restore.by.to_string() == OBEDIENT);
+                restore.is_some_and(|restore| restore.by.to_string() == ADVISED_OPERATOR);
             let restored = if is_advised {
                 self.backed_up(cluster)
             } else {
@@ -252,7 +252,7 @@ impl World {
             return;
         }
         let left = self
-            .logs_left(cluster)
+            .surviving_wals(cluster)
             .map(|it| it.log)
             .fold(*saved, u64::max);
         if left < wal.log {
@@ -282,12 +282,16 @@ impl World {
         };
         let former = &spec.history.superseded;
         let is_former = |found: &Identity| {
-            let is_named = [lost_state::ids(found), SupersededIdentity::ANY]
-                .iter()
-                .any(|it| former.contains(it));
+            let is_named = [
+                lost_state::cluster_and_member_ids(found),
+                SupersededIdentity::ANY,
+            ]
+            .iter()
+            .any(|it| former.contains(it));
             is_named
                 && !spec.identity.is_unknown()
-                && lost_state::ids(found) != lost_state::ids(&spec.identity)
+                && lost_state::cluster_and_member_ids(found)
+                    != lost_state::cluster_and_member_ids(&spec.identity)
         };
         let staged = disk.staged.take_if(|_| is_first);
         let staged = staged.filter(|it| it.identity == spec.identity);
@@ -297,7 +301,11 @@ impl World {
         }
         let is_source = |wal: &&Wal| {
             spec.reseed_from.is_some_and(|from| {
-                [lost_state::ids(&wal.identity), SupersededIdentity::ANY].contains(&from)
+                [
+                    lost_state::cluster_and_member_ids(&wal.identity),
+                    SupersededIdentity::ANY,
+                ]
+                .contains(&from)
             })
         };
         let source = old
@@ -347,7 +355,7 @@ impl World {
 
     /// Delivers a `VolumeRequest` to an executor. Each request advances the executor's jobs by one
     /// step, deletes the data that it releases, and is answered with a report.
-    pub(super) fn ask_volume(
+    pub(super) fn deliver_volume_request(
         &mut self,
         pod: SlotName,
         executor: &ExecutorId,
@@ -373,7 +381,7 @@ impl World {
         }
         // The executor also answers with its free disk space. Forgetting its last report makes it
         // send a new one.
-        self.shut_out.told.remove(&id);
+        self.shut_out.last_seen_serving.remove(&id);
         let [stage, export] = self.restores.jobs.remove(&id).unwrap_or_default();
         let had_stage = stage.is_some();
         let stage = request
@@ -415,7 +423,7 @@ impl World {
             );
             is_started
                 && self.agents[task.agent].down_until <= self.tick
-                && !self.is_deaf()
+                && !self.are_executor_messages_lost()
         })
     }
 
@@ -504,7 +512,7 @@ impl World {
                 let in_place = guard.map(|(identity, _)| match &disk.wal {
                     Some(wal) if wal.term > 1 => kept_data(wal),
                     _ => KeptData {
-                        owner: lost_state::ids(identity),
+                        owner: lost_state::cluster_and_member_ids(identity),
                         log_end: LogPosition::default(),
                         lacks_wal: false,
                     },
@@ -555,7 +563,7 @@ impl World {
             }
         }
         let mut kept = disks.iter().flat_map(|disk| &disk.kept);
-        self.stored.unsaved().next().is_none()
+        self.stored.unsaved_clusters().next().is_none()
             && disks.iter().all(|disk| disk.staged.is_none())
             && kept.next().is_none_or(|wal| self.may_be_spare(wal))
             && kept.next().is_none()
@@ -577,9 +585,9 @@ impl World {
                     .iter()
                     .any(|(volume, _)| volume.departure().is_some())
         };
-        if self.stored.unsaved().any(is_hopeless) {
+        if self.stored.unsaved_clusters().any(is_hopeless) {
             self.note(|| "discard the kept data".into());
-            for data in self.stored.unsaved() {
+            for data in self.stored.unsaved_clusters() {
                 self.restores.protected.remove(&data.cluster_id);
             }
             self.inbox.push(Command::DiscardKeptData.by("alice"));
@@ -589,7 +597,7 @@ impl World {
 
 fn kept_data(wal: &Wal) -> KeptData {
     KeptData {
-        owner: lost_state::ids(&wal.identity),
+        owner: lost_state::cluster_and_member_ids(&wal.identity),
         log_end: wal.end(),
         lacks_wal: false,
     }

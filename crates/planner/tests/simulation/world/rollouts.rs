@@ -55,7 +55,11 @@ impl World {
                     }
                 }
             }
-            quiet_ticks = if self.is_well() { quiet_ticks + 1 } else { 0 };
+            quiet_ticks = if self.is_converged() {
+                quiet_ticks + 1
+            } else {
+                0
+            };
             if quiet_ticks > QUIET_TICKS {
                 return Ok(observed);
             }

@@ -262,7 +262,7 @@ impl World {
         wals.filter(|wal| wal.term > 1).find(|wal| {
             !backups.iter().any(|backup| {
                 (&backup.volume, backup.member)
-                    == (volume, lost_state::ids(&wal.identity))
+                    == (volume, lost_state::cluster_and_member_ids(&wal.identity))
                     && backup.writes >= wal.log
             })
         })

@@ -16,7 +16,7 @@ use super::*;
 pub(super) const SHUT_OUT_ONCE_IN: u64 = 60;
 const BACKUP_EVERY: u64 = 3;
 /// The user name of the simulated operator who runs only the commands that `status` advises.
-pub(super) const OBEDIENT: &str = "bob";
+pub(super) const ADVISED_OPERATOR: &str = "bob";
 
 /// The faults that keep the scheduler from reaching serving members, and the scheduled backups that
 /// the operator can restore.
@@ -24,7 +24,7 @@ pub(super) const OBEDIENT: &str = "bob";
 pub(super) struct ShutOut {
     /// Maps each agent on which a firewall blocks the scheduler's connections to etcd to the tick
     /// at which the block ends.
-    pub(super) walls: BTreeMap<usize, u64>,
+    pub(super) firewalled_until: BTreeMap<usize, u64>,
     /// Until this tick, the executors' messages to the scheduler are lost too.
     messages_lost_until: u64,
     /// Whether somebody has enabled etcd's authentication, so that members reject the scheduler's
@@ -35,9 +35,9 @@ pub(super) struct ShutOut {
     /// When the newest scheduled backup of each cluster was taken.
     backed_up_at: BTreeMap<ClusterId, Timestamp>,
     /// Whether the operator sometimes ignores the advice of `status` and restores a backup at once.
-    pub(super) panics: bool,
+    pub(super) restores_hastily: bool,
     /// Whether each task's etcd was serving when its executor last checked.
-    pub(super) told: BTreeMap<TaskId, bool>,
+    pub(super) last_seen_serving: BTreeMap<TaskId, bool>,
 }
 
 impl World {
@@ -61,23 +61,23 @@ impl World {
                 self.note(|| {
                     format!("a wall before etcd on agent-{agent} until {until}")
                 });
-                self.shut_out.walls.insert(agent, until);
+                self.shut_out.firewalled_until.insert(agent, until);
             }
         }
     }
 
     /// Whether messages between the scheduler and the executors are currently lost.
-    pub(super) fn is_deaf(&self) -> bool {
+    pub(super) fn are_executor_messages_lost(&self) -> bool {
         self.shut_out.messages_lost_until > self.tick
     }
 
     /// Returns the error with which the scheduler's probes of a member on this agent fail, or
     /// `None` if nothing blocks them.
-    pub(super) fn why_unheard(&self, agent: usize) -> Option<NoAnswer> {
+    pub(super) fn injected_probe_error(&self, agent: usize) -> Option<NoAnswer> {
         if self.hidden.expired.contains(&agent) {
             return Some("invalid peer certificate: Expired".into());
         }
-        let wall = self.shut_out.walls.get(&agent);
+        let wall = self.shut_out.firewalled_until.get(&agent);
         if wall.is_some_and(|until| *until > self.tick) {
             return Some("no route to host".into());
         }
@@ -93,13 +93,16 @@ impl World {
         tasks.any(|task| {
             let answer = self.answer_of(&task.spec.identity);
             let serves = answer.is_some_and(|answer| answer.linearizable);
-            serves && self.why_unheard(task.agent).is_none()
+            serves && self.injected_probe_error(task.agent).is_none()
         })
     }
 
     /// Returns the undamaged WALs of `cluster`, including set-aside ones, on hosts that are not
     /// permanently lost.
-    pub(super) fn logs_left(&self, cluster: ClusterId) -> impl Iterator<Item = &Wal> {
+    pub(super) fn surviving_wals(
+        &self,
+        cluster: ClusterId,
+    ) -> impl Iterator<Item = &Wal> {
         let alive = self.agents.iter().filter(|it| !it.gone && !it.is_dead);
         let disks = alive.flat_map(|agent| agent.reserved.values());
         let disks = disks.flat_map(|held| held.volumes.values());
@@ -133,7 +136,9 @@ impl World {
         };
         // The operator may replace a cluster without a safety backup only if it serves no clients.
         let cluster = self.etcd.clusters.get(&replaced);
-        if restore.is_some_and(|it| it.without_saving && it.by.to_string() != OBEDIENT) {
+        if restore
+            .is_some_and(|it| it.without_saving && it.by.to_string() != ADVISED_OPERATOR)
+        {
             let serves = cluster.is_some_and(|it| it.leader.is_some());
             return match serves {
                 true => Err("a cluster that serves is given up without a copy".into()),
@@ -144,7 +149,7 @@ impl World {
         // that `status` has advised must have the newest data.
         let is_protected = self.restores.protected.contains_key(&replaced);
         let is_advised =
-            restore.is_some_and(|restore| restore.by.to_string() == OBEDIENT);
+            restore.is_some_and(|restore| restore.by.to_string() == ADVISED_OPERATOR);
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
         let kept = match from {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
@@ -159,12 +164,14 @@ impl World {
                     .iter()
                     .filter(|agent| agent.is_dead && self.lineage.is_checked);
                 let off = off.flat_map(|agent| lineage::wals(agent, true));
-                let own = self.logs_left(replaced).chain(off).find(is_source);
+                let own = self.surviving_wals(replaced).chain(off).find(is_source);
                 // The source's data has vanished too recently for the scheduler to know. It will
                 // have to choose another copy as the source.
                 if own.is_none()
                     && is_protected
-                    && !self.hidden.is_seen(None, self.restores.stopped_at)
+                    && !self
+                        .hidden
+                        .has_had_time_to_notice(None, self.restores.stopped_at)
                 {
                     return Ok(());
                 }
@@ -172,7 +179,7 @@ impl World {
             }
         };
         let newest = self
-            .logs_left(replaced)
+            .surviving_wals(replaced)
             .map(|wal| wal.log)
             .max()
             .max(backup);
@@ -186,7 +193,7 @@ impl World {
 
     /// Simulates an operator who reads `status` and applies the remedies that it names, and does
     /// nothing else.
-    pub(super) fn obey(&mut self) {
+    pub(super) fn apply_advised_remedies(&mut self) {
         let mut conditions = self.conditions();
         conditions.retain(|condition| {
             condition.subject == Subject::Service && condition.is_current()
@@ -203,7 +210,7 @@ impl World {
                 }
                 Action::CheckNetwork => {
                     self.note(|| "the operator opens the firewall".into());
-                    self.shut_out.walls.clear();
+                    self.shut_out.firewalled_until.clear();
                     self.shut_out.messages_lost_until = 0;
                 }
                 Action::SaveVolume { pod } => {
@@ -213,7 +220,7 @@ impl World {
                     if self.stored.cluster().is_formed() =>
                 {
                     let accepted = command_for(action).and_then(|command| {
-                        command.judge(&self.model, OBEDIENT.into()).ok()
+                        command.validate(&self.model, ADVISED_OPERATOR.into()).ok()
                     });
                     self.inbox.extend(accepted.map(|(event, _)| event));
                 }
@@ -278,7 +285,7 @@ impl World {
 
     /// Simulates an operator who assumes the worst and requests a restore of the latest backup,
     /// whatever `status` advises.
-    pub(super) fn panic(&mut self) {
+    pub(super) fn restore_hastily(&mut self) {
         let without_saving = self.chance.once_in(2);
         self.note(|| format!("restore, without saving: {without_saving}"));
         self.inbox.push(

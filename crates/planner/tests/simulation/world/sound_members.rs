@@ -90,7 +90,7 @@ impl World {
             // While one source repeats a stale value, the scheduler cannot trust any source.
             && self.sources.fault.is_none_or(|fault| !fault.repeats);
         let is_probed = |agent| {
-            self.why_unheard(agent).is_none()
+            self.injected_probe_error(agent).is_none()
                 && !self.sources.is_silent(Source::Probe, agent)
         };
         let is_followed = || {

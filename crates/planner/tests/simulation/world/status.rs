@@ -11,7 +11,7 @@ use etcd_planner::health::tolerance;
 use etcd_planner::model::overrides::{PlanName, PlanPart};
 use etcd_planner::model::plan_command::PlanVerb;
 use etcd_planner::status::facts::ComponentFacts;
-use etcd_planner::status::{SchedulerFacts, Status, status};
+use etcd_planner::status::{SchedulerFacts, StatusReport, status};
 
 use super::World;
 use super::hidden_faults::SEEN_WITHIN_TICKS;
@@ -30,7 +30,7 @@ const MAX_OVERSTATED_CHECKS: u32 = 3;
 const MAX_MISSED_CHECKS: u32 = 7;
 
 #[derive(Default)]
-pub(super) struct Reader {
+pub(super) struct StatusReader {
     /// The epoch of the scheduler's Mesos subscription at the last check. A new epoch resets the
     /// counters.
     epoch: u64,
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Returns the status that the API would show after this decision.
-    pub(super) fn status_after(&self, decision: &Decision) -> Status {
+    pub(super) fn status_after(&self, decision: &Decision) -> StatusReport {
         let mut components = ComponentFacts {
             backups: self.store_facts(),
             ..ComponentFacts::default()
@@ -75,7 +75,7 @@ impl World {
     /// Records the status after one planner pass. In a run with only planned maintenance and no
     /// faults, fails if the status reports a fault.
     pub(super) fn check_pass(&mut self, facts: &SchedulerFacts) -> Result<(), String> {
-        let Status {
+        let StatusReport {
             conditions, plans, ..
         } = status(&self.model, facts);
         if let Some(digest) = &mut self.digest {
@@ -106,7 +106,7 @@ impl World {
         if let Some(WaitingReason::NotAdopted { why }) = &decision.service_waiting
             && self.model.state.has_begun()
         {
-            self.do_what_it_says(why);
+            self.follow_adoption_advice(why);
         }
         if decision.state != self.model.state {
             // The scheduler publishes a decision's waiting reasons only together with its new

@@ -452,7 +452,7 @@ impl World {
         // The scheduler learns that a shortage has ended only from the executor's next report, so
         // the last report counts too.
         let pod = self.stored.slot_with(volume);
-        let reported = pod.and_then(|pod| self.model.seen(pod).disk_room);
+        let reported = pod.and_then(|pod| self.model.seen(pod).disk_space_report);
         let is_short = self.store.is_short_of_space(volume, self.tick)
             || reported.is_some_and(|disk| disk.free_bytes <= SHORT_FREE_BYTES);
         let restore = self.stored.restore().map(|restore| restore.number);

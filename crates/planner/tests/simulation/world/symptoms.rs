@@ -61,7 +61,7 @@ impl World {
             voters.filter_map(|slot| self.tasks.get(&slot.running()?.task_id));
         tasks.any(|task| {
             let answers = self.answer_of(&task.spec.identity).is_some()
-                && self.why_unheard(task.agent).is_none()
+                && self.injected_probe_error(task.agent).is_none()
                 && !self.sources.is_silent(Source::Probe, task.agent);
             answers
                 || self.hears_executor(task.agent)

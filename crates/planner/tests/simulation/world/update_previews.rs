@@ -8,7 +8,7 @@ use std::mem::discriminant;
 use etcd_conditions::Code;
 use etcd_launch::{EtcdVersion, MemberId, SlotName};
 use etcd_planner::changes::rollout::{
-    self, AgentTotals, Circumstances, Misfit, Outage, Prerequisite, Rollout,
+    self, AgentTotals, Misfit, Prerequisite, PreviewContext, Rollout, RolloutOutage,
 };
 use etcd_planner::model::command::Command;
 use etcd_planner::model::offer::{AgentFacts, ReservedFor, TaskId};
@@ -132,8 +132,8 @@ impl World {
             let current = self.stage();
             reached += usize::from(current != last);
             last = current;
-            if self.is_well() || reached >= stage {
-                return Ok(self.is_well());
+            if self.is_converged() || reached >= stage {
+                return Ok(self.is_converged());
             }
         }
         Err(format!("the update does not end:\n{}", self.decide()))
@@ -171,7 +171,7 @@ impl World {
         let by_id = agents.into_iter().map(|agent| (agent.id.clone(), agent));
         model.observed.agents = Some(by_id.collect());
         let order = restart_order(&self.model);
-        let circumstances = Circumstances {
+        let circumstances = PreviewContext {
             previous_members: self.model.target.members,
             restart_order: order,
             totals,
@@ -250,7 +250,11 @@ impl World {
             }
             history.has_lacked_quorum |= has_served && !self.has_serving_quorum();
             has_served |= self.has_serving_quorum();
-            quiet_ticks = if self.is_well() { quiet_ticks + 1 } else { 0 };
+            quiet_ticks = if self.is_converged() {
+                quiet_ticks + 1
+            } else {
+                0
+            };
             if quiet_ticks > QUIET_TICKS {
                 history.has_ended = true;
                 break;
@@ -289,11 +293,11 @@ impl World {
     ) -> Result<(), String> {
         // If a member is already restarting for the previous update, the predicted outage may not
         // happen a second time.
-        let may_be_spared = !is_at_rest && preview.outage == Outage::Certain;
-        if preview.outage != Outage::Possible && !may_be_spared {
+        let may_be_spared = !is_at_rest && preview.outage == RolloutOutage::Certain;
+        if preview.outage != RolloutOutage::Possible && !may_be_spared {
             expect_equal(
                 "outage",
-                preview.outage == Outage::Certain,
+                preview.outage == RolloutOutage::Certain,
                 history.has_lacked_quorum,
             )?;
         }

@@ -5,7 +5,9 @@ use etcd_config::DeployStrategy;
 use etcd_launch::TlsStage;
 use etcd_planner::Target;
 
-use super::updates::{Change, RESOURCES, Resize, TOO_MANY_STEPS, TRIED, UNTRIED};
+use super::updates::{
+    Change, OPTIONS_WITH_TRIAL, OPTIONS_WITHOUT_TRIAL, RESOURCES, Resize, TOO_MANY_STEPS,
+};
 
 /// Of every 1,000 seeds, half change a pair of options, a quarter change one option, and a quarter
 /// cancel an update.
@@ -26,8 +28,8 @@ enum Edit {
 }
 
 const TLS: Edit = Edit::Set("etcd.tls_enabled", |target| target.tls = TlsStage::On);
-const RESTART: Edit = Edit::Set(TRIED[1].0, TRIED[1].1);
-const PATCH_RELEASE: Edit = Edit::Set(TRIED[12].0, TRIED[12].1);
+const RESTART: Edit = Edit::Set(OPTIONS_WITH_TRIAL[1].0, OPTIONS_WITH_TRIAL[1].1);
+const PATCH_RELEASE: Edit = Edit::Set(OPTIONS_WITH_TRIAL[12].0, OPTIONS_WITH_TRIAL[12].1);
 const PEER_PORT: Edit = Edit::Resize(RESOURCES[0].0, RESOURCES[0].1, 1);
 const MEMORY: Edit = Edit::Resize(RESOURCES[4].0, RESOURCES[4].1, 1);
 const CANARY: Edit = Edit::Set("service.update_strategy", |target| {
@@ -56,8 +58,10 @@ const CANCELLED: [&[Edit]; 10] = [
 
 /// Returns a valid edit for every option that changes members.
 fn options() -> Vec<Edit> {
-    // Skip the last row of `TRIED`, which already changes two options.
-    let settings = TRIED[..TRIED.len() - 1].iter().chain(&UNTRIED);
+    // Skip the last row of `OPTIONS_WITH_TRIAL`, which already changes two options.
+    let settings = OPTIONS_WITH_TRIAL[..OPTIONS_WITH_TRIAL.len() - 1]
+        .iter()
+        .chain(&OPTIONS_WITHOUT_TRIAL);
     let settings = settings.map(|(name, change)| Edit::Set(name, *change));
     // The step counts are chosen so that no two ports end up equal.
     let resources = RESOURCES.iter().enumerate().map(|(row, (name, resize))| {

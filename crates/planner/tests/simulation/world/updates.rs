@@ -21,7 +21,7 @@ const ENDS_WITHIN: u64 = 900;
 pub(super) type Change = fn(&mut Target);
 
 /// The option changes that an executor first tests in a trial, beside its running member.
-pub(super) const TRIED: [(&str, Change); 15] = [
+pub(super) const OPTIONS_WITH_TRIAL: [(&str, Change); 15] = [
     ("service.user", |target| target.user = "etcd".into()),
     ("etcd.heartbeat_interval", |target| {
         target.tuning.heartbeat_interval_ms += 50
@@ -66,7 +66,7 @@ pub(super) const TRIED: [(&str, Change); 15] = [
     }),
 ];
 
-pub(super) const UNTRIED: [(&str, Change); 4] = [
+pub(super) const OPTIONS_WITHOUT_TRIAL: [(&str, Change); 4] = [
     ("service.virtual_network", |target| {
         target.network = Network::Virtual(VirtualNetwork {
             name: "overlay".into(),
@@ -193,8 +193,8 @@ fn change_option(seed: u64, target: &mut Target) -> (&'static str, Value, bool) 
         _ => Value::FailsAtLaunch,
     };
     let (option, change) = match kind {
-        0..=2 => TRIED[row % TRIED.len()],
-        3..=4 => UNTRIED[row % UNTRIED.len()],
+        0..=2 => OPTIONS_WITH_TRIAL[row % OPTIONS_WITH_TRIAL.len()],
+        3..=4 => OPTIONS_WITHOUT_TRIAL[row % OPTIONS_WITHOUT_TRIAL.len()],
         _ => {
             let (option, resize) = RESOURCES[row % RESOURCES.len()];
             resize(
@@ -347,7 +347,7 @@ impl World {
         // than `status` advises.
         self.only_obeys = target.tls == TlsStage::Off;
         self.roll_out()?;
-        self.run_until(ENDS_WITHIN, World::is_called_healthy)
+        self.run_until(ENDS_WITHIN, World::is_reported_healthy)
     }
 
     /// Whether the most urgent condition in `status` is the failed update of `option`, with `update

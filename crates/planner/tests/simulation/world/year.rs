@@ -78,7 +78,7 @@ impl World {
             let mut slots = world.stored.slots().values();
             let members = usize::from(world.model.target.members);
             world.tasks.values().filter(|it| is_up(it)).count() == members
-                && world.is_well()
+                && world.is_converged()
                 && slots.all(|slot| slot.updating().is_none())
         })
     }

@@ -63,7 +63,11 @@ impl Fixture {
         self.starts.fetch_add(1, Ordering::Relaxed);
     }
 
-    async fn snapshot(&self, breaker: &Breaker, pod: u16) -> Result<Permit, Suspended> {
+    async fn snapshot(
+        &self,
+        breaker: &Breaker,
+        pod: u16,
+    ) -> Result<RequestPermit, Suspended> {
         breaker
             .admit(
                 Request::Snapshot,

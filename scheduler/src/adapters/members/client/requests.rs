@@ -15,8 +15,8 @@ use self::Access::{Change, Commit, Read};
 use self::Cost::{Constant, Grows, GrowsInPlan};
 use super::Connection;
 use super::versions::{self, Safety, always};
-use crate::adapters::members::breaker::Permit;
 use crate::adapters::members::breaker::Request::{self, CatchUp, Hash, Snapshot};
+use crate::adapters::members::breaker::RequestPermit;
 
 /// The side effects of a request. Only the scheduler that holds the leader lock may send anything
 /// but a `Read`.
@@ -117,7 +117,9 @@ pub(super) const V2_PUT: Rule = rule(Commit, always, Constant);
 /// Streaming requests. A stream outlives the call that opens it, so the caller must report on the
 /// returned `Permit` when the expensive part has succeeded.
 impl Connection {
-    pub(crate) async fn snapshot(&self) -> Result<(SnapshotStream, Permit), EtcdError> {
+    pub(crate) async fn snapshot(
+        &self,
+    ) -> Result<(SnapshotStream, RequestPermit), EtcdError> {
         let permit = self.admit(SNAPSHOT, None).await?;
         Ok((self.etcd.snapshot().await?, permit))
     }
@@ -129,7 +131,7 @@ impl Connection {
         start_revision: i64,
         backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> Result<(Watch, Permit), EtcdError> {
+    ) -> Result<(Watch, RequestPermit), EtcdError> {
         let permit = self.admit(WATCH, Some(backlog_bytes)).await?;
         Ok((
             self.etcd.watch_bounded(start_revision, max_response_bytes),

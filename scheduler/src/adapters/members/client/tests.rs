@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::*;
-use crate::adapters::store::fence::tests::StandInLock;
+use crate::adapters::store::fence::tests::MockLock;
 use crate::etcd_process::Etcd;
 use crate::samples;
 use crate::state::facts::{self, FactReceiver};
@@ -30,7 +30,7 @@ struct Fixture {
     target_port: watch::Sender<u16>,
     published: watch::Sender<Arc<Published>>,
     observations: FactReceiver,
-    lock: Arc<StandInLock>,
+    lock: Arc<MockLock>,
     client: Client,
 }
 
@@ -55,7 +55,7 @@ impl Fixture {
             (address.ip().to_string(), address.port());
         let published = watch::Sender::new(Arc::new(published));
         let (facts, observations) = facts::channel();
-        let lock = Arc::<StandInLock>::default();
+        let lock = Arc::<MockLock>::default();
         let client = Client::new(
             published.subscribe(),
             facts,

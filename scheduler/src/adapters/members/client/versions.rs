@@ -76,13 +76,13 @@ impl Versions {
                 Some(answer) => all.push(EtcdVersion::parse(&answer.version)),
                 // An adopted member that does not answer has an unknown version, since its launch
                 // configuration is only a guess.
-                None if state.runs_as_found(slot) => all.push(None),
+                None if state.runs_adopted_task(slot) => all.push(None),
                 None => {}
             }
         }
         Versions {
             is_complete: state.unmanaged().is_empty()
-                && !state.cluster().is_unknown()
+                && !state.cluster().is_identity_unknown()
                 && !all.contains(&None),
             known: all.into_iter().flatten().collect(),
         }

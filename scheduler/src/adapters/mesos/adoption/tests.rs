@@ -157,12 +157,12 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
         ..Default::default()
     };
     let (facts, mut received) = facts::channel();
-    let looker = Looker {
+    let looker = ServiceFinder {
         witness: Witness::of(SessionConfig::new(masters.clone(), service)),
         master: OperatorClient::new(masters, &Access::default()).unwrap(),
         published,
         facts,
-        had_authorities: false,
+        had_cas: false,
     };
     let (_lost_state, lost) = watch::channel(LostState::NotRestored);
     let members = Client::default();
@@ -170,7 +170,7 @@ async fn start_scheduler(has_service: bool, hides: &'static str) -> String {
         tokio::select! {
             biased;
             Some(Fact::Event(Event::NotAdopted(why))) = received.recv() => why.to_string(),
-            Ok(_) = Box::pin(looker.state_to_begin_with(lost, &members)) => "subscribes".to_owned(),
+            Ok(_) = Box::pin(looker.find_initial_state(lost, &members)) => "subscribes".to_owned(),
         }
     };
     let first = tokio::time::timeout(Duration::from_secs(20), first).await;

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use etcd_launch::SlotName;
 use etcd_planner::model::address;
-use etcd_planner::model::adoption::{Found, PlaceFound, TaskFound, needs_found};
+use etcd_planner::model::adoption::{
+    FoundReservation, FoundService, FoundTask, needs_of_found_reservation,
+};
 use etcd_planner::model::event::TaskVerdict;
 use etcd_planner::model::offer::{
     AgentId, Attributes, Disk, Domain, ExecutorId, FrameworkId, Hostname, ReservationId,
@@ -24,7 +26,7 @@ use super::{agents, bases, disks, offers, statuses, tasks};
 const CLIENT_URL_VARIABLE: &str = "ETCDCTL_ENDPOINTS";
 
 /// What the Mesos master reports about one framework.
-pub(crate) struct Known<'m> {
+pub(crate) struct FrameworkView<'m> {
     pub(crate) framework: &'m v1::FrameworkInfo,
     /// All agents of the Mesos cluster, including those that the framework does not use.
     pub(crate) agents: &'m [Agent],
@@ -49,7 +51,7 @@ pub(crate) fn client_url(executor: &v1::ExecutorInfo) -> Option<&str> {
     variable.value.as_deref()
 }
 
-impl Known<'_> {
+impl FrameworkView<'_> {
     /// Returns the client URLs of all members.
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls = self.executors.iter().filter_map(client_url);
@@ -58,18 +60,19 @@ impl Known<'_> {
 
     /// Builds the description of the service for its adoption. `answers` is left empty, since the
     /// members have not been probed yet.
-    pub(crate) fn service(&self, target: &Target) -> Found {
+    pub(crate) fn service(&self, target: &Target) -> FoundService {
         let framework_id = self.framework.id.clone();
         let framework_id =
             FrameworkId(framework_id.map(|id| id.value).unwrap_or_default());
-        let tasks: Vec<TaskFound> = self.tasks.iter().filter_map(task).collect();
+        let tasks: Vec<FoundTask> = self.tasks.iter().filter_map(task).collect();
         let (reserved_as, mut places) =
             self.reservations_of_likeliest_framework(&tasks, target);
         for task in self.tasks {
             // The master does not report the reservations of an unreachable agent, so they are
             // taken from the task's resources.
-            let is_known =
-                |place: &PlaceFound| place.placement.agent_id.0 == task.agent_id.value;
+            let is_known = |place: &FoundReservation| {
+                place.placement.agent_id.0 == task.agent_id.value
+            };
             if !places.iter().any(is_known) {
                 let agent = AgentDetails {
                     agent_id: task.agent_id.value.clone(),
@@ -100,11 +103,11 @@ impl Known<'_> {
             place.placement.user =
                 Some(user.unwrap_or_else(|| self.framework.user.clone()));
         }
-        Found {
+        FoundService {
             reserved_as: reserved_as.filter(|it| *it != framework_id),
             framework_id,
             framework_user: self.framework.user.clone(),
-            places,
+            reservations: places,
             tasks,
             answers: Vec::new(),
         }
@@ -115,10 +118,10 @@ impl Known<'_> {
     /// an earlier service of the same name.
     fn reservations_of_likeliest_framework(
         &self,
-        tasks: &[TaskFound],
+        tasks: &[FoundTask],
         target: &Target,
-    ) -> (Option<FrameworkId>, Vec<PlaceFound>) {
-        let mut by_framework: BTreeMap<Option<FrameworkId>, Vec<PlaceFound>> =
+    ) -> (Option<FrameworkId>, Vec<FoundReservation>) {
+        let mut by_framework: BTreeMap<Option<FrameworkId>, Vec<FoundReservation>> =
             BTreeMap::new();
         for agent in self.agents {
             for (of, place) in AgentDetails::of(agent)
@@ -127,7 +130,7 @@ impl Known<'_> {
                 by_framework.entry(of).or_default().push(place);
             }
         }
-        let is_used = |place: &&PlaceFound| {
+        let is_used = |place: &&FoundReservation| {
             let id = &place.placement.reservation_id;
             tasks.iter().any(|task| task.reservation_id == *id)
         };
@@ -145,11 +148,11 @@ impl Known<'_> {
 }
 
 /// Returns the reservations on `agents` that the service's own framework has made.
-pub(crate) fn own_places(
+pub(crate) fn own_reservations(
     agents: &[Agent],
     state: &PersistedState,
     target: &Target,
-) -> Vec<PlaceFound> {
+) -> Vec<FoundReservation> {
     let own = state.reserved_as().or(state.framework_id());
     let mut places = Vec::new();
     for agent in agents {
@@ -211,9 +214,9 @@ fn reservation(task: &v1::Task) -> Option<ReservationId> {
     resources.find_map(offers::reservation_of)
 }
 
-fn task(task: &v1::Task) -> Option<TaskFound> {
+fn task(task: &v1::Task) -> Option<FoundTask> {
     let since = first_status_at(task);
-    Some(TaskFound {
+    Some(FoundTask {
         reservation_id: reservation(task)?,
         task_id: TaskId(task.task_id.value.clone()),
         executor_id: ExecutorId(task.executor_id.as_ref()?.value.clone()),
@@ -275,7 +278,7 @@ impl AgentDetails {
         &self,
         resources: &[v1::Resource],
         target: &Target,
-    ) -> Vec<(Option<FrameworkId>, PlaceFound)> {
+    ) -> Vec<(Option<FrameworkId>, FoundReservation)> {
         let mut found: BTreeMap<ReservationId, (ReservedBundle, &v1::Resource)> =
             BTreeMap::new();
         for resource in resources {
@@ -293,7 +296,7 @@ impl AgentDetails {
             let placement = self.placement(id, pod, &bundle, sample, target)?;
             Some((
                 bundle.framework_id,
-                PlaceFound {
+                FoundReservation {
                     pod: pod.pod(),
                     placement,
                 },
@@ -324,7 +327,9 @@ impl AgentDetails {
             id_label: offers::id_label(top)?,
             volume_id: volume.map_or(VolumeId(String::new()), |(id, _)| id.clone()),
             needs: match volume {
-                Some((_, size)) => needs_found(&bundle.resources, *size, &target.needs),
+                Some((_, size)) => {
+                    needs_of_found_reservation(&bundle.resources, *size, &target.needs)
+                }
                 None => target.needs,
             },
             disk: disks::source(sample)

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
-use etcd_planner::model::effect::{LaunchOrder, Operation};
+use etcd_planner::model::effect::{LaunchOrder, OfferOperation};
 use etcd_planner::model::offer::{
     BaseReservation, Bundle, Disk, DiskKind, DiskSource, Domain, ExecutorId, Megabytes,
     MilliCpus, PortRange, TaskId,
@@ -139,8 +139,8 @@ fn messages(placement: &Placement, feedback: Feedback) -> Vec<v1::offer::Operati
     let pod = SlotName::of(0);
     let mut messages = Vec::new();
     for operation in [
-        Operation::Reserve(placement.clone()),
-        Operation::CreateVolume(placement.clone()),
+        OfferOperation::Reserve(placement.clone()),
+        OfferOperation::CreateVolume(placement.clone()),
     ] {
         messages.extend(operations::messages(reserver, pod, &operation, feedback));
     }
@@ -210,12 +210,12 @@ fn a_place_that_is_resized() {
         ..Bundle::default()
     };
     let asked = Timestamp(7);
-    let more = Operation::ReserveMore {
+    let more = OfferOperation::ReserveMore {
         id: placement.grow_operation(asked),
         placement: Box::new(placement.clone()),
         amount: more,
     };
-    let less = Operation::UnreserveSurplus {
+    let less = OfferOperation::UnreserveSurplus {
         id: placement.shrink_operation(asked),
         placement: Box::new(placement),
         amount: less,

@@ -29,10 +29,10 @@ pub(crate) enum Feedback {
 pub(crate) fn messages(
     reserver: &Reserver,
     pod: SlotName,
-    operation: &effect::Operation,
+    operation: &effect::OfferOperation,
     feedback: Feedback,
 ) -> Vec<Operation> {
-    use effect::Operation as O;
+    use effect::OfferOperation as O;
     match operation {
         O::Reserve(placement) => {
             let resources = reserver.reserved(pod, placement);

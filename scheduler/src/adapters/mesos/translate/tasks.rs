@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn a_deleted_previous_sandbox_is_named() {
         let sandbox = tempfile::tempdir().unwrap();
-        let reusable = crate::adapters::artifacts::reuse::Reusable::default();
+        let reusable = crate::adapters::artifacts::reuse::ReusableBinaryOffers::default();
         let any = crate::adapters::artifacts::reuse::LaunchKind::Any;
         let reservation = etcd_planner::model::offer::ReservationId("r".into());
         let now = std::time::Instant::now();

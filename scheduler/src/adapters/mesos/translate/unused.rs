@@ -25,7 +25,7 @@ use super::reservations::{FRAMEWORK_ID, POD, SERVICE};
 
 /// A reservation on one agent, with its volume, that no task uses. A service may still need it.
 #[derive(Clone, Debug)]
-pub(crate) struct Idle {
+pub(crate) struct IdleReservation {
     pub(crate) id: ReservationId,
     pub(crate) agent_id: v1::AgentId,
     pub(crate) host: Hostname,
@@ -47,7 +47,7 @@ pub(crate) struct Idle {
 /// A reservation that may be freed, together with its volume. A value can only be constructed if
 /// Mesos lists the reservation's framework as removed, or if an operator has named the reservation.
 #[derive(Clone, Debug)]
-pub(crate) struct FreeableReservation(Idle);
+pub(crate) struct FreeableReservation(IdleReservation);
 
 /// Returns the reservations that no task uses, that are not in `state`, and that belong to no other
 /// service known to Mesos. `service` is the name of this service.
@@ -55,10 +55,10 @@ pub(crate) fn find(
     agents: &[Agent],
     known: &GetFrameworks,
     (service, state): (&str, &PersistedState),
-) -> Vec<Idle> {
+) -> Vec<IdleReservation> {
     let own = state.framework_id().map(|id| id.0.as_str());
     let made_for = state.reserved_as().map(|id| id.0.as_str());
-    let is_named = |it: &Framework, found: &Idle| {
+    let is_named = |it: &Framework, found: &IdleReservation| {
         let info = &it.framework_info;
         info.name == found.service || id(info) == found.framework_id.as_deref()
     };
@@ -73,7 +73,7 @@ pub(crate) fn find(
     // hidden.
     let shows_us = |it: &Framework| id(&it.framework_info) == own;
     let shows_all = !state.has_begun() || known.frameworks.iter().any(shows_us);
-    let is_removed = |found: &Idle| {
+    let is_removed = |found: &IdleReservation| {
         let of = found.framework_id.as_deref();
         let mut removed = known.completed_frameworks.iter();
         let mut registered = known.frameworks.iter();
@@ -92,7 +92,7 @@ pub(crate) fn find(
         !state.has_reservation(&found.id) && !others.any(|it| is_named(it, found))
     });
     found
-        .map(|found| Idle {
+        .map(|found| IdleReservation {
             is_removed: is_removed(&found),
             ..found
         })
@@ -104,10 +104,10 @@ fn id(info: &v1::FrameworkInfo) -> Option<&str> {
 }
 
 /// Returns the reservations on `agent` that no task uses.
-fn idle_reservations(agent: &Agent) -> Vec<Idle> {
+fn idle_reservations(agent: &Agent) -> Vec<IdleReservation> {
     let used = agent.allocated_resources.iter();
     let used: BTreeSet<ReservationId> = used.filter_map(offers::reservation_of).collect();
-    let mut found: BTreeMap<ReservationId, Idle> = BTreeMap::new();
+    let mut found: BTreeMap<ReservationId, IdleReservation> = BTreeMap::new();
     for resource in &agent.total_resources {
         let Some(empty) = reservation_from_labels(resource, &agent.agent_info) else {
             continue;
@@ -129,10 +129,10 @@ fn idle_reservations(agent: &Agent) -> Vec<Idle> {
 fn reservation_from_labels(
     resource: &v1::Resource,
     agent: &v1::AgentInfo,
-) -> Option<Idle> {
+) -> Option<IdleReservation> {
     let reservation = resource.reservations.last()?;
     let label = |key| offers::label(reservation, key);
-    Some(Idle {
+    Some(IdleReservation {
         id: offers::reservation_of(resource)?,
         agent_id: agent.id.clone()?,
         host: Hostname(agent.hostname.clone()),
@@ -162,7 +162,7 @@ fn to_request_format(resource: &v1::Resource) -> v1::Resource {
     }
 }
 
-impl Idle {
+impl IdleReservation {
     /// Marks the reservation as safe to free if it belongs to an earlier service of this name whose
     /// framework Mesos has removed. Returns `None` otherwise.
     pub(crate) fn if_removed(self) -> Option<FreeableReservation> {
@@ -182,7 +182,7 @@ impl Idle {
 }
 
 impl FreeableReservation {
-    pub(crate) fn reservation(&self) -> &Idle {
+    pub(crate) fn reservation(&self) -> &IdleReservation {
         &self.0
     }
 
@@ -263,9 +263,9 @@ mod tests {
 
     /// Returns the IDs of the unused reservations, and the IDs of the reservations that are in
     /// doubt.
-    fn split_by_doubt(found: Vec<Idle>) -> [Vec<String>; 2] {
-        let (doubted, unused): (Vec<Idle>, _) =
-            found.into_iter().partition(Idle::is_in_doubt);
+    fn split_by_doubt(found: Vec<IdleReservation>) -> [Vec<String>; 2] {
+        let (doubted, unused): (Vec<IdleReservation>, _) =
+            found.into_iter().partition(IdleReservation::is_in_doubt);
         [unused, doubted].map(|all| all.into_iter().map(|it| it.id.0).collect())
     }
 

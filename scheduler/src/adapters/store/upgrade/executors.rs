@@ -91,7 +91,7 @@ impl Store {
     /// Returns the release of the previous scheduler, from the last `scheduler_started` event.
     /// Returns `None` if the stored events are lost or contain no such event.
     pub(super) fn release_of_last_scheduler(&self) -> Option<Release> {
-        let packed = self.past().ok()??;
+        let packed = self.stored_history().ok()??;
         let json = zstd::Decoder::new(&packed[..]).ok()?.take(PAST_BYTES);
         let past: Value = serde_json::from_reader(BufReader::new(json)).ok()?;
         let mut events = past["events"].as_array()?.iter();

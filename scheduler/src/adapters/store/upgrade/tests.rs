@@ -15,7 +15,7 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::startup::InitialState;
 use crate::controllers::options::startup::StartupError;
 use crate::controllers::options::startup::begin;
-use crate::options_gate::{Binaries, Findings};
+use crate::options_gate::{Binaries, InspectionFindings};
 use crate::release_1_7_0::{self as release, State};
 
 thread_local! {
@@ -60,7 +60,7 @@ fn start(store: &Store, changes: &Value) -> Result<InitialState, StartupError> {
     };
     let mut programs = store.target(&target)?.unwrap().target.program;
     programs.executor.as_mut().unwrap().sha256 = "e".repeat(64).parse().unwrap();
-    let served = Findings::from(Binaries::from(programs));
+    let served = InspectionFindings::from(Binaries::from(programs));
     begin(store, &started, &served)
 }
 
@@ -236,7 +236,7 @@ fn set_last_scheduler(store: &Store, version: &str) {
         |version| json!({"what": {"kind": "scheduler_started", "version": version}});
     let past = json!({"format": 1, "events": [start("1.5.0"), start(version)]});
     let packed = zstd::bulk::compress(past.to_string().as_bytes(), 0).unwrap();
-    store.put_past(&packed).unwrap();
+    store.put_history(&packed).unwrap();
 }
 
 #[tokio::test]

@@ -29,15 +29,15 @@ use crate::adapters::credential_file::{self, CredentialFile, Fingerprint};
 const OPTION: &str = "scheduler.zookeeper_credentials";
 
 /// One line of the credentials file: `user:password`.
-pub(super) type Line = String;
+pub(super) type CredentialLine = String;
 
 pub(super) struct Credentials {
-    file: Arc<CredentialFile<Vec<Line>>>,
-    seen: Mutex<BTreeSet<Line>>,
+    file: Arc<CredentialFile<Vec<CredentialLine>>>,
+    seen: Mutex<BTreeSet<CredentialLine>>,
     /// The lines with which each session (by ID) has already authenticated. No line is sent twice,
     /// because the ZooKeeper client remembers every login and repeats all of them when it
     /// reconnects.
-    logins: tokio::sync::Mutex<BTreeSet<(i64, Line)>>,
+    logins: tokio::sync::Mutex<BTreeSet<(i64, CredentialLine)>>,
 }
 
 impl Credentials {
@@ -59,14 +59,14 @@ impl Credentials {
         })
     }
 
-    pub(super) fn all_seen(&self) -> Vec<Line> {
+    pub(super) fn all_seen(&self) -> Vec<CredentialLine> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         seen.extend(self.file.current().iter().cloned());
         seen.iter().cloned().collect()
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<Line>, StoreError> {
+pub(super) fn read(path: &Path) -> Result<Vec<CredentialLine>, StoreError> {
     let text = text_file::read(path)
         .map_err(StoreError::system("read ZooKeeper's credentials in", path))?;
     parse(&text).map_err(|why| StoreError::Credentials {
@@ -75,7 +75,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Line>, StoreError> {
     })
 }
 
-fn parse(text: &str) -> Result<Vec<Line>, &'static str> {
+fn parse(text: &str) -> Result<Vec<CredentialLine>, &'static str> {
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
@@ -110,7 +110,7 @@ impl ZooKeeperPlace {
         Ok(self)
     }
 
-    fn lines(&self) -> Arc<Vec<Line>> {
+    fn lines(&self) -> Arc<Vec<CredentialLine>> {
         self.credentials
             .as_ref()
             .map(|credentials| credentials.file.current())
@@ -199,14 +199,14 @@ impl ZooKeeper {
         // A standby that is still starting, or is older than 1.3.0, reports no secrets.
         // Ignore it unless the file has several lines.
         standbys.retain(|standby| fingerprints.len() > 1 || !standby.secrets.is_empty());
-        StandbyReport::lacking(&standbys, fingerprints.last()?, OPTION)
+        StandbyReport::missing_secret_problem(&standbys, fingerprints.last()?, OPTION)
     }
 }
 
 /// Updates the ACLs in ZooKeeper whenever the credentials file changes, and records which other
 /// users have access. Runs while the store is open.
-pub(super) async fn follow(place: ZooKeeperPlace, lock: Arc<Lock>) {
-    let mut settled = Arc::<Vec<Line>>::default();
+pub(super) async fn sync_acls(place: ZooKeeperPlace, lock: Arc<Lock>) {
+    let mut settled = Arc::<Vec<CredentialLine>>::default();
     let mut changes = credential_file::Changes::subscribe();
     loop {
         let lines = place.lines();
@@ -284,7 +284,7 @@ async fn other_users(
 async fn update_acls(
     client: &Client,
     place: &ZooKeeperPlace,
-    lines: &[Line],
+    lines: &[CredentialLine],
 ) -> Result<bool, Error> {
     authenticate(client, place).await?;
     let wanted: Vec<Acl> = lines.iter().map(|line| full_access(line)).collect();

@@ -43,11 +43,11 @@ pub(crate) enum Readiness {
 const ANY_VERSION: i32 = -1;
 
 /// The leader lock that this scheduler has acquired, and what is known about its validity.
-pub(super) struct Held {
+pub(super) struct HeldLock {
     pub(super) lock: Arc<OwnedLockClient>,
     /// The start time of the last write that ZooKeeper has confirmed. No other scheduler can get
     /// the lock within one session timeout of this time.
-    pub(super) sure_since: Uptime,
+    pub(super) confirmed_at: Uptime,
     /// Whether the lock was lost at some point. Even if it has been acquired again, another
     /// scheduler may have written to the store in between.
     pub(super) was_lost: bool,
@@ -59,7 +59,7 @@ pub(super) struct Held {
     pub(super) other_users: BTreeSet<String>,
 }
 
-pub(super) struct Lock(pub(super) Mutex<Held>);
+pub(super) struct Lock(pub(super) Mutex<HeldLock>);
 
 impl Lock {
     pub(super) fn client(&self) -> Client {
@@ -80,34 +80,34 @@ impl Election for Lock {
     }
 }
 
-impl Held {
+impl HeldLock {
     pub(super) fn is_confirmed(&self) -> bool {
         // Rely on only half of the session timeout, so that an action that starts now ends before
         // the lock can expire.
-        self.sure_since.elapsed() < self.lock.client().session_timeout() / 2
+        self.confirmed_at.elapsed() < self.lock.client().session_timeout() / 2
     }
 
     /// Records that ZooKeeper has confirmed a write under `lock` that began at `started_at`. Does
     /// nothing if the lock has been reacquired since.
     pub(super) fn confirm(&mut self, lock: &Arc<OwnedLockClient>, started_at: Uptime) {
         if Arc::ptr_eq(&self.lock, lock) {
-            self.sure_since = self.sure_since.max(started_at);
+            self.confirmed_at = self.confirmed_at.max(started_at);
         }
     }
 }
 
-pub(super) fn lock_of(held: &Mutex<Held>) -> MutexGuard<'_, Held> {
+pub(super) fn lock_of(held: &Mutex<HeldLock>) -> MutexGuard<'_, HeldLock> {
     held.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Confirms the lock periodically for as long as the store is open, and reacquires it if the
 /// session has expired. Ordinary writes to the store count as confirmations too.
-pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
+pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
     let held = &shared.0;
     loop {
         let (lock, sure_since) = {
             let held = lock_of(held);
-            (Arc::clone(&held.lock), held.sure_since)
+            (Arc::clone(&held.lock), held.confirmed_at)
         };
         let pause = lock.client().session_timeout() / CONFIRMATIONS_PER_SESSION;
         let left = pause.saturating_sub(sure_since.elapsed());
@@ -128,9 +128,9 @@ pub(super) async fn keep(place: ZooKeeperPlace, shared: Arc<Lock>) {
                     lock_of(held).was_lost = true;
                     return;
                 }
-                match take(&place, None).await {
+                match acquire_lock(&place, None).await {
                     Ok(again) => {
-                        *lock_of(held) = Held {
+                        *lock_of(held) = HeldLock {
                             was_lost: true,
                             ..again
                         };
@@ -156,10 +156,10 @@ async fn confirm_lock(lock: &OwnedLockClient) -> Result<(), Error> {
 }
 
 /// Connects to ZooKeeper, creates any missing nodes of the store, and waits for the leader lock.
-pub(super) async fn take(
+pub(super) async fn acquire_lock(
     place: &ZooKeeperPlace,
     standby: Option<watch::Receiver<Readiness>>,
-) -> Result<Held, Trouble> {
+) -> Result<HeldLock, Trouble> {
     let client = connect(place).await?;
     let options = CreateMode::Persistent.with_acls(acls(place));
     let locks = format!("{}/lock", place.path);
@@ -198,9 +198,9 @@ pub(super) async fn take(
     // catch up.
     let started_at = Uptime::now();
     within(confirm_lock(&lock)).await?;
-    Ok(Held {
+    Ok(HeldLock {
         lock: Arc::new(lock),
-        sure_since: started_at,
+        confirmed_at: started_at,
         was_lost: false,
         trouble: None,
         standbys: None,

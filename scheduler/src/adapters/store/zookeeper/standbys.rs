@@ -42,7 +42,7 @@ pub(crate) struct StandbyReport {
 impl StandbyReport {
     /// Returns a problem if one of `standbys` does not have `secret`, the new secret in the file of
     /// `option`.
-    pub(crate) fn lacking(
+    pub(crate) fn missing_secret_problem(
         standbys: &[Self],
         secret: &Fingerprint,
         option: &str,

@@ -10,7 +10,7 @@ use crate::adapters::members::breaker::{Initiator, Request};
 use crate::adapters::members::memory_bytes;
 use crate::controllers::backups::reports::warnings;
 
-async fn crash_member_under_snapshot(site: &mut Site) {
+async fn crash_member_under_snapshot(site: &mut BackupFixture) {
     // The circuit breaker ignores databases that are smaller than 1/64 of a member's memory, so the
     // probes report a larger one.
     let in_use = memory_bytes(&site.published.borrow()) / 48;
@@ -48,7 +48,7 @@ async fn crash_member_under_snapshot(site: &mut Site) {
 
 #[tokio::test]
 async fn an_operator_frees_space_after_a_crash() {
-    let mut site = Site::new().await;
+    let mut site = BackupFixture::new().await;
     for value in ["1", "2", "3"] {
         etcdctl(&site.etcd, &["put", "key", value]);
     }
@@ -60,7 +60,7 @@ async fn an_operator_frees_space_after_a_crash() {
 #[tokio::test]
 async fn an_operator_restores_a_prefix_after_a_crash() {
     for is_previewed in [true, false] {
-        let mut site = Site::new().await;
+        let mut site = BackupFixture::new().await;
         etcdctl(&site.etcd, &["put", "/app/key", "saved"]);
         let backup = site.back_up().await.id;
         etcdctl(&site.etcd, &["del", "/app/key"]);

@@ -9,7 +9,7 @@ use super::*;
 /// A cluster with an active NOSPACE alarm, and a restore of the prefix `/app/` that has not written
 /// any key yet.
 struct FullCluster {
-    site: Site,
+    site: BackupFixture,
     /// The backup services of the schedulers before each restart. They never see that the alarm is
     /// cleared, so they write no keys.
     former_schedulers: Vec<Arc<BackupService>>,
@@ -21,7 +21,7 @@ impl FullCluster {
     /// client creates and deletes `b`. `in_use` is the database size in use that the probes report,
     /// in bytes.
     async fn new(in_use: u64) -> Self {
-        let site = Site::new().await;
+        let site = BackupFixture::new().await;
         let etcd = &site.etcd;
         for key in ["/app/a", "/app/b", "/app/c", "/app/d", "/app/e"] {
             etcdctl(etcd, &["put", key, "saved"]);

@@ -3,7 +3,7 @@
 use etcd_backup_service::{VerificationError, VerificationRequest};
 use etcd_launch::verification::{DataSeen, Verified};
 use etcd_launch::{EtcdVersion, SlotName, TlsStage};
-use etcd_planner::health::serving::{Serving, Witness};
+use etcd_planner::health::serving::{Serving, ServingWitness};
 use etcd_planner::model::backup_proof::BackupCheck;
 use etcd_planner::model::observation::Observation;
 use etcd_planner::model::state::{
@@ -115,7 +115,7 @@ async fn the_status_of_the_task_decides_a_verification() {
 
 #[tokio::test]
 async fn a_checked_source_keeps_the_path_at_which_it_was_staged() {
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     let backup = site.back_up().await;
     let (sender, mut facts) = facts::channel();
     let sources = RestoreSources::new(
@@ -143,7 +143,7 @@ async fn a_checked_source_keeps_the_path_at_which_it_was_staged() {
 
 #[tokio::test]
 async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     let id = site.back_up().await.id;
     let (mut model, pod) = (samples::healthy_model(), SlotName::of(0));
     let slot = model.state.edit_slots().get_mut(pod).unwrap();
@@ -163,7 +163,7 @@ async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
         published.volumes = volumes::rows(&model);
     });
     assert_eq!(
-        view::of(&site.published.borrow()).volume_backups,
+        view::cluster_view(&site.published.borrow()).volume_backups,
         [id.clone()].into()
     );
 
@@ -200,7 +200,7 @@ async fn the_planner_gets_a_proof_of_a_saved_volume_until_a_listing_fails() {
 #[test]
 fn the_view_has_what_decides_whether_a_backup_can_be_restored() {
     let mut published = samples::published(&samples::healthy_model());
-    let etcd = view::of(&published).etcd;
+    let etcd = view::cluster_view(&published).etcd;
     assert!(
         !(etcd.has_certificates
             || etcd.requires_client_certificates
@@ -220,7 +220,7 @@ fn the_view_has_what_decides_whether_a_backup_can_be_restored() {
         [("etcd".to_owned(), "a".repeat(64).parse().unwrap())].into();
     target.program.version = EtcdVersion::parse("3.6.1");
     *published.state.edit_authentication() = true;
-    let etcd = view::of(&published).etcd;
+    let etcd = view::cluster_view(&published).etcd;
     assert!(
         etcd.has_certificates
             && etcd.requires_client_certificates
@@ -231,14 +231,14 @@ fn the_view_has_what_decides_whether_a_backup_can_be_restored() {
     assert!(etcd.restore_obstacle.unwrap().contains("etcdutl"));
 
     published.target.program.version = EtcdVersion::parse("3.4.23");
-    assert_eq!(view::of(&published).etcd.restore_obstacle, None);
+    assert_eq!(view::cluster_view(&published).etcd.restore_obstacle, None);
 }
 
 #[test]
 fn the_view_tells_a_lost_quorum_from_members_out_of_reach() {
     let mut published = samples::published(&samples::healthy_model());
     published.target.needs.mem.0 = 256;
-    let members = view::of(&published).members;
+    let members = view::cluster_view(&published).members;
     assert!(members.is_any_healthy && members.snapshot_obstacle.is_none());
     assert_eq!(
         (members.memory_bytes, members.file_bytes, members.used_bytes),
@@ -247,13 +247,13 @@ fn the_view_tells_a_lost_quorum_from_members_out_of_reach() {
 
     published.status.health.healthy.clear();
     for (serving, expected) in [
-        (Serving::Absent("it has no leader".to_owned()), false),
-        (Serving::Seen(Witness::Executor), true),
+        (Serving::NotServing("it has no leader".to_owned()), false),
+        (Serving::Seen(ServingWitness::Executor), true),
     ] {
         for voter in published.status.health.serving.values_mut() {
             *voter = serving.clone();
         }
-        let members = view::of(&published).members;
+        let members = view::cluster_view(&published).members;
         assert_eq!(members.is_any_serving, expected, "{serving:?}");
         assert!(!members.is_any_healthy && members.snapshot_obstacle.is_some());
     }

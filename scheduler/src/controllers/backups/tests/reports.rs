@@ -5,7 +5,7 @@ use std::fs;
 use super::*;
 use crate::controllers::backups::reports::BackupReporter;
 
-fn reporter(site: &Site) -> BackupReporter {
+fn reporter(site: &BackupFixture) -> BackupReporter {
     BackupReporter {
         backups: Arc::clone(&site.backups),
         breaker: site.wiring.members.breaker.clone(),
@@ -15,7 +15,7 @@ fn reporter(site: &Site) -> BackupReporter {
     }
 }
 
-fn metrics(site: &Site, reporter: &BackupReporter) -> String {
+fn metrics(site: &BackupFixture, reporter: &BackupReporter) -> String {
     reporter.publish();
     reporter
         .metrics
@@ -24,7 +24,7 @@ fn metrics(site: &Site, reporter: &BackupReporter) -> String {
 }
 
 /// Returns the labels and values of all series of the metric `etcd_scheduler_backup_trouble`.
-fn troubles(site: &Site, reporter: &BackupReporter) -> String {
+fn troubles(site: &BackupFixture, reporter: &BackupReporter) -> String {
     let metrics = metrics(site, reporter);
     let troubles = metrics
         .lines()
@@ -34,7 +34,7 @@ fn troubles(site: &Site, reporter: &BackupReporter) -> String {
 
 #[tokio::test]
 async fn a_refused_delete_has_a_metric_and_one_event() {
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     let reporter = reporter(&site);
     let oldest = site.back_up().await;
     site.back_up().await;
@@ -61,7 +61,7 @@ async fn a_refused_delete_has_a_metric_and_one_event() {
 
 #[tokio::test]
 async fn a_worse_backup_has_a_metric_until_the_better_one_is_deleted() {
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     let reporter = reporter(&site);
     etcdctl(&site.etcd, &["put", "key", "value"]);
     let good = site.back_up().await;
@@ -82,7 +82,7 @@ async fn a_worse_backup_has_a_metric_until_the_better_one_is_deleted() {
 #[tokio::test]
 async fn a_backup_from_the_future_is_not_the_newest_in_the_metrics() {
     const MINUTE_MS: u64 = 60_000;
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     let (reporter, now_ms) = (reporter(&site), clock::now().0);
     let store = site.backups.open_store().await.unwrap();
     let (ahead_ms, newest_ms) = (
@@ -113,7 +113,7 @@ async fn a_backup_from_the_future_is_not_the_newest_in_the_metrics() {
 
 #[tokio::test]
 async fn a_failed_backup_has_one_event_and_outlasts_the_scheduler() {
-    let site = Site::new().await;
+    let site = BackupFixture::new().await;
     site.publish(|published| published.status.health.healthy.clear());
     let running = site.backups.create("alice", None).await.unwrap();
     let failed = format!("backup {} failed", running.backup.id);

@@ -5,10 +5,10 @@ use etcd_backup::Store;
 use etcd_backup::settings::{
     ALLOW_UNENCRYPTED, allows_unencrypted, has_key, likely_mistakes,
 };
-use etcd_backup::store::SILENT_FOR;
+use etcd_backup::store::STORE_RESPONSE_TIMEOUT;
 use etcd_config::Options;
 
-use super::{Access, TIMEOUT};
+use super::{InspectionAccess, TIMEOUT};
 use crate::adapters::secrets::SecretReader;
 use etcd_backup_service::read_credentials;
 use etcd_backup_service::store_url;
@@ -64,7 +64,7 @@ pub(super) async fn validate_key_is_kept(
 /// credentials.
 pub(super) async fn test_store(
     options: &Options,
-    access: Access<'_>,
+    access: InspectionAccess<'_>,
 ) -> Result<(), String> {
     let settings =
         read_credentials(access.secrets, options.backup.credentials.as_deref()).await?;
@@ -86,10 +86,10 @@ pub(super) async fn test_store(
     // Only a configured store is tested, because the scheduler creates the default store itself.
     if options.backup.store.is_some() {
         store
-            .look_for_directory(false, SILENT_FOR)
+            .look_for_directory(false, STORE_RESPONSE_TIMEOUT)
             .await
             .map_err(explain)?;
-        store.try_out().await.map_err(explain)?;
+        store.test_write_and_read().await.map_err(explain)?;
     }
     // The scheduler stores no unencrypted backup next to encrypted ones, so without a key every new
     // backup would fail.

@@ -13,7 +13,7 @@ use crate::adapters::store::{Store, StoreError};
 use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::stored::options_of;
 use crate::controllers::options::unreadable;
-use crate::options_gate::{Findings, Refusals};
+use crate::options_gate::{InspectionFindings, OptionRefusals};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Preview {
@@ -32,7 +32,7 @@ pub(crate) struct Preview {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PreviewError {
     #[error(transparent)]
-    Refused(Refusals),
+    Refused(OptionRefusals),
     #[error("{}", unreadable::ADVICE)]
     NoStoredOptions,
 }
@@ -42,7 +42,7 @@ pub(crate) enum PreviewError {
 pub(crate) fn preview(
     store: &Store,
     start: &StartOptions,
-    findings: &Findings,
+    findings: &InspectionFindings,
 ) -> Result<Result<Preview, PreviewError>, StoreError> {
     let Some(service) = StoredService::read(store, start, &findings.binaries)? else {
         return Ok(Err(PreviewError::NoStoredOptions));

@@ -12,7 +12,8 @@ use crate::controllers::options::start_options::StartOptions;
 use crate::controllers::options::stored::options_of;
 use crate::controllers::options::{rollback, unreadable};
 use crate::options_gate::{
-    self, Binaries, Configuration, Findings, Permit, Proposal, Refusals, Way,
+    self, Binaries, Configuration, InspectionFindings, OptionRefusals, Proposal,
+    ProposalKind, TargetPermit,
 };
 
 pub(super) struct StoredService {
@@ -117,17 +118,24 @@ impl StoredService {
             None => first_proposal(start),
             Some(_) if self.has_other_options => Proposal {
                 before_update: self.before_update.clone(),
-                ..Proposal::new(Way::Start, start.options.clone(), start.given.clone())
+                ..Proposal::new(
+                    ProposalKind::Start,
+                    start.options.clone(),
+                    start.given.clone(),
+                )
             },
             Some(current) => Proposal::new(
-                Way::Restart,
+                ProposalKind::Restart,
                 current.options.in_process_of(&start.options),
                 current.given.clone(),
             ),
         }
     }
 
-    pub(super) fn validate(&self, findings: &Findings) -> Result<Permit, Refusals> {
+    pub(super) fn validate(
+        &self,
+        findings: &InspectionFindings,
+    ) -> Result<TargetPermit, OptionRefusals> {
         options_gate::validate(
             self.current.as_ref(),
             &self.proposal(),

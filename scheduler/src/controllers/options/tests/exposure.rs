@@ -45,7 +45,7 @@ fn missing_at_first_start(start: &StartOptions) -> Vec<MissingProtection> {
 fn refusals(
     current: &StartOptions,
     next: &StartOptions,
-    findings: &Findings,
+    findings: &InspectionFindings,
 ) -> Vec<String> {
     let service = Service::new();
     let InitialState { model, version, .. } =
@@ -112,7 +112,7 @@ fn on_dcos_client_certificates_need_a_protected_state_and_protected_backups() {
         state.clone(),
         &json!({"backup": {"credentials": "secret:backup"}}),
     );
-    let without_key = Findings {
+    let without_key = InspectionFindings {
         lacks_backup_key: true,
         ..usual()
     };

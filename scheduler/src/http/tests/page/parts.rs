@@ -56,7 +56,7 @@ async fn without_a_quorum_nothing_is_in_sync_or_offered_to_stop() {
 #[tokio::test]
 async fn a_cause_is_shown_once() {
     let mut model = samples::healthy_model();
-    model.see(SlotName::of(1), |seen| {
+    model.update_seen(SlotName::of(1), |seen| {
         seen.task.as_mut().unwrap().state = TaskState::Unreachable;
         seen.probe_mut().unwrap().answer = Err("no answer".into());
     });
@@ -85,12 +85,12 @@ async fn overview_after_a_pass(model: &etcd_planner::Model) -> String {
 async fn an_outage_has_one_count_of_voters_and_each_remedy_once() {
     let mut model = samples::healthy_model();
     for pod in [SlotName::of(1), SlotName::of(2)] {
-        model.see(pod, |seen| {
+        model.update_seen(pod, |seen| {
             seen.task.as_mut().unwrap().state = TaskState::Unreachable;
             seen.probe_mut().unwrap().answer = Err("no answer".into());
         });
     }
-    model.see(SlotName::of(0), |seen| {
+    model.update_seen(SlotName::of(0), |seen| {
         let answer = seen.probe_mut().unwrap().answer.as_mut().unwrap();
         (answer.leader, answer.linearizable) = (None, false);
     });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use etcd_api::configurations::ChangePreview;
 use etcd_config::load::{Sources, cleared, load};
 use etcd_config::{DeployStrategy, merged};
-use etcd_launch::write_program;
+use etcd_launch::write_executable;
 use etcd_planner::Model;
 use etcd_universe::{Package, release, render};
 use serde_json::{Value, json};
@@ -53,7 +53,7 @@ fn build_package(root: &Path) -> Package {
     for version in VERSIONS {
         fs::create_dir(root.join(version)).unwrap();
         for name in ["etcd", "etcdctl", "etcdutl"] {
-            write_program(
+            write_executable(
                 &root.join(version).join(name),
                 format!("#!/bin/sh\necho etcd Version: {version}\n"),
             )
@@ -63,7 +63,7 @@ fn build_package(root: &Path) -> Package {
     let archives = VERSIONS.map(|version| format!("etcd-v{version}-linux-amd64.tar.gz"));
     let programs = ["etcd-scheduler", "etcd-executor", "dcos-etcd"].map(str::to_owned);
     for name in programs.iter().chain(&archives) {
-        write_program(&root.join(name), name).unwrap();
+        write_executable(&root.join(name), name).unwrap();
     }
     let parts = release::Parts {
         programs: root.to_owned(),
@@ -150,7 +150,7 @@ impl Installation {
         state.started = Arc::new(StartOptions::new(&loaded, marathon));
         let options = state.started.effective(&state.store).unwrap().options;
         let history = EtcdHistory::read(&state.store).unwrap();
-        let served = binaries::at_source(
+        let served = binaries::preview_binaries(
             &options,
             &state.started.marathon.package_etcds,
             &history,
@@ -210,8 +210,10 @@ impl Installation {
         self.service.publisher.send_replace(Arc::new(published));
         let event_loop = async {
             while let Some(order) = orders.recv().await {
-                let (event, _) =
-                    order.command.judge(&world.model, "alice".into()).unwrap();
+                let (event, _) = order
+                    .command
+                    .validate(&world.model, "alice".into())
+                    .unwrap();
                 world.model.apply(event, world.now);
                 order.reply.send(Ok(Default::default())).unwrap();
             }

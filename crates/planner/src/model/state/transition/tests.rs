@@ -76,7 +76,7 @@ fn label(cluster: &Cluster) -> String {
     else {
         return format!("{lifecycle:?}");
     };
-    let current = if cluster.is_unknown() {
+    let current = if cluster.is_identity_unknown() {
         "Adopting"
     } else {
         "Running"
@@ -117,7 +117,8 @@ fn explore() -> BTreeSet<(String, String, String)> {
             // States with the same label can differ in the stage of their restore, which includes
             // any earlier restore that it has superseded. So the stage is part of the key.
             let stage = next.restore().map(|restore| &restore.stage);
-            let visited_key = format!("{} {} {stage:?}", label(&next), next.is_unknown());
+            let visited_key =
+                format!("{} {} {stage:?}", label(&next), next.is_identity_unknown());
             if next.restores <= 3 && seen.insert(visited_key) {
                 open.insert(0, next);
             }

@@ -5,7 +5,7 @@ use etcd_launch::{MemberId, PodGeneration, TlsStage};
 use super::*;
 use crate::model::offer::{AgentId, ExecutorId, Megabytes, TaskId};
 use crate::model::programs::Programs;
-use crate::model::state::{Enrolled, Launch, Membership};
+use crate::model::state::{EnrolledMember, Launch, Membership};
 
 #[derive(Debug)]
 struct TestPermit;
@@ -114,7 +114,7 @@ fn launch(slot: &mut Slot) {
 fn slot_in(state: UpdateStage) -> Slot {
     let (mut slot, input) = match state {
         UpdateStage::Idle => {
-            let voter = Enrolled {
+            let voter = EnrolledMember {
                 member_id: MemberId(1),
                 peer_url: String::new(),
                 launched: true,

@@ -8,9 +8,9 @@ use etcd_launch::health::Diagnostics;
 use etcd_launch::{
     ClusterId, EtcdSigns, LogPosition, OpenFiles, Refusal, SlotName, TlsStage,
 };
-use etcd_planner::model::adoption::{NotAdopted, TaskFound};
+use etcd_planner::model::adoption::{FoundTask, NotAdopted};
 use etcd_planner::model::command::Command;
-use etcd_planner::model::effect::{Effect, Operation};
+use etcd_planner::model::effect::{Effect, OfferOperation};
 use etcd_planner::model::evidence::{AuthState, ClientCheckError};
 use etcd_planner::model::observation::{MonotonicTime, Observation};
 use etcd_planner::model::observed::{
@@ -130,7 +130,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
             .model
             .seen_mut(POD)
             .unwrap()
-            .disk_room
+            .disk_space_report
             .as_mut()
             .unwrap();
         room.at = now;
@@ -412,7 +412,7 @@ pub(super) fn conditions_after(trigger: Trigger) -> Vec<Condition> {
 /// different cluster ID.
 fn list_task_of_later_cluster(scenario: &mut Scenario) {
     scenario.answer(&PODS, |answer| answer.linearizable = false);
-    let task = TaskFound {
+    let task = FoundTask {
         reservation_id: ReservationId("later".into()),
         task_id: TaskId("later".into()),
         executor_id: ExecutorId("later".into()),
@@ -483,7 +483,7 @@ fn drop_reservations(scenario: &mut Scenario, attempts: usize) {
         generation: Default::default(),
         offer_id: etcd_planner::model::offer::OfferId("dropped".into()),
         agent_id: placement.agent_id.clone(),
-        operations: vec![Operation::Reserve(placement)],
+        operations: vec![OfferOperation::Reserve(placement)],
     };
     scenario.plan_with(vec![accept; attempts]);
 }

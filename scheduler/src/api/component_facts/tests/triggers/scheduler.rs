@@ -40,7 +40,7 @@ use crate::samples;
 use crate::start::supervisor::Supervisor;
 use crate::state::published::Published;
 use crate::state::{clock, facts};
-use crate::told::events::Journal;
+use crate::telemetry::events::Journal;
 
 type Trigger = fn(&mut Scheduler);
 
@@ -159,7 +159,7 @@ pub(super) const TRIGGERS: &[(Code, Trigger)] = &[
         scheduler
             .state
             .certificates
-            .follow_key(&[StandbyReport::default()]);
+            .sync_with_key_file(&[StandbyReport::default()]);
     }),
     (Code::MemberNamesUser, |scheduler| {
         // The mock etcd answers with a gRPC message that has only an empty header, which means that

@@ -1,0 +1,274 @@
+//! Tests the release guard with all combinations of its inputs.
+
+use etcd_launch::volume_jobs::KeptData;
+use etcd_launch::{LogPosition, MemberId, SupersededIdentity};
+
+use super::*;
+use crate::model::backup_proof::{BackupChecks, PROOF_LIFETIME, Storage};
+use crate::model::offer::ReservationId;
+use crate::model::state::{Failures, Origin, Placement, Upload, VolumeFault};
+use crate::model::time::Timestamp;
+
+const POD: PodIndex = PodIndex(1);
+const FORMER: SupersededIdentity = SupersededIdentity {
+    cluster_id: ClusterId(1),
+    member_id: MemberId(1),
+};
+const RESEEDED: ClusterId = ClusterId(2);
+const BACKUP: &str = "backup";
+
+fn copies() -> Vec<DataCopy> {
+    let custodies = [
+        Custody::Unsaved,
+        Custody::Saving(Upload {
+            secret: String::new(),
+            since: Timestamp(0),
+        }),
+        Custody::Saved(VolumeBackup {
+            id: BACKUP.to_owned(),
+            is_database_only: false,
+        }),
+        Custody::Superseded(Successor::Backup(BACKUP.to_owned())),
+        Custody::Superseded(Successor::Cluster(RESEEDED)),
+        Custody::Superseded(Successor::Voters),
+        Custody::Discarded,
+    ];
+    let found = Some(KeptData {
+        owner: FORMER,
+        log_end: LogPosition { term: 2, index: 9 },
+        lacks_wal: false,
+    });
+    let copy = |custody| DataCopy {
+        cluster_id: FORMER.cluster_id,
+        found,
+        custody,
+        origin: Origin::default(),
+    };
+    custodies.map(copy).into()
+}
+
+/// Returns one volume for each kind of owner.
+fn owners() -> Vec<Volume> {
+    let left =
+        Volume::left_by(POD, Placement::sample("r"), Timestamp(0), "").used_by(FORMER);
+    let mut volumes = vec![
+        Volume::new(POD, Placement::sample("r")),
+        left.clone(),
+        left.clone().for_operator(),
+    ];
+    for volume in [left.clone(), left.unused()] {
+        for decision in [
+            None,
+            Some(ReleaseDecision::DeleteIfSaved),
+            Some(ReleaseDecision::Discard),
+        ] {
+            volumes.push_mut(volume.clone()).disown(decision);
+        }
+    }
+    volumes
+}
+
+/// Returns a volume for each combination of owner, listing, fault and up to two data copies.
+fn volumes() -> Vec<Volume> {
+    let listings = [
+        Listing::Known,
+        Listing::Unread,
+        Listing::Requested,
+        Listing::Listed(Failures::default()),
+        Listing::Failed(String::new()),
+    ];
+    let mut lists = vec![Vec::new()];
+    for (position, first) in copies().into_iter().enumerate() {
+        lists.push(vec![first.clone()]);
+        lists.extend(
+            copies()
+                .into_iter()
+                .skip(position)
+                .map(|second| vec![first.clone(), second]),
+        );
+    }
+    let mut volumes = Vec::new();
+    for mut volume in owners() {
+        for listing in &listings {
+            for fault in [
+                None,
+                Some(VolumeFault::Missing),
+                Some(VolumeFault::Unwritable),
+            ] {
+                for list in &lists {
+                    volume.edit_contents().listing = listing.clone();
+                    volume.edit_contents().copies.clone_from(list);
+                    *volume.edit_fault() = fault;
+                    volumes.push(volume.clone());
+                }
+            }
+        }
+    }
+    volumes
+}
+
+/// What is known about the backup at the time of a deletion.
+#[derive(Clone, Debug)]
+struct Catalog {
+    known: KnownBackups,
+    now: Timestamp,
+    is_proof: bool,
+}
+
+impl Catalog {
+    fn backups(&self) -> Backups<'_> {
+        Backups {
+            known: &self.known,
+            now: self.now,
+            spare: None,
+        }
+    }
+}
+
+fn catalogs() -> Vec<Catalog> {
+    let checks = |check| BackupChecks::from([(BACKUP.to_owned(), check)]);
+    let listed = |volume: &str, check| {
+        KnownBackups::proved(&[ReservationId(volume.to_owned())], checks(check))
+    };
+    let restorable = || BackupCheck::Restorable(Storage::Durable);
+    let listed_at = Timestamp(2);
+
+    let mut cached = listed("r", restorable());
+    cached.record_checks(checks(restorable()));
+    let mut offered_later = listed("r", restorable());
+    for request in offered_later.requests.values_mut() {
+        request.since = listed_at;
+    }
+    let mut uploaded = listed("r", BackupCheck::Deleted);
+    uploaded.record_upload(BACKUP);
+    let expiry = listed_at.plus(PROOF_LIFETIME);
+    let rows = [
+        (listed("r", restorable()), Timestamp(expiry.0 - 1), true),
+        (listed("r", restorable()), expiry, false),
+        (listed("another volume", restorable()), listed_at, false),
+        (offered_later, listed_at, false),
+        (cached, listed_at, false),
+        (uploaded, listed_at, false),
+        (
+            listed("r", BackupCheck::Unconfirmed(String::new())),
+            listed_at,
+            false,
+        ),
+        (
+            listed("r", BackupCheck::Lost(String::new())),
+            listed_at,
+            false,
+        ),
+        (KnownBackups::default(), listed_at, false),
+    ];
+    rows.map(|(known, now, is_proof)| Catalog {
+        known,
+        now,
+        is_proof,
+    })
+    .into()
+}
+
+/// Returns every combination of backup catalog and cluster state that a deletion may meet.
+fn situations() -> Vec<(Catalog, Voters)> {
+    let mut cluster_states = vec![ClusterState::NeverFormed, ClusterState::Unknown];
+    for cluster in [RESEEDED, ClusterId(3)] {
+        cluster_states.extend([
+            ClusterState::WithoutQuorum(cluster),
+            ClusterState::Serving(cluster),
+        ]);
+    }
+    let mut situations = Vec::new();
+    for catalog in catalogs() {
+        for &cluster_state in &cluster_states {
+            for with_lost_member in [BTreeSet::new(), [POD].into()] {
+                for unsaved in [vec![], vec![FORMER.cluster_id]] {
+                    let with_lost_member = with_lost_member.clone();
+                    situations.push((
+                        catalog.clone(),
+                        Voters {
+                            cluster_state,
+                            with_lost_member,
+                            unsaved,
+                        },
+                    ));
+                }
+            }
+        }
+    }
+    situations
+}
+
+fn have_voters_its_writes(voters: &Voters) -> bool {
+    voters.cluster_state == ClusterState::NeverFormed
+        || matches!(voters.cluster_state, ClusterState::Serving(_))
+            && voters.unsaved.is_empty()
+}
+
+/// The expected answer to whether a copy may be deleted. It lists the cases that prove the copy
+/// redundant, and in any other case the guard has to keep the copy.
+fn is_redundant(copy: &DataCopy, catalog: &Catalog, voters: &Voters) -> bool {
+    let is_in_backup = copy.backup_id().is_some() && catalog.is_proof;
+    let is_in_cluster = copy.custody == Custody::Superseded(Successor::Cluster(RESEEDED))
+        && voters.cluster_state == ClusterState::Serving(RESEEDED);
+    let is_with_voters = copy.custody == Custody::Superseded(Successor::Voters)
+        && have_voters_its_writes(voters);
+    is_in_backup || is_in_cluster || is_with_voters || copy.custody == Custody::Discarded
+}
+
+#[test]
+fn a_copy_goes_only_with_a_proof_that_holds_now() {
+    let volume = Volume::new(POD, Placement::sample("r"));
+    for (catalog, voters) in situations() {
+        for copy in copies() {
+            let is_permitted =
+                permit(Subject::Copy(&volume, &copy), &catalog.backups(), &voters)
+                    .is_ok();
+            assert_eq!(
+                is_permitted,
+                is_redundant(&copy, &catalog, &voters),
+                "{copy:?} {catalog:?} {voters:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_volume_goes_only_if_nobody_claims_it_and_all_its_data_is_spare() {
+    let (situations, mut permits) = (situations(), 0);
+    for volume in volumes() {
+        let (listing, copies) = (&volume.contents().listing, &volume.contents().copies);
+        let is_listed = matches!(listing, Listing::Listed(_));
+        let has_unsaved_copy = copies.iter().any(DataCopy::is_unsaved);
+        for (catalog, voters) in &situations {
+            let is_awaited = *listing == Listing::Requested
+                || has_unsaved_copy && (is_listed || !voters.unsaved.is_empty());
+            let is_unclaimed =
+                volume.is_unowned() && voters.with_lost_member.is_empty() && !is_awaited;
+            let are_copies_spare = copies
+                .iter()
+                .all(|copy| is_redundant(copy, catalog, voters));
+            let is_data_spare = match volume.owner() {
+                Owner::Nobody(_, Some(ReleaseDecision::Discard)) => true,
+                Owner::Nobody(_, Some(ReleaseDecision::DeleteIfSaved)) => {
+                    is_listed && are_copies_spare
+                }
+                Owner::Nobody(departure, None) => {
+                    (is_listed || *listing == Listing::Known)
+                        && are_copies_spare
+                        && (!departure.had_voter || have_voters_its_writes(voters))
+                }
+                Owner::Slot | Owner::Pod(..) => false,
+            };
+            let permitted = [Subject::Reservation(&volume), Subject::Volume(&volume)]
+                .map(|subject| permit(subject, &catalog.backups(), voters).is_ok());
+            let expected = [
+                is_unclaimed,
+                is_unclaimed && is_data_spare && !volume.is_unwritable(),
+            ];
+            assert_eq!(permitted, expected, "{volume:?} {catalog:?} {voters:?}");
+            permits += usize::from(permitted[1]);
+        }
+    }
+    assert!(permits > 0);
+}

@@ -1,0 +1,232 @@
+//! Attributes each event to the operator request that caused it.
+//!
+//! The web UI collapses these events under their request. A problem that merely happens during a
+//! request is therefore attributed to no request, so that it stays visible.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use etcd_api::events::What;
+use etcd_conditions::Code;
+use etcd_launch::SlotName;
+use etcd_planner::model::overrides::PlanName;
+use etcd_planner::model::state::{Slot, Stage};
+
+use super::NewEvent;
+use crate::state::published::Published;
+
+/// How long a request stays open after a defragmentation, since the new size of the database is
+/// measured a little later.
+const SIZE_MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The operator requests in progress. Each is identified by the sequence number of its event.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    /// The newest request that concerns the whole service, until its work is done.
+    of_service: Option<u64>,
+    /// The request that each pod is working on, until the pod is healthy with nothing pending.
+    of_pods: BTreeMap<SlotName, u64>,
+}
+
+impl Requests {
+    pub(super) fn begin(&mut self, request: u64, pod: Option<SlotName>) {
+        match pod {
+            Some(pod) => drop(self.of_pods.insert(pod.current(), request)),
+            None => self.of_service = Some(request),
+        }
+    }
+
+    /// Sets `follows` in the events of one planner pass to the request that caused each, and
+    /// forgets the requests that are complete.
+    pub(super) fn assign(&mut self, events: &mut [NewEvent], after: &Published) {
+        for event in events {
+            event.follows = self.request_of_event(event, after);
+        }
+        self.of_pods.retain(|pod, _| !is_pod_idle(*pod, after));
+        let pods = &self.of_pods;
+        let is_open = |request: &u64| {
+            pods.values().any(|it| it == request) || has_requested_work(after)
+        };
+        self.of_service = self.of_service.filter(is_open);
+    }
+
+    fn request_of_event(&mut self, event: &NewEvent, after: &Published) -> Option<u64> {
+        match (&event.what, event.pod) {
+            (What::CertificateExpires { .. } | What::FaultBegan { .. }, _) => None,
+            (What::WaitingChanged { code: Some(code) }, _)
+                if Code::named(code).is_fault() =>
+            {
+                None
+            }
+            (What::WaitingChanged { code }, pod)
+                if pod.is_none_or(|pod| {
+                    code.is_some() && after.status.faults_of(pod).next().is_none()
+                }) =>
+            {
+                pod.and_then(|pod| self.request_of_pod(pod))
+                    .or(self.of_service)
+            }
+            (
+                What::StopAsked { .. }
+                | What::MemberLeaves { .. }
+                | What::PlacementChosen { .. },
+                Some(pod),
+            ) => {
+                let request = self.request_of_pod(pod).or(self.of_service)?;
+                self.begin(request, Some(pod));
+                Some(request)
+            }
+            (what, Some(pod)) => {
+                let is_fine = after.status.health.healthy.contains(&pod)
+                    || matches!(what, What::Defragmented { .. });
+                self.request_of_pod_or_service(pod, is_fine)
+            }
+            // A leader transfers its leadership before a requested stop. If the old leader is down
+            // without a request, the leader change belongs to no request.
+            (What::LeaderMoved { from, .. }, None) => {
+                let name = from.as_deref()?.trim_end_matches("-leaving");
+                let pod = name.parse().ok()?;
+                let is_fine = after.status.health.healthy.contains(&pod);
+                self.request_of_pod_or_service(pod, is_fine)
+            }
+            (What::UsersSwitched { .. } | What::ClusterForming { .. }, None)
+            | (What::ClusterFormed { .. }, None) => self.of_service,
+            _ => None,
+        }
+    }
+
+    fn request_of_pod_or_service(&self, pod: SlotName, is_fine: bool) -> Option<u64> {
+        match self.request_of_pod(pod) {
+            Some(request) => Some(request),
+            None if is_fine => self.of_service,
+            None => None,
+        }
+    }
+
+    fn request_of_pod(&self, pod: SlotName) -> Option<u64> {
+        self.of_pods.get(&pod.current()).copied()
+    }
+}
+
+/// Whether a plan, a replacement or a defragmentation is in progress. The recovery plan does not
+/// count, so that a pod's automatic recovery keeps no request open.
+pub(crate) fn has_requested_work(now: &Published) -> bool {
+    let mut plans = now.status.plans.iter();
+    plans.any(|plan| plan.is_active() && plan.name != PlanName::Recovery.as_str())
+        || now.state.slots().values().any(Slot::is_to_be_replaced)
+        || now
+            .pods()
+            .iter()
+            .any(|pod| is_being_defragmented(*pod, now))
+}
+
+fn is_pod_idle(pod: SlotName, now: &Published) -> bool {
+    let slots = now.state.slots();
+    let is_done = slots.get(pod).is_none_or(|slot| {
+        let stops = slot.running().is_some_and(|it| it.stop_asked.is_some());
+        let is_asked = slot.restart().is_some() || slot.paused().is_some();
+        now.status.health.healthy.contains(&pod)
+            && !stops
+            && !is_asked
+            && !slot.is_to_be_replaced()
+    });
+    is_done
+        && !slots.has(pod.leaving())
+        && !now.facts.waiting.contains_key(&pod)
+        && !is_being_defragmented(pod, now)
+}
+
+/// Whether the pod is waiting for its defragmentation, or for the measurement of its database size
+/// afterwards.
+fn is_being_defragmented(pod: SlotName, now: &Published) -> bool {
+    let maintenance = now.state.maintenance();
+    let mut steps = maintenance.round.iter().flat_map(|round| &round.steps);
+    steps.any(|(index, step)| {
+        *index == pod
+            && match step.stage {
+                Stage::Done { at, size_after, .. } => {
+                    size_after.is_none() && now.at < at.plus(SIZE_MEASUREMENT_TIMEOUT)
+                }
+                _ => maintenance.open().is_some(),
+            }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_planner::Model;
+
+    use super::*;
+    use crate::samples;
+
+    const REQUEST: u64 = 7;
+
+    fn without(pods: &[u16]) -> Model {
+        let mut model = samples::healthy_model();
+        for pod in pods {
+            model.update_seen(SlotName::of(*pod), |it| {
+                it.task = None;
+                it.set_probe(None);
+            });
+        }
+        model
+    }
+
+    /// Simulates one planner pass that emits `event` and leaves the pods in `down` unhealthy.
+    /// Returns the request to which the event is attributed.
+    fn follows(requests: &mut Requests, event: NewEvent, down: &[u16]) -> Option<u64> {
+        let mut events = [event];
+        requests.assign(&mut events, &samples::published(&without(down)));
+        events[0].follows
+    }
+
+    fn stops(pod: u16) -> NewEvent {
+        let task_id = "t".to_owned();
+        NewEvent::of_pod(SlotName::of(pod), What::StopAsked { task_id })
+    }
+
+    fn waits(pod: u16) -> NewEvent {
+        NewEvent::of_pod(SlotName::of(pod), What::WaitingChanged { code: None })
+    }
+
+    fn leads_no_more(pod: &str) -> NewEvent {
+        let (from, to) = (Some(pod.to_owned()), "etcd-2".to_owned());
+        NewEvent::of_service(What::LeaderMoved { from, to })
+    }
+
+    #[test]
+    fn a_request_for_a_pod_lasts_until_the_pod_is_at_rest() {
+        let mut requests = Requests::default();
+        requests.begin(REQUEST, Some(SlotName::of(1)));
+        for (event, down, expected) in [
+            (stops(1), &[1][..], Some(REQUEST)),
+            (leads_no_more("etcd-1"), &[1], Some(REQUEST)),
+            (waits(2), &[1], None),
+            (leads_no_more("etcd-0"), &[1], None),
+            (waits(1), &[], Some(REQUEST)),
+            (stops(1), &[1], None),
+        ] {
+            let found = follows(&mut requests, event.clone(), down);
+            assert_eq!(found, expected, "{event:?}");
+        }
+    }
+
+    #[test]
+    fn troubles_during_a_plan_belong_to_no_request() {
+        let mut requests = Requests::default();
+        requests.begin(REQUEST, None);
+        let lost = NewEvent::of_service(What::SubscriptionLost);
+        for (event, down, expected) in [
+            (stops(1), &[1][..], Some(REQUEST)),
+            (waits(1), &[1], Some(REQUEST)),
+            (waits(2), &[1, 2], None),
+            (leads_no_more("etcd-0"), &[0, 1], None),
+            (lost, &[1], None),
+            (waits(1), &[], Some(REQUEST)),
+            (stops(2), &[2], None),
+        ] {
+            let found = follows(&mut requests, event.clone(), down);
+            assert_eq!(found, expected, "{event:?}");
+        }
+    }
+}
