@@ -5,6 +5,7 @@ pub(crate) mod aside_removal;
 pub(crate) mod data_gate;
 pub(crate) mod directories;
 pub(crate) mod files;
+pub(crate) mod incoming_snapshot;
 pub(crate) mod kept_data;
 pub(crate) mod wal_reserve;
 

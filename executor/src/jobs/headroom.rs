@@ -2,7 +2,7 @@
 //! Mesos kills the whole container if it exceeds either limit.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_launch::volume_jobs::{HEADROOM_BYTES, JobState};
@@ -89,9 +89,13 @@ fn disk_shortage(data: &Path, volume_bytes: u64) -> io::Result<Option<&'static s
 
 /// Syncs a growing file to disk at short intervals. One large sync at the end would delay the
 /// member's WAL writes on the same disk, and dirty pages count against the memory limit.
-pub(crate) async fn keep_flushing(path: &Path) -> ! {
+///
+/// `growing_file` returns the file's path, or `None` while there is no such file.
+pub(crate) async fn keep_flushing(growing_file: impl Fn() -> Option<PathBuf>) -> ! {
     loop {
-        if let Ok(file) = tokio::fs::File::open(path).await {
+        if let Some(path) = growing_file()
+            && let Ok(file) = tokio::fs::File::open(path).await
+        {
             // Errors are ignored here, since the writer of the file notices a failed disk itself.
             let _ = file.sync_data().await;
         }

@@ -95,7 +95,7 @@ pub(crate) async fn download_to_volume(
     let download = TemporaryFile(data.join(volume::DOWNLOAD));
     tokio::select! {
         result = download_snapshot(url, &download.0, progress) => result?,
-        never = headroom::keep_flushing(&download.0) => match never {},
+        never = headroom::keep_flushing(|| Some(download.0.clone())) => match never {},
     }
     Ok(download)
 }
@@ -169,7 +169,7 @@ async fn restore_copy(
     let database = directories.data.join(UNFINISHED).join(volume::DATABASE);
     tokio::select! {
         result = build(spec, version, directories, &snapshot.0) => result?,
-        never = headroom::keep_flushing(&database) => match never {},
+        never = headroom::keep_flushing(|| Some(database.clone())) => match never {},
     }
     // The kernel frees a deleted file's pages and blocks at its last close. etcd's start does not wait for that.
     let last_handle = File::open(&snapshot.0);

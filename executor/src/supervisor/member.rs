@@ -1,6 +1,6 @@
 //! All runs of the member in one container: start, watch, restart, stop.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use error::MemberError;
@@ -17,8 +17,10 @@ use etcd_launch::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::jobs::headroom;
 use crate::log::data_signs::{self, DataSign};
 use crate::log::log_findings::LogFindings;
+use crate::log::snapshot_progress::SnapshotProgress;
 use crate::process::etcd_arguments::etcd_arguments;
 use crate::process::etcd_process::{EtcdEnd, EtcdProcess};
 use crate::process::log_in_memory::KeptEntries;
@@ -28,7 +30,9 @@ use crate::supervisor::certificates::{CLIENT_FILE, SERVER_CA_FILE};
 use crate::supervisor::reporter::{EtcdSeen, Reporter};
 use crate::supervisor::{backoff, progress};
 use crate::volume::directories::Directories;
-use crate::volume::{self, aside_removal, data_gate, files, kept_data, wal_reserve};
+use crate::volume::{
+    self, aside_removal, data_gate, files, incoming_snapshot, kept_data, wal_reserve,
+};
 
 mod error;
 mod late_learner;
@@ -373,6 +377,7 @@ impl<R: Reporter> Member<'_, R> {
         let first_answer = tokio::select! {
             // Boxed, since its large state would be part of every outer future.
             answer = Box::pin(self.first_answer()) => answer,
+            never = Box::pin(headroom::keep_flushing(|| self.incoming_snapshot())) => match never {},
             () = Box::pin(self.wait_until_late()), if is_new_learner => {
                 // etcd handles no signal before it is ready, so SIGTERM would end it just as abruptly.
                 etcd.kill();
@@ -437,6 +442,14 @@ impl<R: Reporter> Member<'_, R> {
             self.judge_data(&etcd, served)?;
         }
         Ok(end)
+    }
+
+    /// Returns the file into which etcd writes the leader's snapshot, while one is arriving.
+    fn incoming_snapshot(&self) -> Option<PathBuf> {
+        match self.findings.snapshot_progress() {
+            SnapshotProgress::Arriving { .. } => incoming_snapshot::find(self.data()),
+            _ => None,
+        }
     }
 
     async fn stop(&self, etcd: &mut EtcdProcess, asked: StopAsked) -> LifeEnd {
