@@ -45,6 +45,7 @@ struct Findings {
     errors: BTreeMap<String, Streak>,
     failed_probes: BTreeMap<MemberId, Streak>,
     snapshot: SnapshotProgress,
+    is_data_closed: bool,
 }
 
 /// A series of one or more occurrences of a log message, without a long gap between them.
@@ -89,6 +90,7 @@ impl LogFindings {
         let is = |finding| entry.finding == Some(finding);
         let mut findings = self.lock_and_expire(now);
         findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
+        findings.is_data_closed |= entry.finding == Some(Finding::DataClosed);
         if let Some(finding) = entry.finding {
             findings.snapshot = findings.snapshot.after(finding, now);
         }
@@ -138,6 +140,11 @@ impl LogFindings {
     /// latest log line.
     pub(crate) fn awaits_database_lock(&self, now: Instant) -> bool {
         self.lock_and_expire(now).lock_wait.is_some()
+    }
+
+    /// Whether the running etcd has closed its WAL and its database on its way to exit.
+    pub(crate) fn is_data_closed(&self) -> bool {
+        self.current(Instant::now()).is_data_closed
     }
 
     pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {

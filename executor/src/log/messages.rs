@@ -33,6 +33,8 @@ pub(crate) enum Finding {
     /// The member has published its name and URLs through Raft, and is about to serve on its client
     /// port.
     Ready,
+    /// etcd shuts down, and has closed its WAL and its database.
+    DataClosed,
 }
 
 /// The phrases that identify each finding. The first matching row wins, so a message about damaged
@@ -60,6 +62,7 @@ const MESSAGES: &[(Finding, &[&str])] = &[
     (Finding::SnapshotApplying, &["applying snapshot"]),
     (Finding::SnapshotApplied, &["applied snapshot"]),
     (Finding::Ready, &["ready to serve client requests"]),
+    (Finding::DataClosed, &["stopping serving peer traffic"]),
 ];
 
 const HOST_ERRORS: &[&str] = &[
@@ -171,7 +174,7 @@ mod tests {
                 ) => entry.is_fatal,
                 Some(
                     Serving | DatabaseLocked | SnapshotArriving | SnapshotSaved
-                    | SnapshotApplying | SnapshotApplied | Ready,
+                    | SnapshotApplying | SnapshotApplied | Ready | DataClosed,
                 )
                 | None => !entry.is_fatal,
             };

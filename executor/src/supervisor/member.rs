@@ -37,13 +37,12 @@ use crate::volume::{
 mod error;
 mod late_learner;
 mod memory_restart;
+mod shutdown;
 mod volume_check;
 
 /// Delay between two checks of a starting etcd: whether it has a log, and whether it
 /// answers.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
-
-const RESERVED_WITHIN: Duration = Duration::from_millis(200);
 
 /// The same after [`USUAL_START`]. etcd is then waiting for its peers, which may take
 /// days.
@@ -457,38 +456,6 @@ impl<R: Reporter> Member<'_, R> {
         LifeEnd::Stopped {
             end: self.end_etcd(etcd, asked.grace).await,
         }
-    }
-
-    /// Sends SIGTERM, and SIGKILL after the grace period. A later request can shorten the
-    /// period, for example when the agent shuts down the executor while its task is being
-    /// killed.
-    async fn end_etcd(&self, etcd: &mut EtcdProcess, grace: Duration) -> EtcdEnd {
-        let mut wishes = self.stop.clone();
-        let mut deadline = Instant::now() + grace;
-        // On another thread, since a disk that hangs must not delay the stop.
-        let data = self.data().to_owned();
-        let held = tokio::task::spawn_blocking(move || wal_reserve::hold(&data));
-        let _ = tokio::time::timeout(RESERVED_WITHIN, held).await;
-        etcd.terminate();
-        loop {
-            let shortened = async {
-                // No more requests can come, so the deadline stays.
-                if wishes.changed().await.is_err() {
-                    std::future::pending::<()>().await;
-                }
-                *wishes.borrow_and_update()
-            };
-            tokio::select! {
-                end = etcd.ended() => return end,
-                () = tokio::time::sleep_until(deadline) => break,
-                asked = shortened => if let Some(asked) = asked {
-                    deadline = deadline.min(Instant::now() + asked.grace);
-                },
-            }
-        }
-        tracing::warn!("etcd has not stopped within its grace period; killing it");
-        etcd.kill();
-        etcd.ended().await
     }
 
     fn default_grace(&self) -> Duration {

@@ -1,13 +1,15 @@
 //! Start, stop, crash, and the death of the executor.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use etcd_launch::{FORMAT, Guard, INITIALIZED_MARKER, Phase};
 
 use crate::executor::{Executor, wait_until};
-use crate::sandbox::{Sandbox, three_members};
+use crate::sandbox::{PEER_PORT, Sandbox, three_members};
 
 /// The kernel kills etcd at once; the rest is a busy machine.
 const DIES_WITH_EXECUTOR: Duration = Duration::from_secs(5);
@@ -46,13 +48,31 @@ fn starts_as_the_member_it_must_be_and_stops_gracefully() {
     );
     assert!(!etcd.runs());
     // etcd closed its store itself, it was not cut off.
-    assert!(executor.log().contains("closed etcd server"));
+    assert!(executor.log().contains("stopping serving peer traffic"));
 
     let executor = Executor::answering(&sandbox, &spec);
     assert_eq!(sandbox.get("key"), "value");
     let exit = executor.stop();
-    // After its own clean-up etcd ends by the signal that it got.
-    assert_eq!(exit, "killed by signal 15");
+    // After its own clean-up etcd ends by the signal that it got, unless a busy machine delays that.
+    let graceful = ["killed by signal 15", "shut down after SIGTERM"];
+    assert!(graceful.contains(&exit.as_str()), "{exit}");
+}
+
+#[test]
+fn a_stop_does_not_wait_for_the_connections_of_peers() {
+    let sandbox = Sandbox::new();
+    let spec = sandbox.spec("life-peer");
+    let executor = Executor::answering(&sandbox, &spec);
+    sandbox.put("key", "value");
+    // etcd waits for a request that has begun to arrive.
+    let mut peer = TcpStream::connect((sandbox.host(), PEER_PORT)).unwrap();
+    peer.write_all(b"GET /version HTTP/1.1\r\nHost: member\r\n")
+        .unwrap();
+    assert_eq!(sandbox.get("key"), "value");
+    assert_eq!(executor.stop(), "shut down after SIGTERM");
+
+    let _executor = Executor::answering(&sandbox, &spec);
+    assert_eq!(sandbox.get("key"), "value");
 }
 
 #[test]
