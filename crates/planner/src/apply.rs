@@ -82,7 +82,10 @@ impl Model {
             Event::Failure {
                 agent_id,
                 executor_id,
-            } => self.doubt_tasks(&agent_id, executor_id.as_ref()),
+            } => {
+                self.has_unoffered_resources |= executor_id.is_some();
+                self.doubt_tasks(&agent_id, executor_id.as_ref());
+            }
             Event::MasterHeard => self.observed.master_heard_at = Some(now),
             Event::FrameworkRemoved => {
                 uninstall::note_framework_removed(&mut self.state, self.clock)
@@ -235,6 +238,7 @@ impl Model {
         match status.verdict {
             OperationVerdict::Open => return,
             OperationVerdict::Done => {
+                self.has_unoffered_resources = true;
                 giving_back::forget_what_was_given_back(&mut self.state, &status.id);
                 return;
             }
@@ -418,7 +422,10 @@ impl Model {
                     verification.launched_on = Some(agent_id.clone());
                 }
             }
-            Effect::Revive => self.declined_for = None,
+            Effect::Revive => {
+                self.declined_for = None;
+                self.has_unoffered_resources = false;
+            }
             Effect::Decline { offers, .. } => {
                 self.declined_for.get_or_insert_with(|| {
                     (self.target_id.clone(), self.state.slots().without_data())

@@ -97,6 +97,9 @@ pub struct Model {
     calendar_offset_ms: i64,
     /// What was wanted when the first offer since the last REVIVE was declined.
     pub(crate) declined_for: Option<(TargetId, state::Slots)>,
+    /// Whether an executor has ended or an operation has finished since the last REVIVE. The master
+    /// offers those resources only at its next allocation, unless a REVIVE makes it allocate at once.
+    pub(crate) has_unoffered_resources: bool,
     /// The attempts of effects that fail.
     pub(crate) retries: retries::Retries,
     /// Since when each waiting reason holds.
@@ -121,6 +124,7 @@ impl Model {
             started: None,
             calendar_offset_ms: 0,
             declined_for: None,
+            has_unoffered_resources: false,
             retries: retries::Retries::default(),
             waits: waits::Waits::default(),
             inventory: inventory::Inventory::default(),

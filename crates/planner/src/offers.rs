@@ -12,6 +12,7 @@ use crate::model::effect::Effect;
 use crate::model::observed::OfferStream;
 use crate::model::offer::OfferId;
 use crate::model::retries::Call;
+use crate::model::state::PlacementStage;
 use crate::placement::{giving_back, placing, reserving, surplus};
 use crate::reconcile::draft::Draft;
 
@@ -89,6 +90,12 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
         }
         return;
     };
+    if draft.model.has_unoffered_resources && awaits_own_resources(draft) {
+        if nothing_at_hand {
+            return draft.effects.push(Effect::Revive);
+        }
+        draft.wake_in(AFTER_DECLINE);
+    }
     let pause = match appetite {
         Appetite::Nothing => return draft.effects.push(Effect::Suppress),
         Appetite::Soon => return,
@@ -111,6 +118,17 @@ pub(crate) fn settle(draft: &mut Draft<'_>) {
     } else if nothing_at_hand {
         draft.effects.push(Effect::Revive);
     }
+}
+
+/// Whether a pod's next step needs an offer of its reservation: to launch its member, or to confirm a new reservation.
+fn awaits_own_resources(draft: &Draft<'_>) -> bool {
+    draft.slot_names().into_iter().any(|pod| {
+        let placement = draft.slot(pod).placement();
+        let is_unconfirmed = placement.is_some_and(|placement| {
+            matches!(placement.stage, PlacementStage::Requested(_))
+        });
+        is_unconfirmed || appetite_of_pod(draft, pod) == Appetite::OwnResources
+    })
 }
 
 /// Whether an offer that Mesos still filters out may be useful now. Each REVIVE on these grounds needs a change
