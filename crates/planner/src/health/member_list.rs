@@ -138,7 +138,9 @@ pub(crate) fn not_settled(draft: &Draft<'_>) -> Option<Cause> {
                 false => Cause::NotHealthy(voter),
             });
         }
-        if has_peers && !quorum::has_answered_for(draft, voter, SETTLED_AFTER) {
+        let has_settled = quorum::settling_since(draft.model, voter)
+            .is_some_and(|since| draft.now().since(since) >= SETTLED_AFTER);
+        if has_peers && !has_settled {
             return Some(Cause::JustHealthy { voter });
         }
     }

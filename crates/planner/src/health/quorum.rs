@@ -4,12 +4,17 @@ use std::time::Duration;
 
 use etcd_launch::{MemberId, SlotName};
 
+use crate::health::links;
 use crate::health::{answers, assess, tolerance};
 use crate::model::Model;
 use crate::model::assessment::Assessment;
 use crate::model::state::PersistedState;
+use crate::model::time::Timestamp;
 use crate::reconcile::draft::Draft;
 use crate::waiting::StopWouldCostQuorum;
+
+/// The longest time between an executor's report and the scheduler's first probe that counts as no break.
+const MAX_UNOBSERVED_TIME: Duration = Duration::from_secs(1);
 
 /// Whether a member's etcd has answered without a break for at least this long.
 pub(crate) fn has_answered_for(
@@ -19,6 +24,25 @@ pub(crate) fn has_answered_for(
 ) -> bool {
     let since = draft.model.seen(index).answering_since();
     since.is_some_and(|since| draft.now().since(since) >= time)
+}
+
+/// Returns since when a member has answered without a break, counting the time before this scheduler's
+/// start if the executor's own reads vouch for it.
+///
+/// On DC/OS each update begins with a new scheduler, which would otherwise watch members that
+/// have served for months as if they had just started.
+pub(crate) fn settling_since(model: &Model, pod: SlotName) -> Option<Timestamp> {
+    let since = model.seen(pod).answering_since()?;
+    // The last report of an earlier task says nothing about one that this scheduler has launched.
+    let launched_at = model.running(pod).map(|launch| launch.issued);
+    let predates_scheduler = launched_at.is_some_and(|at| Some(at) < model.started);
+    if predates_scheduler
+        && let Some(served) = links::served_executor_during(model, pod)
+        && since <= served.end.plus(MAX_UNOBSERVED_TIME)
+    {
+        return Some(since.min(served.start));
+    }
+    Some(since)
 }
 
 /// How many healthy voters the cluster needs to accept writes.

@@ -21,7 +21,7 @@ pub(crate) fn begin_while_settling(draft: &mut Draft<'_>, pod: SlotName) {
     let (model, now) = (draft.model, draft.now());
     let answering = quorum::voters(&draft.state)
         .into_iter()
-        .filter_map(|voter| model.seen(voter).answering_since());
+        .filter_map(|voter| quorum::settling_since(model, voter));
     let Some(newest) = answering
         .max()
         .filter(|since| now.since(*since) < SETTLED_AFTER)

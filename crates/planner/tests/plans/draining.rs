@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use etcd_launch::health::{Diagnostics, HealthReport};
 use etcd_planner::Effect;
 use etcd_planner::model::command::Command;
 
@@ -112,5 +113,32 @@ fn a_drained_member_returns_if_load_balancers_need_it_after_a_failure() {
         fail(&mut model, 2);
         assert_eq!(actions_after(1, &mut model), expected, "{members} members");
         assert_eq!(actions_after(1, &mut model), "", "{members} members");
+    }
+}
+
+#[test]
+fn a_new_scheduler_counts_the_time_for_which_members_have_served_their_executors() {
+    for (serving_for_ms, expected) in
+        [(Some(60_000), "drain etcd-1"), (Some(500), ""), (None, "")]
+    {
+        let mut model = untried(service(Parallel, 3), Serial);
+        for pod in (0..3).map(SlotName::of) {
+            let slot = model.state.edit_slots().get_mut(pod).unwrap();
+            slot.edit_launch().as_mut().unwrap().issued = Timestamp(0);
+            let report = HealthReport {
+                format: etcd_launch::FORMAT,
+                pod,
+                generation: slot.generation(),
+                links: Default::default(),
+                is_data_deleted: false,
+                diagnostics: Diagnostics {
+                    serving_for_ms,
+                    ..Diagnostics::default()
+                },
+            };
+            model.apply(Event::HealthReported(report), NOW);
+            model.update_seen(pod, |seen| seen.set_answering_since(Some(NOW)));
+        }
+        assert_eq!(actions_after(0, &mut model), expected, "{serving_for_ms:?}");
     }
 }
