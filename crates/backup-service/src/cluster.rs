@@ -1,10 +1,12 @@
 //! The interface through which the backup service observes and accesses the etcd cluster.
+//!
+//! The methods here and in `host.rs` spell out their boxed futures. `#[async_trait]` would add lifetime
+//! bounds to each of them, with which the compiler proves `Send` anew for the whole etcd client.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use etcd_admin::counters::WriteCounters;
 use etcd_admin::watching::{AuthStatus, Watch};
 use etcd_admin::{EtcdError, MemberStatus};
@@ -19,78 +21,76 @@ use futures_util::stream::BoxStream;
 ///
 /// The implementation chooses which member serves a request, and protects the members from requests
 /// that could harm them.
-#[async_trait]
 pub trait Cluster: Send + Sync {
     /// Returns the latest known state of the cluster. This must not block.
     fn view(&self) -> Arc<ClusterView>;
 
     /// Waits until [`Self::view`] returns a different value than `seen`.
-    async fn changed(&self, seen: &Arc<ClusterView>);
+    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()>;
 
     /// Waits, for a few seconds at most, until every member has been probed. Before that, the view
     /// may omit a healthy member only because it has not been probed yet.
-    async fn wait_for_probes(&self);
+    fn wait_for_probes(&self) -> BoxFuture<'_, ()>;
 
     /// Opens a connection to the member with this client URL.
-    async fn connect(
-        &self,
-        url: &str,
+    fn connect<'a>(
+        &'a self,
+        url: &'a str,
         limits: RequestLimits,
-    ) -> Result<Box<dyn Member>, EtcdError>;
+    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>>;
 
     /// Starts a snapshot on the most suitable member that `donors` allows. The error explains why
     /// no member can provide a snapshot.
-    async fn snapshot(
+    fn snapshot(
         &self,
         donors: Donors,
         initiator: Initiator,
-    ) -> Result<MemberSnapshot, String>;
+    ) -> BoxFuture<'_, Result<MemberSnapshot, String>>;
 
     /// Reads the write counters from the metrics of the member with this client URL. Returns `None`
     /// if the member does not report them in time.
-    async fn write_counters(&self, url: &str) -> Option<WriteCounters>;
+    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>>;
 
     /// Verifies a backup by restoring it into a temporary etcd on another machine, and returns what
     /// that etcd contains.
-    async fn verify(
+    fn verify(
         &self,
         request: VerificationRequest,
-    ) -> Result<Verified, VerificationError>;
+    ) -> BoxFuture<'_, Result<Verified, VerificationError>>;
 }
 
 /// A connection to one etcd member. Each method sends the request of the same name in
 /// [`etcd_admin::MemberClient`].
-#[async_trait]
 pub trait Member: Send + Sync {
-    async fn status(&self) -> Result<MemberStatus, EtcdError>;
-    async fn linearizable_read(&self) -> Result<i64, EtcdError>;
-    async fn check_retained(&self, revision: i64) -> Result<(), EtcdError>;
-    async fn count_keys(&self, revision: i64) -> Result<u64, EtcdError>;
-    async fn content(&self, revision: i64) -> Result<Content, EtcdError>;
-    async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError>;
-    async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError>;
-    async fn are_keys_leased(&self, keys: &[(Vec<u8>, i64)]) -> Result<bool, EtcdError>;
-    async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError>;
-    async fn write_unchanged(
-        &self,
-        writes: &[Write],
-    ) -> Result<Result<(), KeyRemark>, EtcdError>;
+    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>>;
+    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>>;
+    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>>;
+    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>>;
+    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>>;
+    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>>;
+    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>>;
+    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>>;
+    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>>;
+    fn write_unchanged<'a>(
+        &'a self,
+        writes: &'a [Write],
+    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>>;
 
     /// Returns whether authentication is enabled, and the auth revision. The revision is 0 on etcd
     /// versions where it cannot be queried safely.
-    async fn authentication(&self) -> Result<AuthStatus, EtcdError>;
+    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>>;
 
     /// Watches all keys from `start_revision` on.
     ///
     /// The member first loads the `backlog_bytes` of changes since that revision into memory, which
     /// can kill it. The returned future reports to the circuit breaker that the member has survived
     /// this. The caller must await it once the watch has caught up, and drop it otherwise.
-    async fn watch(
+    fn watch(
         &self,
         start_revision: i64,
         backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> Result<(Watch, BoxFuture<'static, ()>), EtcdError>;
+    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>>;
 }
 
 /// The timeouts for the requests on a connection to a member.

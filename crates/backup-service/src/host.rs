@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::Store;
@@ -13,7 +13,6 @@ use crate::state::PersistedState;
 
 /// The process that runs the backup service. It provides the scheduler's lock, the clocks, the
 /// state store and the event log.
-#[async_trait]
 pub trait Host: Send + Sync {
     /// Whether this process is still the active scheduler. While it is not, the backup service
     /// writes nothing.
@@ -34,23 +33,22 @@ pub trait Host: Send + Sync {
     ///
     /// The implementation must serialize concurrent calls, and call `current` only once the
     /// previous write has ended. Otherwise an older state could overwrite a newer one.
-    async fn save_state(&self, current: &(dyn Fn() -> PersistedState + Sync));
+    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))>;
 
     /// Persists the newest prefix restore, so that the next scheduler process can continue it.
-    async fn save_prefix_restore(&self, restore: PartialRestore) -> Result<(), String>;
+    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>>;
 
     /// Persists which keys clients have deleted during the prefix restore that started at
     /// `begun_at_ms`. This replaces any deletions that were saved before.
-    async fn save_deletions(
+    fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
-    ) -> Result<(), String>;
+    ) -> BoxFuture<'_, Result<(), String>>;
 
     /// Reads what [`Self::save_deletions`] has stored for the prefix restore that started at
     /// `begun_at_ms`.
-    async fn read_deletions(&self, begun_at_ms: u64)
-    -> Result<Option<Deletions>, String>;
+    fn read_deletions(&self, begun_at_ms: u64) -> BoxFuture<'_, Result<Option<Deletions>, String>>;
 
     /// Receives the result of the newest prefix restore. This may be called more than once with the
     /// same result.
@@ -63,11 +61,11 @@ pub trait Host: Send + Sync {
 
     /// Lists the files of the default backup store that an earlier scheduler has left in
     /// `directory` of its sandbox on the agent `machine`.
-    async fn open_sandbox(
-        &self,
-        machine: &str,
-        directory: &str,
-    ) -> Result<SandboxFiles, SandboxError>;
+    fn open_sandbox<'a>(
+        &'a self,
+        machine: &'a str,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>>;
 
     /// Called for each backup store that the service opens. Tests override this to wrap the store
     /// and inject faults.
@@ -76,11 +74,10 @@ pub trait Host: Send + Sync {
     }
 }
 
-#[async_trait]
 pub trait SecretSource: Send + Sync {
     /// Returns the text of the secret at the given path or URL. The error must not contain the
     /// secret.
-    async fn read_text(&self, location: &str) -> Result<String, String>;
+    fn read_text<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<String, String>>;
 }
 
 /// The settings of the scheduler process, which change only when it restarts.

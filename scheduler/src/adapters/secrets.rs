@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use etcd_config::text_file;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::time::timeout;
@@ -153,11 +154,8 @@ async fn ask_dcos(account: &ServiceAccount, path: &str) -> Result<Vec<u8>, Strin
     Ok(secret.to_vec())
 }
 
-#[async_trait::async_trait]
 impl etcd_backup_service::SecretSource for SecretReader {
-    async fn read_text(&self, place: &str) -> Result<String, String> {
-        SecretReader::read_text(self, place).await
-    }
+    fn read_text<'a>(&'a self, place: &'a str) -> BoxFuture<'a, Result<String, String>> { Box::pin(SecretReader::read_text(self, place)) }
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use etcd_admin::counters::WriteCounters;
 use etcd_admin::watching::{AuthStatus, Watch};
 use etcd_admin::{CallLimits, EtcdError, MemberStatus};
@@ -60,7 +59,6 @@ impl ManagedCluster {
     }
 }
 
-#[async_trait]
 impl Cluster for ManagedCluster {
     fn view(&self) -> Arc<ClusterView> {
         let (source, view) = &mut *self.last.lock();
@@ -72,7 +70,7 @@ impl Cluster for ManagedCluster {
         Arc::clone(view)
     }
 
-    async fn changed(&self, seen: &Arc<ClusterView>) {
+    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> { Box::pin(async move {
         let mut published = self.published.clone();
         published.mark_unchanged();
         while Arc::ptr_eq(&self.view(), seen) {
@@ -81,17 +79,17 @@ impl Cluster for ManagedCluster {
                 std::future::pending::<()>().await;
             }
         }
-    }
+    }) }
 
-    async fn wait_for_probes(&self) {
+    fn wait_for_probes(&self) -> BoxFuture<'_, ()> { Box::pin(async move {
         freshness::wait_for_probes(&self.published).await;
-    }
+    }) }
 
-    async fn connect(
-        &self,
-        url: &str,
+    fn connect<'a>(
+        &'a self,
+        url: &'a str,
         limits: RequestLimits,
-    ) -> Result<Box<dyn Member>, EtcdError> {
+    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> { Box::pin(async move {
         let connection = match limits {
             RequestLimits::Short => self.members.connect(url).await?,
             RequestLimits::Default => {
@@ -101,13 +99,13 @@ impl Cluster for ManagedCluster {
             }
         };
         Ok(Box::new(CheckedMember(connection)))
-    }
+    }) }
 
-    async fn snapshot(
+    fn snapshot(
         &self,
         donors: Donors,
         initiator: etcd_backup_service::Initiator,
-    ) -> Result<MemberSnapshot, String> {
+    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> { Box::pin(async move {
         let initiator = match initiator {
             etcd_backup_service::Initiator::Service => Initiator::Scheduler,
             etcd_backup_service::Initiator::Operator(at_ms) => Initiator::Operator {
@@ -135,83 +133,58 @@ impl Cluster for ManagedCluster {
             pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
             defragmentation_guard: Box::new(reading),
         })
-    }
+    }) }
 
-    async fn write_counters(&self, url: &str) -> Option<WriteCounters> {
+    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>> { Box::pin(async move {
         WriteCounters::parse(
             &client::metrics(&self.members.tls, url, METRICS_TIMEOUT).await?,
         )
-    }
+    }) }
 
-    async fn verify(
+    fn verify(
         &self,
         request: VerificationRequest,
-    ) -> Result<Verified, VerificationError> {
-        self.verification.run(request).await
-    }
+    ) -> BoxFuture<'_, Result<Verified, VerificationError>> { Box::pin(self.verification.run(request)) }
 }
 
 struct CheckedMember(Connection);
 
-#[async_trait]
 impl Member for CheckedMember {
-    async fn status(&self) -> Result<MemberStatus, EtcdError> {
-        self.0.status().await
-    }
+    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> { Box::pin(self.0.status()) }
 
-    async fn linearizable_read(&self) -> Result<i64, EtcdError> {
-        self.0.linearizable_read().await
-    }
+    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> { Box::pin(self.0.linearizable_read()) }
 
-    async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
-        self.0.check_retained(revision).await
-    }
+    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> { Box::pin(self.0.check_retained(revision)) }
 
-    async fn count_keys(&self, revision: i64) -> Result<u64, EtcdError> {
-        self.0.count_keys(revision).await
-    }
+    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> { Box::pin(self.0.count_keys(revision)) }
 
-    async fn content(&self, revision: i64) -> Result<Content, EtcdError> {
-        self.0.content(revision).await
-    }
+    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> { Box::pin(self.0.content(revision)) }
 
-    async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError> {
-        self.0.lease_ids().await
-    }
+    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> { Box::pin(self.0.lease_ids()) }
 
-    async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError> {
-        self.0.granted_ttl(lease).await
-    }
+    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> { Box::pin(self.0.granted_ttl(lease)) }
 
-    async fn are_keys_leased(&self, keys: &[(Vec<u8>, i64)]) -> Result<bool, EtcdError> {
-        self.0.are_keys_leased(keys).await
-    }
+    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>> { Box::pin(self.0.are_keys_leased(keys)) }
 
-    async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
-        self.0.users().await
-    }
+    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> { Box::pin(self.0.users()) }
 
-    async fn write_unchanged(
-        &self,
-        writes: &[Write],
-    ) -> Result<Result<(), KeyRemark>, EtcdError> {
-        self.0.write_unchanged(writes).await
-    }
+    fn write_unchanged<'a>(
+        &'a self,
+        writes: &'a [Write],
+    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> { Box::pin(self.0.write_unchanged(writes)) }
 
-    async fn authentication(&self) -> Result<AuthStatus, EtcdError> {
-        self.0.authentication().await
-    }
+    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> { Box::pin(self.0.authentication()) }
 
-    async fn watch(
+    fn watch(
         &self,
         start_revision: i64,
         backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> Result<(Watch, BoxFuture<'static, ()>), EtcdError> {
+    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> { Box::pin(async move {
         let (watch, permit) = self
             .0
             .watch(start_revision, backlog_bytes, max_response_bytes)
             .await?;
         Ok((watch, Box::pin(permit.succeeded())))
-    }
+    }) }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::sandbox::SandboxFiles;
@@ -67,7 +67,6 @@ pub(crate) async fn with_store<T: Send + 'static>(
     }
 }
 
-#[async_trait]
 impl Host for SchedulerHost {
     fn holds_lock(&self) -> bool {
         self.fence.check().is_ok()
@@ -85,34 +84,34 @@ impl Host for SchedulerHost {
         &self.secrets
     }
 
-    async fn save_state(&self, current: &(dyn Fn() -> PersistedState + Sync)) {
+    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))> { Box::pin(async move {
         self.state.save(current).await;
-    }
+    }) }
 
-    async fn save_prefix_restore(&self, restore: PartialRestore) -> Result<(), String> {
+    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
         with_store(&self.store, |store| store.put_partial_restore(restore)).await
-    }
+    }) }
 
-    async fn save_deletions(
+    fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
-    ) -> Result<(), String> {
+    ) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
         let save = move |store: &Store| {
             store.put_partial_restore_deletions(begun_at_ms, deletions)
         };
         with_store(&self.store, save).await
-    }
+    }) }
 
-    async fn read_deletions(
+    fn read_deletions(
         &self,
         begun_at_ms: u64,
-    ) -> Result<Option<Deletions>, String> {
+    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> { Box::pin(async move {
         with_store(&self.store, move |store| {
             store.partial_restore_deletions(begun_at_ms)
         })
         .await
-    }
+    }) }
 
     fn end_prefix_restore(&self, begun_at_ms: Option<u64>, result: PrefixRestoreResult) {
         let result = match result {
@@ -137,16 +136,16 @@ impl Host for SchedulerHost {
         self.events.add(vec![new], clock::now());
     }
 
-    async fn open_sandbox(
-        &self,
-        machine: &str,
-        directory: &str,
-    ) -> Result<SandboxFiles, SandboxError> {
+    fn open_sandbox<'a>(
+        &'a self,
+        machine: &'a str,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> { Box::pin(async move {
         let opened =
             sandbox_files::open_once_logged_in(&self.master, machine, directory).await;
         opened.map_err(|error| match error {
             sandbox_files::SandboxError::Gone => SandboxError::Gone,
             error => SandboxError::Unavailable(error.to_string()),
         })
-    }
+    }) }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use etcd_admin::counters::WriteCounters;
 use etcd_admin::watching::{AuthStatus, Watch};
 use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
@@ -156,27 +155,26 @@ impl StandInCluster {
     }
 }
 
-#[async_trait]
 impl Cluster for StandInCluster {
     fn view(&self) -> Arc<ClusterView> {
         Arc::clone(&self.view.borrow())
     }
 
-    async fn changed(&self, seen: &Arc<ClusterView>) {
+    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> { Box::pin(async move {
         let mut views = self.view.subscribe();
         views
             .wait_for(|view| !Arc::ptr_eq(view, seen))
             .await
             .unwrap();
-    }
+    }) }
 
-    async fn wait_for_probes(&self) {}
+    fn wait_for_probes(&self) -> BoxFuture<'_, ()> { Box::pin(async move {}) }
 
-    async fn connect(
-        &self,
-        url: &str,
+    fn connect<'a>(
+        &'a self,
+        url: &'a str,
         limits: RequestLimits,
-    ) -> Result<Box<dyn Member>, EtcdError> {
+    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> { Box::pin(async move {
         let limits = match limits {
             RequestLimits::Short => SHORT_LIMITS,
             RequestLimits::Default => CallLimits::default(),
@@ -186,13 +184,13 @@ impl Cluster for StandInCluster {
             etcd,
             host: Arc::clone(&self.host),
         }))
-    }
+    }) }
 
-    async fn snapshot(
+    fn snapshot(
         &self,
         donors: Donors,
         _: Initiator,
-    ) -> Result<MemberSnapshot, String> {
+    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> { Box::pin(async move {
         let view = self.view();
         if let Some(why) = &view.members.snapshot_obstacle {
             return Err(why.clone());
@@ -212,9 +210,9 @@ impl Cluster for StandInCluster {
                 source.pod
             )),
         }
-    }
+    }) }
 
-    async fn write_counters(&self, url: &str) -> Option<WriteCounters> {
+    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>> { Box::pin(async move {
         if url == ABSENT_URL {
             return None;
         }
@@ -230,12 +228,12 @@ impl Cluster for StandInCluster {
             .await
             .ok()?;
         WriteCounters::parse(&answer.text().await.ok()?)
-    }
+    }) }
 
-    async fn verify(
+    fn verify(
         &self,
         request: VerificationRequest,
-    ) -> Result<Verified, VerificationError> {
+    ) -> BoxFuture<'_, Result<Verified, VerificationError>> { Box::pin(async move {
         self.verifications_asked.fetch_add(1, Ordering::Relaxed);
         let earlier = self.verification.send_replace(Verification::NotStarted);
         assert!(
@@ -259,7 +257,7 @@ impl Cluster for StandInCluster {
                 "it took longer than {VERIFICATION_ENDED_WITHIN:?}"
             ))),
         }
-    }
+    }) }
 }
 
 struct StandInMember {
@@ -267,67 +265,46 @@ struct StandInMember {
     host: Arc<StandInHost>,
 }
 
-#[async_trait]
 impl Member for StandInMember {
-    async fn status(&self) -> Result<MemberStatus, EtcdError> {
-        self.etcd.status().await
-    }
+    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> { Box::pin(self.etcd.status()) }
 
-    async fn linearizable_read(&self) -> Result<i64, EtcdError> {
-        self.etcd.linearizable_read().await
-    }
+    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> { Box::pin(self.etcd.linearizable_read()) }
 
-    async fn check_retained(&self, revision: i64) -> Result<(), EtcdError> {
-        self.etcd.check_retained(revision).await
-    }
+    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> { Box::pin(self.etcd.check_retained(revision)) }
 
-    async fn count_keys(&self, revision: i64) -> Result<u64, EtcdError> {
-        self.etcd.count_keys(revision).await
-    }
+    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> { Box::pin(self.etcd.count_keys(revision)) }
 
-    async fn content(&self, revision: i64) -> Result<Content, EtcdError> {
-        self.etcd.content(revision).await
-    }
+    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> { Box::pin(self.etcd.content(revision)) }
 
-    async fn lease_ids(&self) -> Result<BTreeSet<i64>, EtcdError> {
-        self.etcd.lease_ids().await
-    }
+    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> { Box::pin(self.etcd.lease_ids()) }
 
-    async fn granted_ttl(&self, lease: i64) -> Result<Option<i64>, EtcdError> {
-        self.etcd.granted_ttl(lease).await
-    }
+    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> { Box::pin(self.etcd.granted_ttl(lease)) }
 
-    async fn are_keys_leased(&self, keys: &[(Vec<u8>, i64)]) -> Result<bool, EtcdError> {
-        self.etcd.are_keys_leased(keys).await
-    }
+    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>> { Box::pin(self.etcd.are_keys_leased(keys)) }
 
-    async fn users(&self) -> Result<Vec<(String, bool)>, EtcdError> {
-        self.etcd.users().await
-    }
+    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> { Box::pin(self.etcd.users()) }
 
-    async fn write_unchanged(
-        &self,
-        writes: &[Write],
-    ) -> Result<Result<(), KeyRemark>, EtcdError> {
+    fn write_unchanged<'a>(
+        &'a self,
+        writes: &'a [Write],
+    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> { Box::pin(async move {
         self.etcd.pin().await?;
         self.host
             .check_lock()
             .map_err(|reason| EtcdError::NotSent { reason })?;
         self.etcd.write_unchanged(writes).await
-    }
+    }) }
 
-    async fn authentication(&self) -> Result<AuthStatus, EtcdError> {
-        self.etcd.auth_status().await
-    }
+    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> { Box::pin(self.etcd.auth_status()) }
 
-    async fn watch(
+    fn watch(
         &self,
         start_revision: i64,
         _backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> Result<(Watch, BoxFuture<'static, ()>), EtcdError> {
+    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> { Box::pin(async move {
         self.etcd.pin().await?;
         let watch = self.etcd.watch_bounded(start_revision, max_response_bytes);
         Ok((watch, Box::pin(ready(()))))
-    }
+    }) }
 }

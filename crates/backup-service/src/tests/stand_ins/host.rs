@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, io};
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::Store;
@@ -90,14 +90,13 @@ pub(crate) struct AgentFaults {
 /// Reads secrets from files only.
 pub(crate) struct FileSecrets;
 
-#[async_trait]
 impl SecretSource for FileSecrets {
-    async fn read_text(&self, location: &str) -> Result<String, String> {
+    fn read_text<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<String, String>> { Box::pin(async move {
         let bytes = tokio::fs::read(location)
             .await
             .map_err(|error| error.to_string())?;
         text_file::decode(&bytes).map_err(|error| error.to_string())
-    }
+    }) }
 }
 
 pub(crate) struct StandInHost {
@@ -164,7 +163,6 @@ impl StandInHost {
     }
 }
 
-#[async_trait]
 impl Host for StandInHost {
     fn holds_lock(&self) -> bool {
         !self.is_lock_lost.load(Ordering::Relaxed)
@@ -182,39 +180,39 @@ impl Host for StandInHost {
         &FileSecrets
     }
 
-    async fn save_state(&self, current: &(dyn Fn() -> PersistedState + Sync)) {
+    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))> { Box::pin(async move {
         if self.holds_lock() {
             self.state.backup_state.write(&current());
         }
-    }
+    }) }
 
-    async fn save_prefix_restore(&self, restore: PartialRestore) -> Result<(), String> {
+    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
         self.check_lock()?;
         self.state.prefix_restore.write(&restore);
         Ok(())
-    }
+    }) }
 
-    async fn save_deletions(
+    fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
-    ) -> Result<(), String> {
+    ) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
         self.check_lock()?;
         self.state.deletions.write(&(begun_at_ms, deletions));
         Ok(())
-    }
+    }) }
 
-    async fn read_deletions(
+    fn read_deletions(
         &self,
         begun_at_ms: u64,
-    ) -> Result<Option<Deletions>, String> {
+    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> { Box::pin(async move {
         match self.state.deletions.read::<(u64, Deletions)>() {
             Some((of_restore, deletions)) if of_restore == begun_at_ms => {
                 Ok(Some(deletions))
             }
             _ => Ok(None),
         }
-    }
+    }) }
 
     fn end_prefix_restore(&self, _: Option<u64>, result: PrefixRestoreResult) {
         *self.prefix_restore_result.lock() = Some(result);
@@ -224,11 +222,11 @@ impl Host for StandInHost {
         self.events.lock().push(event);
     }
 
-    async fn open_sandbox(
-        &self,
-        machine: &str,
-        directory: &str,
-    ) -> Result<SandboxFiles, SandboxError> {
+    fn open_sandbox<'a>(
+        &'a self,
+        machine: &'a str,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> { Box::pin(async move {
         assert_eq!(
             Some(machine),
             self.sandbox_machine.as_deref(),
@@ -270,7 +268,7 @@ impl Host for StandInHost {
             stream::iter([content]).boxed()
         };
         Ok(SandboxFiles::new(sizes, Arc::new(download)))
-    }
+    }) }
 
     fn wrap_store(&self, store: Store) -> Store {
         (self.store_layer)(store)
