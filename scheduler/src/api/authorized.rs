@@ -1,9 +1,10 @@
 //! The extractor with which every handler receives its request.
 
+use etcd_api::requests::parameters::{self, Parameter};
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use axum::response::IntoResponse;
-use etcd_api::requests::{ApiRequest, Method, Scope, parameters};
+use etcd_api::requests::{ApiRequest, Method, Route, Scope};
 
 use super::access::judge_scope;
 use super::refusal::Refused;
@@ -20,45 +21,53 @@ pub(crate) struct Authorized<R>(pub(crate) R);
 impl<R: ApiRequest, S: Send + Sync> FromRequestParts<S> for Authorized<R> {
     type Rejection = Refused;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Refused> {
-        // `http::access_check` has already authenticated the client and stored its scope, before
-        // any body was read.
-        let scope = parts.extensions.get().copied().unwrap_or(Scope::Public);
-        judge_scope(scope, R::ROUTE.scope)?;
-
-        let Path(path) = Path::<Pairs>::from_request_parts(parts, state)
-            .await
-            .map_err(IntoResponse::into_response)?;
-        let Query(query) = Query::<Pairs>::try_from_uri(&parts.uri)
-            .map_err(IntoResponse::into_response)?;
-        match parse(path, query) {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refused> {
+        let values = authorize(parts, &R::ROUTE, parameters::describe::<R>).await?;
+        match parameters::decode(&values) {
             Ok(request) => Ok(Authorized(request)),
-            Err(why) if R::ROUTE.method == Method::Get => Err(Refused::bad_request(why)),
-            Err(why) => Err(Refused::bad_request(format!("{why}. Nothing was changed."))),
+            Err(error) => Err(bad_request(&R::ROUTE, &error.to_string())),
         }
     }
 }
 
-fn parse<R: ApiRequest>(path: Pairs, query: Pairs) -> Result<R, String> {
-    let mut known: Vec<&str> = parameters::describe::<R>()
-        .iter()
-        .map(|field| field.name)
-        .collect();
-    known.retain(|name| !R::ROUTE.has_in_path(name));
-    let mut values = path;
+/// Checks the client's scope, and returns the names and values of the request's parameters. It is not
+/// generic, so that it is compiled once for all requests.
+async fn authorize(
+    parts: &mut Parts,
+    route: &Route,
+    describe: fn() -> Vec<Parameter>,
+) -> Result<Pairs, Refused> {
+    // `http::access_check` has authenticated the client, before any body was read.
+    let scope = parts.extensions.get().copied().unwrap_or(Scope::Public);
+    judge_scope(scope, route.scope)?;
+
+    let Path(mut values) = Path::<Pairs>::from_request_parts(parts, &())
+        .await
+        .map_err(IntoResponse::into_response)?;
+    let Query(query) =
+        Query::<Pairs>::try_from_uri(&parts.uri).map_err(IntoResponse::into_response)?;
+
+    let mut known: Vec<&str> = describe().iter().map(|field| field.name).collect();
+    known.retain(|name| !route.has_in_path(name));
     for (name, value) in query {
         if known.contains(&name.as_str()) {
             values.push((name, value));
-        } else if R::ROUTE.method != Method::Get {
+        } else if route.method != Method::Get {
             let known = if known.is_empty() {
                 "none".to_owned()
             } else {
                 known.join(", ")
             };
-            return Err(format!(
-                "Unknown query parameter {name:?}: this operation takes {known}"
-            ));
+            let why = format!("Unknown query parameter {name:?}: this operation takes {known}");
+            return Err(bad_request(route, &why));
         }
     }
-    parameters::decode(&values).map_err(|error| error.to_string())
+    Ok(values)
+}
+
+fn bad_request(route: &Route, why: &str) -> Refused {
+    match route.method {
+        Method::Get => Refused::bad_request(why.to_owned()),
+        _ => Refused::bad_request(format!("{why}. Nothing was changed.")),
+    }
 }

@@ -1,9 +1,15 @@
 //! A router that takes each handler's method and path from the type of its request.
 
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use axum::response::Response;
+use axum::extract::Request;
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, on};
-use etcd_api::requests::{ApiRequest, Method};
+use etcd_api::requests::{ApiRequest, Method, Route};
 
 use super::{ApiState, Authorized};
 
@@ -23,10 +29,14 @@ impl Routes {
 
     /// Adds a handler, whose first parameter is its [`Authorized`] request.
     pub(crate) fn add<T: HandlerParameters>(
-        mut self,
+        self,
         handler: impl Handler<T, ApiState>,
     ) -> Self {
-        let route = T::Request::ROUTE;
+        let call = move |request, state| handler.clone().call(request, state).boxed();
+        self.add_boxed(&T::Request::ROUTE, BoxedHandler(Arc::new(call)))
+    }
+
+    fn add_boxed(mut self, route: &Route, handler: BoxedHandler) -> Self {
         let filter = match route.method {
             Method::Get => MethodFilter::GET,
             Method::Post => MethodFilter::POST,
@@ -53,6 +63,21 @@ impl Routes {
 
     pub(crate) fn into_router(self) -> Router<ApiState> {
         self.router
+    }
+}
+
+/// Gives all handlers one type. axum's layers are generic, and compiling them for each handler took a
+/// quarter of this crate's build.
+#[derive(Clone)]
+struct BoxedHandler(Arc<dyn Fn(Request, ApiState) -> ResponseFuture + Send + Sync>);
+
+type ResponseFuture = BoxFuture<'static, Response>;
+
+impl Handler<(), ApiState> for BoxedHandler {
+    type Future = ResponseFuture;
+
+    fn call(self, request: Request, state: ApiState) -> ResponseFuture {
+        (self.0)(request, state)
     }
 }
 

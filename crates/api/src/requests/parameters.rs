@@ -3,9 +3,11 @@
 //!
 //! The values in these pairs are always strings. The struct's JSON schema determines which of them
 //! are parsed as numbers or booleans.
+//!
+//! The generic functions are compiled for each of over 100 requests, so they leave their work to plain ones.
 
-use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, DeserializeOwned, Deserializer, Visitor};
 use serde::{Serialize, forward_to_deserialize_any};
 use serde_json::{Map, Value};
@@ -66,17 +68,20 @@ pub enum ParameterError {
 /// Returns the doc comment of request type `T`, with each paragraph on one line.
 #[must_use]
 pub fn description<T: JsonSchema>() -> String {
-    description_of(&schema::<T>())
+    description_of(&inline_schema(T::json_schema))
 }
 
 /// Returns the parameters of request type `T`, in the order in which its fields are declared.
 #[must_use]
 pub fn describe<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
-    let names = field_names::<T>();
+    describe_fields(field_names::<T>(), T::json_schema)
+}
+
+fn describe_fields(names: &[&'static str], generate: GenerateSchema) -> Vec<Parameter> {
     if names.is_empty() {
         return Vec::new();
     }
-    let schema = schema::<T>();
+    let schema = inline_schema(generate);
     let required = schema["required"].as_array().map_or(&[][..], Vec::as_slice);
     let parameter = |&name: &&'static str| {
         let field = &schema["properties"][name];
@@ -99,8 +104,18 @@ pub fn describe<T: JsonSchema + DeserializeOwned>() -> Vec<Parameter> {
 pub fn decode<T: JsonSchema + DeserializeOwned>(
     values: &[(String, String)],
 ) -> Result<T, ParameterError> {
+    match serde_json::from_value(to_fields(&describe::<T>(), values)?) {
+        Ok(request) => Ok(request),
+        Err(error) => Err(ParameterError::Refused(error.to_string())),
+    }
+}
+
+fn to_fields(
+    parameters: &[Parameter],
+    values: &[(String, String)],
+) -> Result<Value, ParameterError> {
     let (mut fields, mut missing) = (Map::new(), None);
-    for parameter in describe::<T>() {
+    for parameter in parameters {
         let mut parsed = Vec::new();
         for (_, text) in values.iter().filter(|(name, _)| name == parameter.name) {
             parsed.push(parameter.parse(text)?);
@@ -120,8 +135,7 @@ pub fn decode<T: JsonSchema + DeserializeOwned>(
     if let Some(name) = missing {
         return Err(ParameterError::Missing(name));
     }
-    serde_json::from_value(Value::Object(fields))
-        .map_err(|error| ParameterError::Refused(error.to_string()))
+    Ok(Value::Object(fields))
 }
 
 /// Converts a request to name-value pairs, in the order of its fields. Fields that are `None` or
@@ -130,9 +144,12 @@ pub fn decode<T: JsonSchema + DeserializeOwned>(
 pub fn encode<T: Serialize + DeserializeOwned>(
     request: &T,
 ) -> Vec<(&'static str, String)> {
-    let fields = serde_json::json!(request);
+    to_values(field_names::<T>(), &serde_json::json!(request))
+}
+
+fn to_values(names: &[&'static str], fields: &Value) -> Vec<(&'static str, String)> {
     let mut values = Vec::new();
-    for &name in field_names::<T>() {
+    for &name in names {
         let items = match &fields[name] {
             Value::Array(items) => items,
             item => std::slice::from_ref(item),
@@ -206,13 +223,13 @@ impl Kind {
     }
 }
 
-fn schema<T: JsonSchema>() -> Value {
+/// A type's `JsonSchema::json_schema`.
+type GenerateSchema = fn(&mut SchemaGenerator) -> Schema;
+
+fn inline_schema(generate: GenerateSchema) -> Value {
     let settings =
         SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
-    settings
-        .into_generator()
-        .into_root_schema_for::<T>()
-        .to_value()
+    generate(&mut settings.into_generator()).to_value()
 }
 
 fn description_of(schema: &Value) -> String {

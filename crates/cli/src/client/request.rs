@@ -36,7 +36,10 @@ pub(crate) const DRY_RUN: &str = "dry_run";
 impl Request {
     /// The HTTP request for a request of the API.
     pub(crate) fn of<R: ApiRequest>(request: &R) -> Self {
-        let route = R::ROUTE;
+        Request::for_route(&R::ROUTE, parameters::encode(request))
+    }
+
+    fn for_route(route: &requests::Route, values: Vec<(&str, String)>) -> Self {
         let method = match route.method {
             requests::Method::Get => Method::GET,
             requests::Method::Post => Method::POST,
@@ -45,7 +48,7 @@ impl Request {
         };
         let template: Vec<&str> = route.path.split('/').skip(1).collect();
         let mut http = Request::new(method, &template);
-        for (name, value) in parameters::encode(request) {
+        for (name, value) in values {
             match template
                 .iter()
                 .position(|part| *part == format!("{{{name}}}"))
