@@ -4,8 +4,9 @@
 //! its test lasts. Once all cores are busy, one more test makes all the others take longer and use
 //! more CPU time.
 
+use parking_lot::Mutex;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -41,9 +42,7 @@ pub fn wait_for_cpu_capacity() {
 
 impl Admitted {
     fn wait() -> Self {
-        let _guard = ADMISSION_LOCK
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _guard = ADMISSION_LOCK.lock();
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let started = Instant::now();
         #[expect(clippy::missing_spin_loop, reason = "`idle_share` sleeps")]

@@ -2,10 +2,11 @@
 //! keeps repeating, and which peers fail etcd's probes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_launch::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::entry::{Entry, Level, truncate};
 use super::messages::Finding;
@@ -72,7 +73,7 @@ impl Streak {
 
 impl LogFindings {
     fn lock_and_expire(&self, now: Instant) -> MutexGuard<'_, Findings> {
-        let mut findings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut findings = self.0.lock();
         findings
             .errors
             .retain(|_, streak| now - streak.last < ERROR_EXPIRES_AFTER);

@@ -6,9 +6,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio::sync::{oneshot, watch};
@@ -35,7 +36,7 @@ pub(crate) async fn watch_files() {
     let _ = thread.spawn(move || {
         while !alive.is_closed() {
             std::thread::sleep(WATCH_INTERVAL);
-            let files = lock(&WATCHED).clone();
+            let files = WATCHED.lock().clone();
             files
                 .iter()
                 .filter_map(Weak::upgrade)
@@ -98,10 +99,6 @@ impl Fingerprint {
         let hash = Sha256::new_with_prefix("fingerprint:").chain_update(secret);
         Fingerprint(hex::encode(&hash.finalize()[..8]))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How often a failed read is retried. A failure can end without a change to the file, for example
@@ -173,14 +170,14 @@ impl<T> CredentialFile<T> {
                 read_at: Instant::now(),
             }),
         });
-        let mut watched = lock(&WATCHED);
+        let mut watched = WATCHED.lock();
         watched.retain(|file| file.strong_count() > 0);
         watched.push(Arc::<Self>::downgrade(&file));
         file
     }
 
     pub(crate) fn current(&self) -> Arc<T> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let version = Some(Version::of(&self.paths));
         let is_retry_due =
             state.failure.is_some() && state.read_at.elapsed() >= RETRY_INTERVAL;
@@ -210,7 +207,7 @@ impl<T> CredentialFile<T> {
     /// Returns why the files' current content is unusable, or `None` if it is valid.
     pub(crate) fn failure(&self) -> Option<String> {
         self.current();
-        lock(&self.state).failure.clone()
+        self.state.lock().failure.clone()
     }
 }
 

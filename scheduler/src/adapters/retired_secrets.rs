@@ -6,8 +6,9 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use sha2::{Digest, Sha256};
 
@@ -45,7 +46,7 @@ pub(crate) struct RevokedSecrets(Arc<RwLock<Option<RetiredSecrets>>>);
 
 impl RevokedSecrets {
     pub(crate) fn replace(&self, secrets: RetiredSecrets) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(secrets);
+        *self.0.write() = Some(secrets);
     }
 
     pub(crate) fn has_token(&self, token: TokenId) -> bool {
@@ -59,7 +60,7 @@ impl RevokedSecrets {
     }
 
     fn contains(&self, has: impl FnOnce(&RetiredSecrets) -> bool) -> bool {
-        let secrets = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let secrets = self.0.read();
         secrets.as_ref().is_some_and(has)
     }
 }

@@ -6,9 +6,10 @@
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use etcd_config::Options;
 use etcd_planner::status::facts::DeletedState;
 use tokio::sync::watch;
@@ -107,7 +108,7 @@ impl StateFileWatcher {
     /// Keeps the current file of the CA encryption key open. Returns the descriptor of the open
     /// file if the file has been deleted.
     fn deleted_key_descriptor(&self) -> Option<RawFd> {
-        let mut key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut key = self.key.lock();
         match File::open(&self.key_path) {
             Ok(file) => {
                 *key = Some(file);

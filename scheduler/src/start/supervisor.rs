@@ -7,9 +7,9 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use etcd_backoff::Backoff;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
@@ -111,7 +111,6 @@ impl Supervisor {
     fn add(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .spawn(task);
     }
 

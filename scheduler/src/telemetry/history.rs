@@ -2,9 +2,10 @@
 //! kept in a bounded buffer in memory, and the module `past` persists them for the next scheduler.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use futures_util::future::join_all;
@@ -74,7 +75,7 @@ impl History {
 
     /// All samples, the oldest first.
     pub(super) fn all(&self) -> Vec<Sample> {
-        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock();
         samples.iter().copied().collect()
     }
 
@@ -93,10 +94,9 @@ impl History {
         }
         samples
     }
-    fn fewest_healthy(&self) -> std::sync::MutexGuard<'_, Option<u32>> {
+    fn fewest_healthy(&self) -> parking_lot::MutexGuard<'_, Option<u32>> {
         self.fewest_healthy
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
     /// Whether there is anything to sample. A scheduler that has just started knows nothing about
     /// the members.
@@ -121,7 +121,7 @@ impl History {
     /// Returns the pod's mean WAL fsync time between the last two samples, or `None` unless its
     /// disk counts as slow.
     pub(crate) fn slow_write_ms(&self, pod: SlotName) -> Option<u64> {
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         let Total { sum, count } = *written.get(&pod)?;
         let mean = sum / count;
         (mean >= SLOW_FSYNC_SECONDS && sum >= MIN_TOTAL_FSYNC_SECONDS)
@@ -145,11 +145,11 @@ impl History {
             healthy: current.healthy.min(fewest.unwrap_or(u32::MAX)),
             ..current
         });
-        *self.written.lock().unwrap_or_else(PoisonError::into_inner) = written;
+        *self.written.lock() = written;
     }
 
     fn push_sample(&self, sample: Sample) {
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.samples.lock();
         while samples.len() >= MAX_SAMPLES {
             samples.pop_front();
         }

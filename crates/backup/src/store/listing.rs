@@ -2,7 +2,6 @@
 //! changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,6 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -139,7 +139,7 @@ impl ManifestCache {
 
     /// Returns the whole cache as JSON if it has changed since the last call.
     pub fn to_json_if_changed(&self) -> Option<Vec<u8>> {
-        let mut read = self.lock();
+        let mut read = self.0.lock();
         let has_changed = std::mem::take(&mut read.has_changed);
         // This is plain data, so creating the JSON cannot fail.
         has_changed.then(|| serde_json::to_vec(&read.stores).unwrap_or_default())
@@ -148,16 +148,12 @@ impl ManifestCache {
     /// Returns a counter that grows with each file that a store lists and each manifest that is
     /// read. It shows whether a slow listing is making progress.
     pub fn progress_count(&self) -> u64 {
-        self.lock().heard
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().heard
     }
 
     /// Updates the cache entry of a manifest file. `None` removes the entry.
     fn note(&self, url: &str, path: &Path, file: Option<CachedManifest>) {
-        let mut read = self.lock();
+        let mut read = self.0.lock();
         read.heard += 1;
         read.has_changed = true;
         let id = path.as_ref().rsplit('/').nth(1);
@@ -178,7 +174,7 @@ impl ManifestCache {
         url: &str,
         found: &[&'a ObjectMeta],
     ) -> Vec<&'a ObjectMeta> {
-        let mut read = self.lock();
+        let mut read = self.0.lock();
         let files = read.stores.entry(url.to_owned()).or_default();
         let there: HashSet<&str> = found.iter().map(|it| it.location.as_ref()).collect();
         let before = files.len();
@@ -198,7 +194,7 @@ impl ManifestCache {
             .iter()
             .map(|it| (it.location.as_ref(), it.size))
             .collect();
-        for (path, file) in self.lock().stores.get_mut(url).into_iter().flatten() {
+        for (path, file) in self.0.lock().stores.get_mut(url).into_iter().flatten() {
             file.archive_fault = file.manifest.as_ref().and_then(|manifest| {
                 let archive = path.strip_suffix(MANIFEST)?.to_owned()
                     + &archive_name(manifest.is_encrypted);
@@ -208,7 +204,7 @@ impl ManifestCache {
     }
 
     fn manifests(&self, url: &str) -> Vec<Manifest> {
-        let read = self.lock();
+        let read = self.0.lock();
         let files = read.stores.get(url).into_iter().flat_map(BTreeMap::values);
         let manifests = files.filter_map(|it| {
             Some(with_fault(it.manifest.clone()?, it.archive_fault.clone()))
@@ -344,7 +340,7 @@ impl Store {
         let reading = reading.buffer_unordered(self.concurrency(MAX_CONCURRENT_READS));
         let archived: HashSet<Option<Path>> = reading.try_collect().await?;
         self.known.check_archives(url, &files);
-        let mut read = self.known.lock();
+        let mut read = self.known.0.lock();
         let fault = |path: &Path| {
             if archived.contains(&Some(path.clone())) {
                 return Some(
@@ -391,7 +387,7 @@ impl Store {
             .with_response_timeout(response_timeout, found.try_next())
             .await?
         {
-            self.known.lock().heard += 1;
+            self.known.0.lock().heard += 1;
             files.push(file);
         }
         Ok(files)

@@ -2,9 +2,9 @@
 //! time.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use bytes::Bytes;
 use etcd_backup::StoreError;
 use etcd_launch::sealed_snapshot::{
@@ -54,7 +54,7 @@ impl Broadcaster {
         archive: BoxStream<'static, Result<Bytes, StoreError>>,
     ) -> Result<(String, impl Stream<Item = io::Result<Bytes>> + use<>), SealError> {
         let (subscriber, mut pieces) = mpsc::channel(BUFFERED_PIECES);
-        let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.0.lock();
         let sealed_key = if let Some(pending) = pending.as_ref()
             && pending.path == request.path
             && pending.subscribers.send(subscriber.clone()).is_ok()

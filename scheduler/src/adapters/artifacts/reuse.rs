@@ -6,9 +6,9 @@
 //! its checksum test, and the next launch fetches them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use etcd_launch::EtcdProgram;
 use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
 use etcd_planner::model::offer::ReservationId;
@@ -52,7 +52,7 @@ pub(crate) struct ReusableBinaryOffers(Mutex<Offers>);
 
 impl ReusableBinaryOffers {
     fn current(&self, now: Instant) -> MutexGuard<'_, Offers> {
-        let mut offers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut offers = self.0.lock();
         offers.retain(|_, offer| now < offer.expires_at);
         offers
     }

@@ -14,9 +14,10 @@
 //! the scheduler.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use etcd_admin::counters;
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
@@ -271,7 +272,7 @@ impl SentRequest {
 
 impl Shared {
     fn sent(&self) -> MutexGuard<'_, Vec<SentRequest>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sent.lock()
     }
 
     async fn save(&self) {
@@ -288,8 +289,7 @@ impl Shared {
         let answer = self.started_ms(url).await;
         let mut known = self
             .last_started_ms
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .lock();
         if let Some(started_ms) = answer {
             known.insert(url.to_owned(), started_ms);
             return Some(started_ms);

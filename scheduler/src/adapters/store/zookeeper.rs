@@ -27,7 +27,7 @@ use std::time::Duration;
 
 pub(crate) use credentials::StateAccess;
 use credentials::{CredentialLine, Credentials};
-use election::{Lock, Readiness, acquire_lock, keep_lock, lock_of};
+use election::{Lock, Readiness, acquire_lock, keep_lock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -240,7 +240,7 @@ impl ZooKeeper {
         };
         keeping.abort();
         self.note_loss(true);
-        let lock = Arc::clone(&lock_of(&lock.0).lock);
+        let lock = Arc::clone(&lock.0.lock().lock);
         let deleted = self.ask(async move {
             let delete = lock.client().delete(lock.lock_path(), None);
             tokio::time::timeout(RELEASE_WITHIN, delete)
@@ -266,7 +266,7 @@ impl ZooKeeper {
 
     pub(crate) fn is_world_writable(&self) -> bool {
         self.lock()
-            .is_ok_and(|lock| lock_of(&lock.0).is_world_writable)
+            .is_ok_and(|lock| lock.0.lock().is_world_writable)
     }
 
     /// Whether this scheduler has held the lock ever since its last look at the state.
@@ -284,7 +284,7 @@ impl ZooKeeper {
     /// Whether the state must be read before it counts again.
     pub(super) fn note_loss(&self, was_lost: bool) {
         if let Ok(lock) = self.lock() {
-            lock_of(&lock.0).was_lost = was_lost;
+            lock.0.lock().was_lost = was_lost;
         }
     }
 
@@ -306,7 +306,7 @@ impl ZooKeeper {
         let found = self.find(table, key)?;
         check(found.value.as_deref())?;
         let (held, asked) = (Arc::clone(self.lock()?), Uptime::now());
-        let (lock, path) = (Arc::clone(&lock_of(&held.0).lock), self.path(table, key));
+        let (lock, path) = (Arc::clone(&held.0.lock().lock), self.path(table, key));
         let (value, parent) = (value.to_vec(), self.table(table));
         let written = self.ask(async move {
             let version = match found.version {
@@ -323,7 +323,7 @@ impl ZooKeeper {
                 }
             };
             set_data(&lock, &path, &value, version).await?;
-            lock_of(&held.0).confirm(&lock, asked);
+            held.0.lock().confirm(&lock, asked);
             Ok(())
         });
         written.map_err(|error| Trouble::of(error).at(&self.place))

@@ -1,7 +1,7 @@
 //! Rotates the key that encrypts the CAs: watches the key file, and keeps the stored CAs encrypted
 //! with each key in that file.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use etcd_planner::status::facts::CredentialProblem;
 use tracing::info;
@@ -38,7 +38,7 @@ impl Certificates {
     }
 
     pub(crate) fn sync_with_key_file(&self, standbys: &[StandbyReport]) {
-        let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.opening.lock();
         let option = self.sealing.option();
         let problem = self.encrypt_for_file(standbys).unwrap_or_else(|error| {
             Some(CredentialProblem::Unusable(format!("{option}: {error}")))

@@ -174,7 +174,7 @@ pub(crate) struct Certificates {
     signer: Signer,
     opened: RwLock<Opened>,
     /// Held while they are read from the store, changed and written back.
-    opening: Mutex<()>,
+    opening: parking_lot::Mutex<()>,
     /// Executors whose certificates are being signed.
     signing: Mutex<BTreeSet<String>>,
     /// Held while the scheduler's own files are written.
@@ -233,7 +233,7 @@ impl Certificates {
             dcos: dcos.map(|account| Arc::new(DcosAuthority::new(account))),
             signer,
             opened: RwLock::default(),
-            opening: Mutex::default(),
+            opening: parking_lot::Mutex::default(),
             signing: Mutex::default(),
             renewing: tokio::sync::Mutex::default(),
         }

@@ -3,7 +3,7 @@
 //! There is no CA, so each member is trusted on first use. The certificates are not in the state
 //! store, so a scheduler that has just started knows none of them.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use etcd_config::Signer;
 use etcd_launch::SlotName;
@@ -81,7 +81,7 @@ impl Certificates {
     fn trust(&self, found: Vec<(Ports, String)>) -> Result<(), CertificateError> {
         // Without this lock, a concurrent call could overwrite a newer certificate bundle with an
         // older one.
-        let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.opening.lock();
         let found = found
             .into_iter()
             .map(|(ports, pem)| (ports.pod, (ports.executor, pem)));

@@ -1,7 +1,6 @@
 //! Exports and imports the CAs, and provides their encryption keys, for the copies of the
 //! scheduler's state in the backup store.
 
-use std::sync::PoisonError;
 
 use etcd_api::sealed::KeptAuthorities;
 use etcd_config::Options;
@@ -53,7 +52,7 @@ impl Certificates {
     /// Returns the decrypted CAs from the state store, or an empty map if it has none. This
     /// function blocks.
     pub(crate) fn export(&self) -> Result<KeptAuthorities, CertificateError> {
-        let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.opening.lock();
         match self.store.encrypted_cas()?.as_slice() {
             [] => Ok(KeptAuthorities::new()),
             encrypted => self.sealing.open(encrypted),
@@ -66,7 +65,7 @@ impl Certificates {
         cas: &KeptAuthorities,
         numbers: &Authority,
     ) -> Result<(), CertificateError> {
-        let one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let one_at_a_time = self.opening.lock();
         self.sealing.set_in_use(self.sealing.initial_keys()?);
         self.store.put_encrypted_cas(self.sealing.seal(cas)?)?;
         self.change(|opened| opened.key_problem = None);

@@ -8,9 +8,10 @@ mod revocation;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub(crate) use digests::files;
+use parking_lot::{Mutex, MutexGuard};
 use digests::{ROOT_PASSWORD, Snapshot};
 use etcd_api::What;
 use etcd_config::Options;
@@ -134,7 +135,6 @@ impl SecretWatcher {
     fn revocations(&self) -> MutexGuard<'_, Revocations> {
         self.revocations
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records each change of the credential files, until the event loop ends.
@@ -157,7 +157,7 @@ impl SecretWatcher {
     /// Reads the credential files, updates the revoked secrets, and publishes the changes as events
     /// and findings. This function blocks.
     pub(crate) fn read_files(&self) -> Result<(), StoreError> {
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watched = self.watched.lock();
         let target = self.published.borrow().target_id.clone();
         if target != watched.target
             && let Some(stored) = self.store.options(&target)?

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -18,7 +19,7 @@ use mesos_v1::Election;
 use tracing::{info, warn};
 use zookeeper_client::{Acl, AuthId, Client, Error, Permission};
 
-use super::election::{Lock, lock_of};
+use super::election::{Lock};
 use super::standbys::{self, StandbyReport};
 use super::{
     REFUSES, StoreError, Table, Trouble, ZooKeeper, ZooKeeperPlace, acl, connect_as,
@@ -60,7 +61,7 @@ impl Credentials {
     }
 
     pub(super) fn all_seen(&self) -> Vec<CredentialLine> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.extend(self.file.current().iter().cloned());
         seen.iter().cloned().collect()
     }
@@ -185,7 +186,7 @@ impl ZooKeeper {
     /// access to the state.
     pub(crate) fn other_users(&self) -> BTreeSet<String> {
         self.lock()
-            .map(|lock| lock_of(&lock.0).other_users.clone())
+            .map(|lock| lock.0.lock().other_users.clone())
             .unwrap_or_default()
     }
 
@@ -223,7 +224,7 @@ pub(super) async fn sync_acls(place: ZooKeeperPlace, lock: Arc<Lock>) {
         if !settled.is_empty()
             && let Ok(users) = within(other_users(&lock.client(), &place)).await
         {
-            lock_of(&lock.0).other_users = users;
+            lock.0.lock().other_users = users;
         }
         changes.next_or_retry().await;
     }

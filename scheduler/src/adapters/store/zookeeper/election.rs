@@ -1,9 +1,10 @@
 //! Acquires the leader lock in ZooKeeper, and keeps confirming it for as long as the store is open.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use mesos_v1::Election;
 use tokio::sync::watch;
 use zookeeper_client::{
@@ -63,7 +64,7 @@ pub(super) struct Lock(pub(super) Mutex<HeldLock>);
 
 impl Lock {
     pub(super) fn client(&self) -> Client {
-        lock_of(&self.0).lock.client().clone()
+        self.0.lock().lock.client().clone()
     }
 }
 
@@ -75,7 +76,7 @@ impl std::fmt::Debug for Lock {
 
 impl Election for Lock {
     fn is_leader(&self) -> bool {
-        let held = lock_of(&self.0);
+        let held = self.0.lock();
         held.is_confirmed() && !held.was_lost
     }
 }
@@ -96,17 +97,13 @@ impl HeldLock {
     }
 }
 
-pub(super) fn lock_of(held: &Mutex<HeldLock>) -> MutexGuard<'_, HeldLock> {
-    held.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Confirms the lock periodically for as long as the store is open, and reacquires it if the
 /// session has expired. Ordinary writes to the store count as confirmations too.
 pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
     let held = &shared.0;
     loop {
         let (lock, sure_since) = {
-            let held = lock_of(held);
+            let held = held.lock();
             (Arc::clone(&held.lock), held.confirmed_at)
         };
         let pause = lock.client().session_timeout() / CONFIRMATIONS_PER_SESSION;
@@ -118,19 +115,19 @@ pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
         let started_at = Uptime::now();
         let trouble = match within(repeat(|| confirm_lock(&lock))).await {
             Ok(()) => {
-                lock_of(held).confirm(&lock, started_at);
+                held.lock().confirm(&lock, started_at);
                 continue;
             }
             Err(Error::NoNode | Error::SessionExpired | Error::ClientClosed) => {
                 if place.is_standby {
                     // A scheduler that was started as a standby does not reacquire the lock here.
                     // It rejoins the queue later, with no state left from its time as leader.
-                    lock_of(held).was_lost = true;
+                    held.lock().was_lost = true;
                     return;
                 }
                 match acquire_lock(&place, None).await {
                     Ok(again) => {
-                        *lock_of(held) = HeldLock {
+                        *held.lock() = HeldLock {
                             was_lost: true,
                             ..again
                         };
@@ -141,7 +138,7 @@ pub(super) async fn keep_lock(place: ZooKeeperPlace, shared: Arc<Lock>) {
             }
             Err(error) => Trouble::of(error),
         };
-        lock_of(held).trouble = Some(trouble);
+        held.lock().trouble = Some(trouble);
         tokio::time::sleep(pause).await;
     }
 }

@@ -10,7 +10,7 @@ use etcd_planner::status::facts::CredentialProblem;
 use serde::{Deserialize, Serialize};
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
-use super::election::{Lock, holder, lock_holder_name, lock_of};
+use super::election::{Lock, holder, lock_holder_name};
 use super::{StoreError, Trouble, ZooKeeper, ZooKeeperPlace, acl, within};
 use crate::adapters::credential_file::Fingerprint;
 
@@ -113,7 +113,7 @@ pub(super) async fn watch(place: ZooKeeperPlace, lock: Arc<Lock>) {
     loop {
         let client = lock.client();
         if let Ok(standbys) = within(list(&client, &place.path)).await {
-            lock_of(&lock.0).standbys = Some(standbys);
+            lock.0.lock().standbys = Some(standbys);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
