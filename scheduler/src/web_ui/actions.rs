@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{PreviewAction, SubmitAction};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::buttons::Action;
@@ -33,7 +33,7 @@ pub(super) struct ActionForm {
 }
 
 /// Renders a button that leads to the preview of an action. Renders nothing for read-only users.
-pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Markup {
+pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Html {
     html! {
         @if scope >= Scope::Operate {
             form.action action="ask" {
@@ -49,21 +49,21 @@ pub(super) fn button(scope: Scope, action: &str, on: &str, label: &str) -> Marku
 pub(super) struct Preview {
     /// The remarks for the operator, or the reason why the action would be refused.
     pub(super) result: Result<Vec<String>, String>,
-    pub(super) details: Markup,
+    pub(super) details: Html,
 }
 
 impl Preview {
     pub(super) fn of(result: Result<Vec<String>, String>) -> Self {
         Preview {
             result,
-            details: Markup::default(),
+            details: Html::default(),
         }
     }
 }
 
 /// Renders a complete CLI command for each flag that `text` mentions, since the web UI has no
 /// equivalent of those flags.
-fn command_lines(action: &Action, text: &str) -> Markup {
+fn command_lines(action: &Action, text: &str) -> Html {
     let Some(cli) = &action.cli else {
         return html! {};
     };
@@ -148,7 +148,7 @@ pub(super) async fn show_preview(
     layout.respond(&headers, &content)
 }
 
-fn confirmation(request: &ActionForm, action: &Action) -> Markup {
+fn confirmation(request: &ActionForm, action: &Action) -> Html {
     html! {
         form.confirm method="post" action="do" {
             input type="hidden" name="do" value=(request.action);

@@ -8,7 +8,7 @@ use etcd_api::requests::Scope;
 use etcd_api::requests::backups::DownloadBackup;
 use etcd_api::requests::web_ui::{BackupsPage, DownloadInBrowser};
 use etcd_backup::catalog::utc;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::document::{Location, PageLayout};
@@ -57,7 +57,7 @@ pub(super) async fn show(
     layout.respond(&request_headers, &content)
 }
 
-fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
+fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Html {
     let list = &overview.list;
     html! {
         p {
@@ -92,7 +92,7 @@ fn table(overview: &BackupOverview, scope: Scope, now: u64) -> Markup {
     }
 }
 
-fn row(backup: &Backup, scope: Scope, now: u64) -> Markup {
+fn row(backup: &Backup, scope: Scope, now: u64) -> Html {
     let (tone, word) = match (backup.state, &backup.verified) {
         (BackupState::Running, _) => ("busy", "in progress"),
         (BackupState::Failed, _) => ("bad", "failed"),

@@ -1,13 +1,13 @@
 //! The section of the overview that lists the etcd client endpoints.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::copyable;
 use crate::api::ApiState;
 use crate::api::endpoints::endpoint;
 use crate::state::published::Published;
 
-pub(super) fn endpoints(state: &ApiState, published: &Published) -> Markup {
+pub(super) fn endpoints(state: &ApiState, published: &Published) -> Html {
     let endpoint = endpoint(published, &state.options);
     // While TLS is being switched on or off, show the scheme that all members accept.
     let has_tls = published

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::GetPageFile;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use sha2::{Digest, Sha256};
 
 use super::quantities::{timestamp, with_code};
@@ -49,11 +49,11 @@ impl PageLayout<'_> {
     pub(super) fn respond(
         self,
         request_headers: &HeaderMap,
-        content: &Markup,
+        content: &Html,
     ) -> Response {
         // The ETag covers only the content, so that the changing timestamp in the footer does not
         // count as a change.
-        let etag = etag(&content.0);
+        let etag = etag(&content.clone().into_string());
         let text = document(
             self.title,
             "",
@@ -65,11 +65,11 @@ impl PageLayout<'_> {
             "text/html; charset=utf-8",
             PAGE_CACHE_CONTROL,
             &etag,
-            text.0,
+            text.into_string(),
         )
     }
 
-    fn body(self, content: &Markup) -> Markup {
+    fn body(self, content: &Html) -> Html {
         let tab = |href: &str, name: &str| html! { a href=(href) aria-current=[(href == self.tab).then_some("page")] { (name) } };
         html! {
             a.skip href="#content" { "Skip to the content" }
@@ -100,7 +100,7 @@ impl PageLayout<'_> {
 
 /// Renders a complete HTML document. `root` is the relative path from the document to the web UI's
 /// base directory.
-fn document(title: &str, root: &str, is_live: bool, body: &Markup) -> Markup {
+fn document(title: &str, root: &str, is_live: bool, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -191,7 +191,7 @@ pub(crate) fn error_page_at(
             }
         }
     };
-    let text = document("etcd", location.root, false, &content).0;
+    let text = document("etcd", location.root, false, &content).into_string();
     let etag = etag(&text);
     let page = build_response(
         &HeaderMap::new(),

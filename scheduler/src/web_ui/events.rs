@@ -10,7 +10,7 @@ use axum::response::Response;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::EventsPage;
 use etcd_api::{Event, What};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::document::PageLayout;
 use super::quantities::{since, timestamp, with_code};
@@ -103,7 +103,7 @@ pub(super) fn list(
     filter: &EventFilter,
     max_lines: usize,
     now_ms: u64,
-) -> Markup {
+) -> Html {
     let lines = lines(events, filter);
     let mut count = 0;
     let fits_on_page = |line: &&Line<'_>| {
@@ -157,7 +157,7 @@ fn lines<'a>(events: &'a [Arc<Event>], filter: &EventFilter) -> Vec<Line<'a>> {
 
 /// Renders one line of the event list. The page's script uses the line's `id` to keep it expanded
 /// when newer lines arrive.
-fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
+fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Html {
     html! {
         li id={ "event-" (event.sequence) } {
             @match led_to.last() {
@@ -178,7 +178,7 @@ fn render_line(Line { event, led_to }: &Line<'_>, now_ms: u64) -> Markup {
     }
 }
 
-fn render_event(event: &Event, now_ms: u64, more: &Markup) -> Markup {
+fn render_event(event: &Event, now_ms: u64, more: &Html) -> Html {
     let by = match event.follows {
         Some(_) => None,
         None => event.asked_by.as_ref(),

@@ -1,11 +1,11 @@
 //! The production check on the overview, which lists the findings of `dcos-etcd doctor`.
 
 use etcd_api::doctor::{DoctorReport, Severity};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::{copyable, with_code};
 
-pub(super) fn render(report: &DoctorReport) -> Markup {
+pub(super) fn render(report: &DoctorReport) -> Html {
     let (serious, all) = (report.serious(), report.findings.len());
     html! {
         details #doctor {

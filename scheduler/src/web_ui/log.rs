@@ -1,7 +1,7 @@
 //! Renders the last lines of a member's log. etcd logs JSON, which is reformatted so that the time
 //! and the message come first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Map, Value};
 
 /// The JSON fields that are left out of a line's details, because they are shown separately or help
@@ -10,7 +10,7 @@ const OMITTED_FIELDS: [&str; 6] =
     ["level", "ts", "msg", "caller", "logger", "stacktrace"];
 
 /// Renders the log lines newest first, like the event list.
-pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
+pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Html {
     html! {
         @match log {
             Err(why) => p.faint { (why) },
@@ -22,7 +22,7 @@ pub(super) fn last_lines(log: &Result<Vec<String>, String>) -> Markup {
 
 /// Renders one log line. A line that is not JSON, such as the output of a crash, is shown
 /// unchanged.
-fn render_line(line: &str) -> Markup {
+fn render_line(line: &str) -> Html {
     let fields: Map<String, Value> = serde_json::from_str(line).unwrap_or_default();
     let text = |name| fields.get(name).and_then(Value::as_str);
     let (Some(at), Some(message)) = (text("ts"), text("msg")) else {

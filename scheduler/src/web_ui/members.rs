@@ -8,7 +8,7 @@ use etcd_api::agents::{Agent, AgentState};
 use etcd_api::requests::Scope;
 use etcd_api::status::{PodStatus, Role};
 use etcd_planner::model::state::Placement;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::quantities::{bytes, timestamp};
@@ -24,7 +24,7 @@ pub(super) fn render(
     published: &Published,
     status: &ServiceStatus,
     scope: Scope,
-) -> Markup {
+) -> Html {
     let mut zones: BTreeMap<String, Vec<Agent>> = BTreeMap::new();
     for agent in agents(published) {
         let zone = zone_of(published, &agent);
@@ -75,7 +75,7 @@ fn render_agent(
     status: &ServiceStatus,
     agent: &Agent,
     scope: Scope,
-) -> Markup {
+) -> Html {
     let state = match agent.state {
         AgentState::Reached | AgentState::Unknown => None,
         AgentState::Unreachable => Some("not reached"),
@@ -139,7 +139,7 @@ fn health_of(pod: &PodStatus) -> (&'static str, &'static str) {
 }
 
 /// Renders the pod's health as a coloured label, whose text is clear without the colour.
-pub(super) fn health(pod: &PodStatus) -> Markup {
+pub(super) fn health(pod: &PodStatus) -> Html {
     let (tone, words) = health_of(pod);
     html! { span class={ "mark " (tone) } { (words) } }
 }
@@ -162,7 +162,7 @@ pub(super) fn certificate_days(published: &Published, pod: &PodStatus) -> Option
     own.map(|(.., days)| days).min()
 }
 
-fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {
+fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
     let (tone, _) = health_of(pod);
     let why = pod.waiting.as_ref().and_then(|waiting| {
         unlisted_reason(
@@ -193,7 +193,7 @@ fn card(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Marku
 }
 
 /// Renders a database size, with a bar that shows its share of the quota.
-pub(super) fn database(size: u64, quota: Option<u64>) -> Markup {
+pub(super) fn database(size: u64, quota: Option<u64>) -> Html {
     let quota = quota.filter(|quota| *quota > 0);
     let share = quota.map(|quota| (size.saturating_mul(100) / quota).min(100));
     html! {

@@ -6,7 +6,7 @@ use etcd_conditions::{
     Action, Candidate, Code, Condition, PlanCommand, Subject, accepted,
 };
 use etcd_planner::model::overrides::PlanName;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::buttons;
@@ -33,7 +33,7 @@ pub(super) fn render(
     condition: &Condition,
     advice: &mut Remedies,
     scope: Scope,
-) -> Markup {
+) -> Html {
     let remedies = accepted(&condition.remedies);
     let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
@@ -49,7 +49,7 @@ pub(super) fn render(
 
 /// Renders a table of the data copies that the operator can recover from, if there is a choice to
 /// make.
-fn candidates(rows: &[Candidate]) -> Markup {
+fn candidates(rows: &[Candidate]) -> Html {
     html! {
         @if rows.iter().any(|row| row.action.is_some()) {
             table {
@@ -67,7 +67,7 @@ fn candidates(rows: &[Candidate]) -> Markup {
 /// Returns a button that leads to the preview of a remedy's command, or a link to the page that
 /// shows the same as the command. Commands that discard a member's data get no button, because only
 /// the operator knows whether their precondition holds.
-fn remedy_button(action: &Action, scope: Scope) -> Option<Markup> {
+fn remedy_button(action: &Action, scope: Scope) -> Option<Html> {
     let (name, on) = match action {
         Action::ShowLogs {
             pod,
@@ -152,7 +152,7 @@ mod tests {
                 None,
             ),
         ] {
-            let found = remedy_button(&action, Scope::Write).map(Markup::into_string);
+            let found = remedy_button(&action, Scope::Write).map(Html::into_string);
             assert_eq!(found.is_some(), expected.is_some(), "{action}");
             let found = found.unwrap_or_default();
             assert!(found.contains(expected.unwrap_or_default()), "{found}");

@@ -3,7 +3,7 @@
 use etcd_api::backups::BackupState;
 use etcd_api::operations::{Operation, OperationState};
 use etcd_api::requests::Scope;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::{timestamp, with_code};
 use crate::api::{ApiState, operations};
@@ -52,7 +52,7 @@ impl Operations {
         !self.running.is_empty() || self.scheduled_backup.is_some()
     }
 
-    pub(super) fn render(&self, now_ms: u64) -> Markup {
+    pub(super) fn render(&self, now_ms: u64) -> Html {
         html! {
             @if self.has_running() || !self.ended.is_empty() {
                 ul #operations.waiting aria-label="Operations" {
@@ -66,7 +66,7 @@ impl Operations {
     }
 }
 
-fn row(operation: &Operation, now_ms: u64) -> Markup {
+fn row(operation: &Operation, now_ms: u64) -> Html {
     let tone = match operation.state {
         OperationState::Running => "busy",
         OperationState::Succeeded => "good",

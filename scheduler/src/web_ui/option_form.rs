@@ -3,7 +3,7 @@
 use etcd_api::configurations::ChangeReason;
 use etcd_config::{ChangeClass, Kind, OptionRow, Options, Value, option_table, redact};
 use etcd_planner::model::state::TargetId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::with_code;
 
@@ -68,7 +68,7 @@ pub(super) fn render(
     current: &Options,
     submitted: &SubmittedForm<'_>,
     may_change: bool,
-) -> Markup {
+) -> Html {
     html! {
         (error_summary(&submitted.errors))
         form method="post" action="options" {
@@ -82,7 +82,7 @@ pub(super) fn render(
     }
 }
 
-fn error_summary(errors: &[ChangeReason]) -> Markup {
+fn error_summary(errors: &[ChangeReason]) -> Html {
     let has_field = |option: &&str| {
         let (section, _) = option.split_once('.').unwrap_or_default();
         SECTIONS.contains(&section)
@@ -108,7 +108,7 @@ fn error_summary(errors: &[ChangeReason]) -> Markup {
 
 /// Renders one collapsible section of options, with the read-only options last. After a refused
 /// submission, the sections with changed or invalid fields are expanded.
-fn section(name: &str, current: &Options, submitted: &SubmittedForm<'_>) -> Markup {
+fn section(name: &str, current: &Options, submitted: &SubmittedForm<'_>) -> Html {
     let rows = option_table().filter(|row| row.name.split('.').next() == Some(name));
     let mut rows: Vec<&OptionRow> = rows.collect();
     rows.sort_by_key(|row| read_only_reason(row).is_some());
@@ -128,7 +128,7 @@ fn section(name: &str, current: &Options, submitted: &SubmittedForm<'_>) -> Mark
     }
 }
 
-fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> Markup {
+fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> Html {
     let meaning = row.doc.split_whitespace().collect::<Vec<_>>().join(" ");
     let meaning = meaning.split_once(". ").map_or(&*meaning, |it| it.0);
     let value = submitted
@@ -150,7 +150,7 @@ fn option(row: &OptionRow, current: &Options, submitted: &SubmittedForm<'_>) -> 
     }
 }
 
-fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Markup {
+fn field(row: &OptionRow, value: &str, is_wrong: bool) -> Html {
     let (name, is_read_only) = (row.name, read_only_reason(row).is_some());
     let invalid = is_wrong.then_some("true");
     let mistake = is_wrong.then(|| format!("{name}-mistake"));

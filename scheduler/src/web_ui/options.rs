@@ -12,7 +12,7 @@ use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{OptionsPage, SubmitOptions};
 use etcd_config::{Kind, Options};
 use etcd_planner::model::state::TargetId;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 
 use super::document::{Location, PageLayout};
@@ -125,7 +125,7 @@ fn respond_with_layout(
     state: &ApiState,
     scope: Scope,
     request_headers: &HeaderMap,
-    content: &Markup,
+    content: &Html,
 ) -> Response {
     let layout = PageLayout {
         tab: "options",
@@ -261,7 +261,7 @@ fn preview(
     preview: &ChangePreview,
     repeat_field: (&str, &str),
     typed: &[(String, String)],
-) -> Markup {
+) -> Html {
     let change = &preview.change;
     html! {
         h1 { "Change options" }

@@ -13,7 +13,7 @@ use etcd_api::requests::web_ui::OverviewPage;
 use etcd_api::summary::{Safety, Summary, notice_text};
 use etcd_api::{Event, ServiceStatus};
 use etcd_conditions::{Code, Condition, Severity, Subject, Verdict, capitalized};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::document::PageLayout;
@@ -112,7 +112,7 @@ fn health_header(
     report: &DoctorReport,
     remedies: &mut Remedies,
     scope: Scope,
-) -> Markup {
+) -> Html {
     let conditions = &status.conditions;
     let is_safe = summary.safety == Safety::Safe
         && status
@@ -162,7 +162,7 @@ fn health_header(
 
 /// Renders a warning that the page is out of date, if the event loop has published nothing
 /// recently.
-fn stale_warning(published: &Published) -> Markup {
+fn stale_warning(published: &Published) -> Html {
     let silent = published.taken.elapsed();
     html! {
         @if silent > STALE_AFTER {
@@ -183,7 +183,7 @@ fn current_activity(
     events: &[Arc<Event>],
     operations: &Operations,
     remedies: &mut Remedies,
-) -> Markup {
+) -> Html {
     let conditions = distinct_conditions(status);
     let warnings = status.notices();
     html! {
@@ -256,7 +256,7 @@ fn distinct_conditions(status: &ServiceStatus) -> Vec<Condition> {
     distinct.cloned().collect()
 }
 
-fn severity(condition: &Condition) -> Markup {
+fn severity(condition: &Condition) -> Html {
     let tone = match condition.severity {
         Severity::Info => return html! {},
         Severity::Warning => "busy",
@@ -271,7 +271,7 @@ fn list_item(
     status: &ServiceStatus,
     events: &[Arc<Event>],
     remedies: &mut Remedies,
-) -> Markup {
+) -> Html {
     let now_ms = status.at_ms;
     let name = condition.code.name().replace('_', " ");
     let cause = if is_in_headline {

@@ -5,7 +5,7 @@ use etcd_conditions::{Code, Subject};
 use etcd_planner::WaitingReason;
 use etcd_planner::model::overrides::PlanName;
 use etcd_planner::plans::{PhaseView, PlanView, Status, StepView};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::quantities::with_code;
@@ -13,7 +13,7 @@ use super::remedies::unlisted_reason;
 use crate::state::published::Published;
 
 /// Renders the active plans in full, followed by a collapsed list of the other plans.
-pub(super) fn render(published: &Published, scope: Scope) -> Markup {
+pub(super) fn render(published: &Published, scope: Scope) -> Html {
     let (active, others): (Vec<_>, Vec<_>) = published
         .status
         .plans
@@ -37,7 +37,7 @@ pub(super) fn render(published: &Published, scope: Scope) -> Markup {
     }
 }
 
-fn reason(plan: &PlanView) -> Markup {
+fn reason(plan: &PlanView) -> Html {
     html! {
         @if let Some(reason) = &plan.waiting { span.faint { (with_code(&reason.to_string())) } }
     }
@@ -47,7 +47,7 @@ fn reason_unless_listed(
     published: &Published,
     subject: impl Into<Subject>,
     reason: Option<&WaitingReason>,
-) -> Option<Markup> {
+) -> Option<Html> {
     let (subject, reason) = (subject.into().to_string(), reason?);
     unlisted_reason(
         &published.status.conditions,
@@ -57,7 +57,7 @@ fn reason_unless_listed(
     )
 }
 
-fn render_plan(published: &Published, plan: &PlanView, scope: Scope) -> Markup {
+fn render_plan(published: &Published, plan: &PlanView, scope: Scope) -> Html {
     let (done, all, unit) = crate::api::status::plan_summary(published, plan).progress();
     let subject = Subject::Plan(plan.name.to_owned());
     let is_failure_listed = plan.name == PlanName::Update.as_str()
@@ -93,7 +93,7 @@ fn waits_for_operator(plan: &PlanView) -> bool {
         || plan.waiting.iter().chain(phases).next().is_some()
 }
 
-fn render_phase(published: &Published, plan: &Subject, phase: &PhaseView) -> Markup {
+fn render_phase(published: &Published, plan: &Subject, phase: &PhaseView) -> Html {
     html! {
         div.phase {
             @if phase.steps.len() > 1 { h4 { (phase.name) } }
@@ -103,7 +103,7 @@ fn render_phase(published: &Published, plan: &Subject, phase: &PhaseView) -> Mar
     }
 }
 
-fn render_step(published: &Published, step: &StepView) -> Markup {
+fn render_step(published: &Published, step: &StepView) -> Html {
     // The step statuses come from the DC/OS SDK, which has none for a step that is blocked by a
     // fault.
     let is_blocked = matches!(step.status, Status::Starting | Status::Started)
@@ -118,7 +118,7 @@ fn render_step(published: &Published, step: &StepView) -> Markup {
 }
 
 /// Renders a status as a coloured label, whose text is clear without the colour.
-fn mark(status: Status) -> Markup {
+fn mark(status: Status) -> Html {
     let tone = match status {
         Status::Complete => "good",
         Status::Error | Status::Delayed => "bad",

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use etcd_api::{Event, What};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::{bytes, timestamp};
 use crate::telemetry::history::Sample;
@@ -49,7 +49,7 @@ pub(super) fn render(
     samples: &[Sample],
     events: &[Arc<Event>],
     now_ms: u64,
-) -> (&'static str, Markup) {
+) -> (&'static str, Html) {
     let oldest = samples.first().map_or(now_ms, |sample| sample.at.0);
     let holds_all = |(long, _): &&(u64, &str)| now_ms.saturating_sub(oldest) <= *long;
     let &(length_ms, name) = SPANS.iter().find(holds_all).unwrap_or(&SPANS[3]);
@@ -80,11 +80,11 @@ pub(super) fn render(
     (name, drawn)
 }
 
-fn line(kind: &str, x_position: u64, height: u64) -> Markup {
+fn line(kind: &str, x_position: u64, height: u64) -> Html {
     html! { line class=(kind) x1=(x_position) x2=(x_position) y1="0" y2=(height) {} }
 }
 
-fn marks(span: Span, events: &[Arc<Event>]) -> Markup {
+fn marks(span: Span, events: &[Arc<Event>]) -> Html {
     let marked = events.iter().filter_map(|event| {
         let kind = match &event.what {
             What::OperatorRequest { taken: true, .. } | What::OptionsChanged { .. } => {
@@ -106,10 +106,10 @@ fn plot(
     name: &str,
     samples: &[Sample],
     span: Span,
-    marks: &Markup,
+    marks: &Html,
     value: impl Fn(&Sample) -> Option<u64>,
     format_value: impl Fn(u64) -> String,
-) -> Markup {
+) -> Html {
     let values = samples
         .iter()
         .filter_map(|sample| Some((span.x_position(sample.at.0)?, value(sample)?)));

@@ -11,7 +11,7 @@ use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::PodPage;
 use etcd_api::status::PodStatus;
 use etcd_conditions::Pod;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::button;
 use super::document::PageLayout;
@@ -76,7 +76,7 @@ pub(super) async fn show(
 }
 
 /// Renders the action buttons of a pod. The slot of a leaving member has none.
-fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
+fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Html {
     let mut pods = published.state.slots().iter();
     let recorded = pods.find(|(index, _)| index.to_string() == pod.name);
     let Some((index, recorded)) = recorded.filter(|(index, _)| !index.is_leaving())
@@ -103,7 +103,7 @@ fn actions(published: &Published, pod: &PodStatus, scope: Scope) -> Markup {
 }
 
 /// Renders the page for a pod that has left the cluster or never existed.
-fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Markup {
+fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Html {
     let has_events = events
         .iter()
         .any(|event| event.pod.as_deref() == Some(name));
@@ -115,8 +115,8 @@ fn no_such_pod(name: &str, events: &[Arc<Event>]) -> Markup {
     }
 }
 
-fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Markup {
-    let row = |name: &str, value: Option<Markup>| {
+fn facts(published: &Published, status: &ServiceStatus, pod: &PodStatus) -> Html {
+    let row = |name: &str, value: Option<Html>| {
         html! {
             @if let Some(value) = value { dt { (name) } dd { (value) } }
         }

@@ -3,12 +3,12 @@
 pub(super) use etcd_api::summary::bytes;
 use etcd_api::summary::duration;
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
 
 /// Renders a timestamp in UTC. The date is left out if it is the same as that of `now_ms`.
-pub(super) fn timestamp(at_ms: u64, now_ms: u64) -> Markup {
+pub(super) fn timestamp(at_ms: u64, now_ms: u64) -> Html {
     let seconds = at_ms / 1000;
     let at = i64::try_from(seconds).unwrap_or_default();
     let at = Timestamp::from_second(at).unwrap_or_default();
@@ -28,12 +28,12 @@ pub(super) fn since(at_ms: u64, now_ms: u64) -> String {
 }
 
 /// A command or an address with a button that copies it.
-pub(super) fn copyable(text: &str) -> Markup {
+pub(super) fn copyable(text: &str) -> Html {
     html! { span.copy { code tabindex="0" { (text) } button.plain type="button" { "Copy" } } }
 }
 
 /// Renders `text`, with the parts between backticks as code.
-pub(super) fn with_code(text: &str) -> Markup {
+pub(super) fn with_code(text: &str) -> Html {
     with_commands(text, |_| None)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn with_code(text: &str) -> Markup {
 pub(super) fn with_commands(
     text: &str,
     command_line: impl Fn(&str) -> Option<String>,
-) -> Markup {
+) -> Html {
     html! {
         @for (index, part) in text.split('`').enumerate() {
             @if index % 2 == 0 { (part) }

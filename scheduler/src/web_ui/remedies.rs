@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use etcd_conditions::{Code, Condition, Remedy};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::{with_code, with_commands};
 use crate::api::doctor::CLI;
@@ -17,7 +17,7 @@ pub(super) struct Remedies {
 impl Remedies {
     /// Renders remedies like [`etcd_conditions::advice`], but skips those that the page already
     /// shows. Returns `None` if none is left.
-    pub(super) fn render(&mut self, remedies: &[Remedy]) -> Option<Markup> {
+    pub(super) fn render(&mut self, remedies: &[Remedy]) -> Option<Html> {
         let mut sentences = Vec::new();
         for remedy in remedies {
             if let Some(refusal) = &remedy.refused {
@@ -44,7 +44,7 @@ impl Remedies {
     }
 }
 
-fn with_command_lines(remedy: &Remedy) -> Markup {
+fn with_command_lines(remedy: &Remedy) -> Html {
     with_commands(&remedy.text, |code| {
         let mut actions = remedy.actions.iter();
         actions
@@ -60,7 +60,7 @@ pub(super) fn unlisted_reason(
     subject: &str,
     code: Code,
     reason: &str,
-) -> Option<Markup> {
+) -> Option<Html> {
     let is_listed = conditions.iter().any(|condition| {
         condition.code == code
             && condition.is_current()

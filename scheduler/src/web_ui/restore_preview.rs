@@ -6,7 +6,7 @@ use etcd_api::backup_id::{self, UNLEASED, UserChoice, WITH_LEASED};
 use etcd_api::backups::{Backup, RESTORE_IMPACT};
 use etcd_api::requests::Scope;
 use etcd_api::requests::restores::CheckRestore;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::actions::{Preview, button};
 use super::quantities::{since, timestamp};
@@ -68,7 +68,7 @@ fn check_of(request: &str) -> CheckRestore {
     }
 }
 
-fn contents(backup: &Backup) -> Markup {
+fn contents(backup: &Backup) -> Html {
     let now = clock::now().0;
     html! {
         p.panel {
@@ -83,7 +83,7 @@ fn contents(backup: &Backup) -> Markup {
     }
 }
 
-fn restore_impact(request: &str, scope: Scope) -> Markup {
+fn restore_impact(request: &str, scope: Scope) -> Html {
     let (id, choice) = backup_id::split_user_choice(request);
     let choose = |suffix, label| {
         let request = backup_id::with_user_choice(&format!("{id}{suffix}"), choice);
@@ -103,7 +103,7 @@ fn restore_impact(request: &str, scope: Scope) -> Markup {
     }
 }
 
-fn user_choice(request: &str, scope: Scope) -> Markup {
+fn user_choice(request: &str, scope: Scope) -> Html {
     let (id, choice) = backup_id::split_user_choice(request);
     let choose = |choice, label| {
         button(

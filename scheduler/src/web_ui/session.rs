@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::{SignIn, SignOut};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::document::Location;
@@ -134,7 +134,7 @@ fn redirect_with_cookie(
 }
 
 /// Renders the sign-in form, which asks for an API token.
-pub(super) fn form(location: &Location, message: &str) -> Markup {
+pub(super) fn form(location: &Location, message: &str) -> Html {
     html! {
         h1 { "Sign in to etcd" }
         @if message != Refusal::NoToken.to_string() {

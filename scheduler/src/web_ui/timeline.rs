@@ -1,7 +1,7 @@
 //! Backups, restorable ranges and their gaps on a time axis.
 
 use etcd_api::backups::{BackupList, BackupState};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::quantities::timestamp;
 
@@ -11,7 +11,7 @@ const WIDTH: u64 = 720;
 /// minimum width of a band, so that a short gap stays visible.
 const MARGIN: u64 = 3;
 
-pub(super) fn render(list: &BackupList, now_ms: u64) -> Markup {
+pub(super) fn render(list: &BackupList, now_ms: u64) -> Html {
     let ranges: Vec<_> = list
         .recoverable
         .iter()

@@ -7,7 +7,7 @@ use axum::response::Response;
 use etcd_api::keys::{PrefixUsage, Usage, size};
 use etcd_api::requests::Scope;
 use etcd_api::requests::web_ui::UsagePage;
-use maud::{Markup, html};
+use maud::{Html, html};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::document::PageLayout;
@@ -61,7 +61,7 @@ pub(super) async fn show(
     answer
 }
 
-fn prefixes(usage: &Usage) -> Markup {
+fn prefixes(usage: &Usage) -> Html {
     html! {
         div.panel {
             h2 { (amounts(&usage.total)) }
@@ -86,7 +86,7 @@ fn prefixes(usage: &Usage) -> Markup {
     }
 }
 
-fn row(name: &Markup, it: &PrefixUsage) -> Markup {
+fn row(name: &Html, it: &PrefixUsage) -> Html {
     let percent = format!("{:.1}", it.share * 100.0);
     html! {
         li {
