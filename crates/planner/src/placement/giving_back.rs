@@ -26,7 +26,7 @@ use crate::waiting::Cause;
 
 /// A member that barely works gives a good answer now and then. So only one that was healthy in
 /// every answer for this long may displace another member, or its data.
-const PROVED_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const PROVED_AFTER: Duration = Duration::from_secs(10);
 
 /// An old place counts as gone if its agent's offers have lacked it for this long. Before
 /// that, its reservation may still be under way, or a task may still be ending there, for

@@ -264,6 +264,29 @@ fn removed_after(is_good: impl Fn(u64) -> Option<bool>) -> Option<u64> {
     })
 }
 
+#[test]
+fn the_old_member_drains_during_the_last_seconds_in_which_its_successor_proves_itself() {
+    let mut run = with_new_voter();
+    let mut acts = Vec::new();
+    for second in 0..=10 {
+        for (pod, member) in [(ZERO, 0), (ONE, 1), (TWO.leaving(), 2), (TWO, 3)] {
+            record_answer(&mut run, pod, member, true);
+        }
+        let decision = plan(&run.model, &turn_at(run.now));
+        for (_, effect) in run.model.absorb(decision, run.now) {
+            match effect {
+                etcd_planner::Effect::Drain { .. } => acts.push(("drain", second)),
+                etcd_planner::Effect::RemoveMember { .. } => {
+                    acts.push(("remove", second))
+                }
+                _ => {}
+            }
+        }
+        run.wait(1);
+    }
+    assert_eq!(acts, [("drain", 7), ("remove", 10)]);
+}
+
 /// The new member must be healthy for some time without interruption. An occasional good answer is
 /// not enough to remove the healthy old member.
 #[test]

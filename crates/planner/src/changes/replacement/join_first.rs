@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use etcd_launch::SlotName;
+use etcd_launch::{DRAIN_TIME, SlotName};
 
 use super::{SEARCH_TIMEOUT, leave_first, repair};
 use crate::health::{assess, member_list};
@@ -18,7 +18,7 @@ use crate::model::state::{
     Departure, Membership, PersistedState, ReplaceMethod, Replacement, Slot, StopCause,
 };
 use crate::placement::giving_back;
-use crate::quorum_guard::stopping;
+use crate::quorum_guard::{draining, stopping};
 use crate::reconcile::draft::Draft;
 use crate::waiting::{Cause, WaitingReason};
 
@@ -174,6 +174,8 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
         dismiss_successor(draft, new);
     } else if blocks_successor || leave_first::has_begun(slot) {
         leave_first::retire(draft, old, ReplaceMethod::LeaveFirst);
+    } else if successor.is_some_and(Slot::votes) {
+        drain_while_successor_proves_itself(draft, old);
     }
     if let Some(new) = draft.state.slots_mut().get_mut(new)
         && new.votes()
@@ -184,6 +186,23 @@ pub(super) fn advance(draft: &mut Draft<'_>, old: SlotName) {
     }
     if draft.status(old).is_serving() {
         draft.wait(old, WaitingReason::MembershipUnsettled { why });
+    }
+}
+
+/// Drains the old member during the last seconds in which its successor has to stay healthy, so that
+/// its removal need not wait for the load balancers afterwards. If the successor fails after all,
+/// the drain ends again.
+fn drain_while_successor_proves_itself(draft: &mut Draft<'_>, old: SlotName) {
+    let Some(healthy_since) = draft.model.seen(old.current()).healthy_since() else {
+        return;
+    };
+    let proved_at = healthy_since.plus(giving_back::PROVED_AFTER);
+    let begins_at = proved_at.minus(DRAIN_TIME);
+    if draft.now() < begins_at {
+        draft.wake_at(begins_at);
+    } else if draft.now() < proved_at {
+        draining::begin_early(draft, old);
+        draft.wake_at(proved_at);
     }
 }
 
