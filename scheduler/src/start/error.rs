@@ -39,6 +39,8 @@ pub(crate) enum StartError {
     /// The HTTP client for the Mesos masters cannot be created.
     #[error(transparent)]
     Client(#[from] ClientSetupError),
+    #[error("cannot start the async runtime")]
+    Runtime(#[source] io::Error),
     #[error("the API cannot listen on {address} (option scheduler.listen)")]
     Listen {
         address: SocketAddr,
@@ -88,6 +90,7 @@ impl StartError {
             | StartError::OtherApp { .. }
             | StartError::Unusable(_) => EXIT_OPTIONS,
             StartError::Client(_)
+            | StartError::Runtime(_)
             | StartError::Listen { .. }
             | StartError::UpgradeSecrets(_) => EXIT_SYSTEM,
             StartError::Loop(LoopError::Mesos(_) | LoopError::FrameworkRemoved(_)) => {

@@ -167,10 +167,7 @@ fn run(started: StartOptions, refused_identity: &[&str]) -> Result<(), StartErro
         .thread_keep_alive(IDLE_THREAD_LIFETIME)
         .enable_all()
         .build()
-        .map_err(|source| StartError::Listen {
-            address: started.options.scheduler.listen,
-            source,
-        })?;
+        .map_err(StartError::Runtime)?;
     let ended = runtime.block_on(async {
         let (stop, shutdown) = watch::channel(false);
         let mut signals = JoinSet::new();
