@@ -49,7 +49,8 @@ pub trait Cluster: Send + Sync {
 
     /// Reads the write counters from the metrics of the member with this client URL. Returns `None`
     /// if the member does not report them in time.
-    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>>;
+    fn write_counters<'a>(&'a self, url: &'a str)
+    -> BoxFuture<'a, Option<WriteCounters>>;
 
     /// Verifies a backup by restoring it into a temporary etcd on another machine, and returns what
     /// that etcd contains.
@@ -69,7 +70,10 @@ pub trait Member: Send + Sync {
     fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>>;
     fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>>;
     fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>>;
-    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>>;
+    fn are_keys_leased<'a>(
+        &'a self,
+        keys: &'a [(Vec<u8>, i64)],
+    ) -> BoxFuture<'a, Result<bool, EtcdError>>;
     fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>>;
     fn write_unchanged<'a>(
         &'a self,

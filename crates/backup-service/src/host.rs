@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::Store;
 use etcd_backup::sandbox::SandboxFiles;
 use etcd_keys::restoring::Deletions;
+use futures_util::future::BoxFuture;
 
 use crate::state::PersistedState;
 
@@ -33,10 +33,16 @@ pub trait Host: Send + Sync {
     ///
     /// The implementation must serialize concurrent calls, and call `current` only once the
     /// previous write has ended. Otherwise an older state could overwrite a newer one.
-    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))>;
+    fn save_state<'a>(
+        &'a self,
+        current: &'a (dyn Fn() -> PersistedState + Sync),
+    ) -> BoxFuture<'a, ()>;
 
     /// Persists the newest prefix restore, so that the next scheduler process can continue it.
-    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>>;
+    fn save_prefix_restore(
+        &self,
+        restore: PartialRestore,
+    ) -> BoxFuture<'_, Result<(), String>>;
 
     /// Persists which keys clients have deleted during the prefix restore that started at
     /// `begun_at_ms`. This replaces any deletions that were saved before.
@@ -48,7 +54,10 @@ pub trait Host: Send + Sync {
 
     /// Reads what [`Self::save_deletions`] has stored for the prefix restore that started at
     /// `begun_at_ms`.
-    fn read_deletions(&self, begun_at_ms: u64) -> BoxFuture<'_, Result<Option<Deletions>, String>>;
+    fn read_deletions(
+        &self,
+        begun_at_ms: u64,
+    ) -> BoxFuture<'_, Result<Option<Deletions>, String>>;
 
     /// Receives the result of the newest prefix restore. This may be called more than once with the
     /// same result.
@@ -77,7 +86,10 @@ pub trait Host: Send + Sync {
 pub trait SecretSource: Send + Sync {
     /// Returns the text of the secret at the given path or URL. The error must not contain the
     /// secret.
-    fn read_text<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<String, String>>;
+    fn read_text<'a>(
+        &'a self,
+        location: &'a str,
+    ) -> BoxFuture<'a, Result<String, String>>;
 }
 
 /// The settings of the scheduler process, which change only when it restarts.

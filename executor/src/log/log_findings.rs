@@ -145,7 +145,7 @@ impl LogFindings {
 
     /// Whether the running etcd has closed its WAL and its database on its way to exit.
     pub(crate) fn is_data_closed(&self) -> bool {
-        self.current(Instant::now()).is_data_closed
+        self.lock_and_expire(Instant::now()).is_data_closed
     }
 
     pub(crate) fn snapshot_progress(&self) -> SnapshotProgress {

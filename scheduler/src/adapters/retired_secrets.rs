@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
 use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 
 /// The number of PBKDF2 iterations for the digest of a password. Passwords are chosen by people, so

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use etcd_config::text_file;
+use futures_util::future::BoxFuture;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use tokio::time::timeout;
 
@@ -155,7 +155,9 @@ async fn ask_dcos(account: &ServiceAccount, path: &str) -> Result<Vec<u8>, Strin
 }
 
 impl etcd_backup_service::SecretSource for SecretReader {
-    fn read_text<'a>(&'a self, place: &'a str) -> BoxFuture<'a, Result<String, String>> { Box::pin(SecretReader::read_text(self, place)) }
+    fn read_text<'a>(&'a self, place: &'a str) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(SecretReader::read_text(self, place))
+    }
 }
 
 #[cfg(test)]

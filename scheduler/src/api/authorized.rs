@@ -1,9 +1,9 @@
 //! The extractor with which every handler receives its request.
 
-use etcd_api::requests::parameters::{self, Parameter};
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::request::Parts;
 use axum::response::IntoResponse;
+use etcd_api::requests::parameters::{self, Parameter};
 use etcd_api::requests::{ApiRequest, Method, Route, Scope};
 
 use super::access::judge_scope;
@@ -58,7 +58,8 @@ async fn authorize(
             } else {
                 known.join(", ")
             };
-            let why = format!("Unknown query parameter {name:?}: this operation takes {known}");
+            let why =
+                format!("Unknown query parameter {name:?}: this operation takes {known}");
             return Err(bad_request(route, &why));
         }
     }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use futures_util::FutureExt;
-use axum::response::Response;
-use axum::extract::Request;
 use axum::Router;
+use axum::extract::Request;
 use axum::handler::Handler;
+use axum::response::Response;
 use axum::routing::{MethodFilter, on};
 use etcd_api::requests::{ApiRequest, Method, Route};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::{ApiState, Authorized};
 

@@ -9,9 +9,9 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use etcd_backoff::Backoff;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -109,9 +109,7 @@ impl Supervisor {
     }
 
     fn add(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks
-            .lock()
-            .spawn(task);
+        self.tasks.lock().spawn(task);
     }
 
     /// Returns the error of the first essential task that fails, or continues its panic.
@@ -207,8 +205,8 @@ mod tests {
         let supervisor = Supervisor::default();
         let (began, starts) = (Instant::now(), Arc::new(Mutex::new(Vec::new())));
         supervisor.spawn("unsteady", &starts, move |starts| async move {
-            starts.lock().unwrap().push(began.elapsed().as_secs());
-            let count = starts.lock().unwrap().len();
+            starts.lock().push(began.elapsed().as_secs());
+            let count = starts.lock().len();
             match count {
                 1 | 2 => panic!("a bug"),
                 3 => {}
@@ -216,7 +214,7 @@ mod tests {
             }
         });
         sleep(Duration::from_secs(37)).await;
-        assert_eq!(*starts.lock().unwrap(), [0, 1, 3, 8]);
+        assert_eq!(*starts.lock(), [0, 1, 3, 8]);
         assert!(supervisor.faults().borrow().contains("unsteady"));
         sleep(Duration::from_secs(2)).await;
         assert!(supervisor.faults().borrow().is_empty());

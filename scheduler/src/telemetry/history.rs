@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::adapters::members::client;
@@ -95,8 +95,7 @@ impl History {
         samples
     }
     fn fewest_healthy(&self) -> parking_lot::MutexGuard<'_, Option<u32>> {
-        self.fewest_healthy
-            .lock()
+        self.fewest_healthy.lock()
     }
     /// Whether there is anything to sample. A scheduler that has just started knows nothing about
     /// the members.

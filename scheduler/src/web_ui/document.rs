@@ -46,11 +46,7 @@ pub(super) struct PageLayout<'a> {
 impl PageLayout<'_> {
     /// Returns the whole page with `content` inside the layout, or 304 Not Modified if the browser
     /// already has that content.
-    pub(super) fn respond(
-        self,
-        request_headers: &HeaderMap,
-        content: &Html,
-    ) -> Response {
+    pub(super) fn respond(self, request_headers: &HeaderMap, content: &Html) -> Response {
         // The ETag covers only the content, so that the changing timestamp in the footer does not
         // count as a change.
         let etag = etag(&content.clone().into_string());

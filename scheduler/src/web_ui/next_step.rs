@@ -29,11 +29,7 @@ pub(super) fn is_headline(condition: &Condition) -> bool {
 
 /// Renders the remedies of a condition that the scheduler would accept, with their buttons. The
 /// cause is not repeated, since it is in the headline or in the list of conditions.
-pub(super) fn render(
-    condition: &Condition,
-    advice: &mut Remedies,
-    scope: Scope,
-) -> Html {
+pub(super) fn render(condition: &Condition, advice: &mut Remedies, scope: Scope) -> Html {
     let remedies = accepted(&condition.remedies);
     let actions = remedies.iter().flat_map(|remedy| &remedy.actions);
     html! {
@@ -157,7 +153,7 @@ mod tests {
             let found = found.unwrap_or_default();
             assert!(found.contains(expected.unwrap_or_default()), "{found}");
             let for_readers = remedy_button(&action, Scope::Read).unwrap_or_default();
-            assert!(!for_readers.0.contains("<form"), "{action}");
+            assert!(!for_readers.into_string().contains("<form"), "{action}");
         }
     }
 }

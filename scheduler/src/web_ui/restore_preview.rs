@@ -136,7 +136,10 @@ mod tests {
             let both = format!(r#"value="{leases}_users-current""#);
             let users_first = restore_impact("7_users-current", Scope::Write);
             let leases_first = user_choice(leases, Scope::Write);
-            assert!(users_first.0.contains(&both) && leases_first.0.contains(&both));
+            assert!(
+                users_first.into_string().contains(&both)
+                    && leases_first.into_string().contains(&both)
+            );
         }
     }
 }

@@ -4,7 +4,6 @@
 use std::io;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use bytes::Bytes;
 use etcd_backup::StoreError;
 use etcd_launch::sealed_snapshot::{
@@ -13,6 +12,7 @@ use etcd_launch::sealed_snapshot::{
 use futures_util::future::join_all;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::warn;

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use etcd_launch::EtcdProgram;
 use etcd_launch::reuse::{ID_VARIABLE, LINKED_VARIABLE, ReusableBinaries};
 use etcd_planner::model::offer::ReservationId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{EXECUTOR_FILE, Fetch};
 

@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
 use etcd_admin::counters;
 use etcd_launch::SlotName;
 use etcd_planner::Timestamp;
 use etcd_planner::model::offer::TaskId;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::tls::MemberTls;
@@ -287,9 +287,7 @@ impl Shared {
     async fn latest_start_ms(&self, url: &str) -> Option<u64> {
         let (asked, asked_ms) = (Instant::now(), self.clock.now().0);
         let answer = self.started_ms(url).await;
-        let mut known = self
-            .last_started_ms
-            .lock();
+        let mut known = self.last_started_ms.lock();
         if let Some(started_ms) = answer {
             known.insert(url.to_owned(), started_ms);
             return Some(started_ms);

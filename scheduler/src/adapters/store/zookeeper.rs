@@ -22,7 +22,7 @@ mod uptime;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 pub(crate) use credentials::StateAccess;
@@ -187,7 +187,9 @@ impl ZooKeeper {
     ) -> Result<Self, StoreError> {
         let at = place.clone();
         Self::with_session(place, async move {
-            let lock = Arc::new(Lock(Mutex::new(acquire_lock(&at, standby).await?)));
+            let lock = Arc::new(Lock(parking_lot::Mutex::new(
+                acquire_lock(&at, standby).await?,
+            )));
 
             let task = spawn_detached(keep_lock(at, Arc::clone(&lock)));
             let (keeping, has_crashed) =
@@ -254,7 +256,7 @@ impl ZooKeeper {
 
     /// Fails once the task that confirms the lock has panicked, and with `scheduler.standby` once a standby may have taken over.
     pub(super) fn check_term(&self) -> Result<(), StoreError> {
-        let held = lock_of(&self.lock()?.0);
+        let held = self.lock()?.0.lock();
         let has_expired =
             held.confirmed_at.elapsed() >= held.lock.client().session_timeout();
         let is_abandoned = matches!(&self.session, Session::Holder { has_crashed, .. } if has_crashed.load(Ordering::Relaxed));
@@ -272,7 +274,7 @@ impl ZooKeeper {
     /// Whether this scheduler has held the lock ever since its last look at the state.
     pub(super) fn has_always_been_held(&self) -> Result<bool, StoreError> {
         self.check_term()?;
-        let held = lock_of(&self.lock()?.0);
+        let held = self.lock()?.0.lock();
         if !held.is_confirmed() {
             let trouble = held.trouble.clone();
             let silent = || Trouble::of("ZooKeeper does not answer");

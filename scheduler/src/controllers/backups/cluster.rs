@@ -16,6 +16,7 @@ use etcd_keys::report::KeyRemark;
 use etcd_keys::restoring::Write;
 use etcd_launch::verification::{Content, Verified};
 use etcd_planner::Timestamp;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -70,121 +71,163 @@ impl Cluster for ManagedCluster {
         Arc::clone(view)
     }
 
-    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> { Box::pin(async move {
-        let mut published = self.published.clone();
-        published.mark_unchanged();
-        while Arc::ptr_eq(&self.view(), seen) {
-            if published.changed().await.is_err() {
-                // The event loop has ended, so the view will never change again.
-                std::future::pending::<()>().await;
+    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut published = self.published.clone();
+            published.mark_unchanged();
+            while Arc::ptr_eq(&self.view(), seen) {
+                if published.changed().await.is_err() {
+                    // The event loop has ended, so the view will never change again.
+                    std::future::pending::<()>().await;
+                }
             }
-        }
-    }) }
+        })
+    }
 
-    fn wait_for_probes(&self) -> BoxFuture<'_, ()> { Box::pin(async move {
-        freshness::wait_for_probes(&self.published).await;
-    }) }
+    fn wait_for_probes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            freshness::wait_for_probes(&self.published).await;
+        })
+    }
 
     fn connect<'a>(
         &'a self,
         url: &'a str,
         limits: RequestLimits,
-    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> { Box::pin(async move {
-        let connection = match limits {
-            RequestLimits::Short => self.members.connect(url).await?,
-            RequestLimits::Default => {
-                self.members
-                    .connect_with(url, CallLimits::default())
-                    .await?
-            }
-        };
-        Ok(Box::new(CheckedMember(connection)))
-    }) }
+    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> {
+        Box::pin(async move {
+            let connection = match limits {
+                RequestLimits::Short => self.members.connect(url).await?,
+                RequestLimits::Default => {
+                    self.members
+                        .connect_with(url, CallLimits::default())
+                        .await?
+                }
+            };
+            Ok(Box::new(CheckedMember(connection)) as Box<dyn Member>)
+        })
+    }
 
     fn snapshot(
         &self,
         donors: Donors,
         initiator: etcd_backup_service::Initiator,
-    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> { Box::pin(async move {
-        let initiator = match initiator {
-            etcd_backup_service::Initiator::Service => Initiator::Scheduler,
-            etcd_backup_service::Initiator::Operator(at_ms) => Initiator::Operator {
-                asked_at: Timestamp(at_ms),
-            },
-            etcd_backup_service::Initiator::DryRun => Initiator::DryRun,
-        };
-        let published = snapshots::source_candidates(&self.published).await;
-        let begun = snapshots::begin_any(
-            &published,
-            &self.members,
-            &self.readers,
-            donors,
-            initiator,
-        );
-        let (source, begun, reading) = begun.await?;
-        let rest = stream::try_unfold(begun.stream, async |mut stream| {
-            Ok(stream.next().await?.map(|piece| (piece, stream)))
-        });
-        Ok(MemberSnapshot {
-            source,
-            length: begun.length,
-            revision: begun.revision,
-            version: begun.version,
-            pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
-            defragmentation_guard: Box::new(reading),
+    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> {
+        Box::pin(async move {
+            let initiator = match initiator {
+                etcd_backup_service::Initiator::Service => Initiator::Scheduler,
+                etcd_backup_service::Initiator::Operator(at_ms) => Initiator::Operator {
+                    asked_at: Timestamp(at_ms),
+                },
+                etcd_backup_service::Initiator::DryRun => Initiator::DryRun,
+            };
+            let published = snapshots::source_candidates(&self.published).await;
+            let begun = snapshots::begin_any(
+                &published,
+                &self.members,
+                &self.readers,
+                donors,
+                initiator,
+            );
+            let (source, begun, reading) = begun.await?;
+            let rest = stream::try_unfold(begun.stream, async |mut stream| {
+                Ok(stream.next().await?.map(|piece| (piece, stream)))
+            });
+            Ok(MemberSnapshot {
+                source,
+                length: begun.length,
+                revision: begun.revision,
+                version: begun.version,
+                pieces: stream::iter([Ok(begun.first)]).chain(rest).boxed(),
+                defragmentation_guard: Box::new(reading),
+            })
         })
-    }) }
+    }
 
-    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>> { Box::pin(async move {
-        WriteCounters::parse(
-            &client::metrics(&self.members.tls, url, METRICS_TIMEOUT).await?,
-        )
-    }) }
+    fn write_counters<'a>(
+        &'a self,
+        url: &'a str,
+    ) -> BoxFuture<'a, Option<WriteCounters>> {
+        Box::pin(async move {
+            WriteCounters::parse(
+                &client::metrics(&self.members.tls, url, METRICS_TIMEOUT).await?,
+            )
+        })
+    }
 
     fn verify(
         &self,
         request: VerificationRequest,
-    ) -> BoxFuture<'_, Result<Verified, VerificationError>> { Box::pin(self.verification.run(request)) }
+    ) -> BoxFuture<'_, Result<Verified, VerificationError>> {
+        Box::pin(self.verification.run(request))
+    }
 }
 
 struct CheckedMember(Connection);
 
 impl Member for CheckedMember {
-    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> { Box::pin(self.0.status()) }
+    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> {
+        Box::pin(self.0.status())
+    }
 
-    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> { Box::pin(self.0.linearizable_read()) }
+    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> {
+        Box::pin(self.0.linearizable_read())
+    }
 
-    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> { Box::pin(self.0.check_retained(revision)) }
+    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> {
+        Box::pin(self.0.check_retained(revision))
+    }
 
-    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> { Box::pin(self.0.count_keys(revision)) }
+    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> {
+        Box::pin(self.0.count_keys(revision))
+    }
 
-    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> { Box::pin(self.0.content(revision)) }
+    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> {
+        Box::pin(self.0.content(revision))
+    }
 
-    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> { Box::pin(self.0.lease_ids()) }
+    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> {
+        Box::pin(self.0.lease_ids())
+    }
 
-    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> { Box::pin(self.0.granted_ttl(lease)) }
+    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> {
+        Box::pin(self.0.granted_ttl(lease))
+    }
 
-    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>> { Box::pin(self.0.are_keys_leased(keys)) }
+    fn are_keys_leased<'a>(
+        &'a self,
+        keys: &'a [(Vec<u8>, i64)],
+    ) -> BoxFuture<'a, Result<bool, EtcdError>> {
+        Box::pin(self.0.are_keys_leased(keys))
+    }
 
-    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> { Box::pin(self.0.users()) }
+    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> {
+        Box::pin(self.0.users())
+    }
 
     fn write_unchanged<'a>(
         &'a self,
         writes: &'a [Write],
-    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> { Box::pin(self.0.write_unchanged(writes)) }
+    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> {
+        Box::pin(self.0.write_unchanged(writes))
+    }
 
-    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> { Box::pin(self.0.authentication()) }
+    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> {
+        Box::pin(self.0.authentication())
+    }
 
     fn watch(
         &self,
         start_revision: i64,
         backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> { Box::pin(async move {
-        let (watch, permit) = self
-            .0
-            .watch(start_revision, backlog_bytes, max_response_bytes)
-            .await?;
-        Ok((watch, Box::pin(permit.succeeded())))
-    }) }
+    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> {
+        Box::pin(async move {
+            let (watch, permit) = self
+                .0
+                .watch(start_revision, backlog_bytes, max_response_bytes)
+                .await?;
+            Ok((watch, permit.succeeded().boxed()))
+        })
+    }
 }

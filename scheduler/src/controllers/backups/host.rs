@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, OnceLock};
 
-use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::sandbox::SandboxFiles;
@@ -14,6 +13,7 @@ use etcd_backup_service::{
 use etcd_config::Options;
 use etcd_keys::restoring::Deletions;
 use etcd_planner::model::state::OperationResult;
+use futures_util::future::BoxFuture;
 use mesos_v1::OperatorClient;
 
 use crate::adapters::marathon::Marathon;
@@ -84,34 +84,48 @@ impl Host for SchedulerHost {
         &self.secrets
     }
 
-    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))> { Box::pin(async move {
-        self.state.save(current).await;
-    }) }
+    fn save_state<'a>(
+        &'a self,
+        current: &'a (dyn Fn() -> PersistedState + Sync),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.state.save(current).await;
+        })
+    }
 
-    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
-        with_store(&self.store, |store| store.put_partial_restore(restore)).await
-    }) }
+    fn save_prefix_restore(
+        &self,
+        restore: PartialRestore,
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            with_store(&self.store, |store| store.put_partial_restore(restore)).await
+        })
+    }
 
     fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
-    ) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
-        let save = move |store: &Store| {
-            store.put_partial_restore_deletions(begun_at_ms, deletions)
-        };
-        with_store(&self.store, save).await
-    }) }
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let save = move |store: &Store| {
+                store.put_partial_restore_deletions(begun_at_ms, deletions)
+            };
+            with_store(&self.store, save).await
+        })
+    }
 
     fn read_deletions(
         &self,
         begun_at_ms: u64,
-    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> { Box::pin(async move {
-        with_store(&self.store, move |store| {
-            store.partial_restore_deletions(begun_at_ms)
+    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> {
+        Box::pin(async move {
+            with_store(&self.store, move |store| {
+                store.partial_restore_deletions(begun_at_ms)
+            })
+            .await
         })
-        .await
-    }) }
+    }
 
     fn end_prefix_restore(&self, begun_at_ms: Option<u64>, result: PrefixRestoreResult) {
         let result = match result {
@@ -140,12 +154,15 @@ impl Host for SchedulerHost {
         &'a self,
         machine: &'a str,
         directory: &'a str,
-    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> { Box::pin(async move {
-        let opened =
-            sandbox_files::open_once_logged_in(&self.master, machine, directory).await;
-        opened.map_err(|error| match error {
-            sandbox_files::SandboxError::Gone => SandboxError::Gone,
-            error => SandboxError::Unavailable(error.to_string()),
+    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> {
+        Box::pin(async move {
+            let opened =
+                sandbox_files::open_once_logged_in(&self.master, machine, directory)
+                    .await;
+            opened.map_err(|error| match error {
+                sandbox_files::SandboxError::Gone => SandboxError::Gone,
+                error => SandboxError::Unavailable(error.to_string()),
+            })
         })
-    }) }
+    }
 }

@@ -289,7 +289,7 @@ impl Certificates {
     /// When the store, a file or a key cannot be used. Members keep the certificates that they
     /// have.
     pub(crate) fn open(&self, numbers: &Numbers) -> Result<(), CertificateError> {
-        let _one_at_a_time = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.opening.lock();
         let result = self.try_open(numbers);
         let failure = result.as_ref().err().map(ToString::to_string);
         self.change(|opened| opened.failure = failure);

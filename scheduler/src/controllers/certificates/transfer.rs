@@ -1,7 +1,6 @@
 //! Exports and imports the CAs, and provides their encryption keys, for the copies of the
 //! scheduler's state in the backup store.
 
-
 use etcd_api::sealed::KeptAuthorities;
 use etcd_config::Options;
 use etcd_planner::model::state::Authority;

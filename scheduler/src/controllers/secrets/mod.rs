@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) use digests::files;
-use parking_lot::{Mutex, MutexGuard};
 use digests::{ROOT_PASSWORD, Snapshot};
 use etcd_api::What;
 use etcd_config::Options;
 use etcd_planner::model::state::TargetId;
 use etcd_planner::status::facts::{OutdatedContent, OutdatedFile};
 use history::{Comparison, History};
+use parking_lot::{Mutex, MutexGuard};
 use revocation::{Outdated, Revocations};
 use tokio::sync::watch;
 use tracing::warn;
@@ -133,8 +133,7 @@ impl SecretWatcher {
     }
 
     fn revocations(&self) -> MutexGuard<'_, Revocations> {
-        self.revocations
-            .lock()
+        self.revocations.lock()
     }
 
     /// Records each change of the credential files, until the event loop ends.

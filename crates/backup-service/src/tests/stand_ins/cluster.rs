@@ -13,6 +13,7 @@ use etcd_admin::{CallLimits, EtcdError, MemberClient, MemberStatus};
 use etcd_keys::report::KeyRemark;
 use etcd_keys::restoring::Write;
 use etcd_launch::verification::{Content, Verified};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
@@ -160,104 +161,120 @@ impl Cluster for StandInCluster {
         Arc::clone(&self.view.borrow())
     }
 
-    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> { Box::pin(async move {
-        let mut views = self.view.subscribe();
-        views
-            .wait_for(|view| !Arc::ptr_eq(view, seen))
-            .await
-            .unwrap();
-    }) }
+    fn changed<'a>(&'a self, seen: &'a Arc<ClusterView>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut views = self.view.subscribe();
+            views
+                .wait_for(|view| !Arc::ptr_eq(view, seen))
+                .await
+                .unwrap();
+        })
+    }
 
-    fn wait_for_probes(&self) -> BoxFuture<'_, ()> { Box::pin(async move {}) }
+    fn wait_for_probes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {})
+    }
 
     fn connect<'a>(
         &'a self,
         url: &'a str,
         limits: RequestLimits,
-    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> { Box::pin(async move {
-        let limits = match limits {
-            RequestLimits::Short => SHORT_LIMITS,
-            RequestLimits::Default => CallLimits::default(),
-        };
-        let etcd = self.open(url, limits).await?;
-        Ok(Box::new(StandInMember {
-            etcd,
-            host: Arc::clone(&self.host),
-        }))
-    }) }
+    ) -> BoxFuture<'a, Result<Box<dyn Member>, EtcdError>> {
+        Box::pin(async move {
+            let limits = match limits {
+                RequestLimits::Short => SHORT_LIMITS,
+                RequestLimits::Default => CallLimits::default(),
+            };
+            let etcd = self.open(url, limits).await?;
+            Ok(Box::new(StandInMember {
+                etcd,
+                host: Arc::clone(&self.host),
+            }) as Box<dyn Member>)
+        })
+    }
 
     fn snapshot(
         &self,
         donors: Donors,
         _: Initiator,
-    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> { Box::pin(async move {
-        let view = self.view();
-        if let Some(why) = &view.members.snapshot_obstacle {
-            return Err(why.clone());
-        }
-        let is_donor = |member: &&MemberEndpoint| match donors {
-            Donors::Only(pod) => member.pod == pod,
-            Donors::Healthy | Donors::HealthyOrSurviving => true,
-        };
-        let Some(source) = view.members.reachable.iter().find(is_donor) else {
-            return Err("no follower is healthy".to_owned());
-        };
-        match timeout(SNAPSHOT_BEGUN_WITHIN, Box::pin(self.begin_snapshot(source))).await
-        {
-            Ok(begun) => begun.map_err(|error| format!("{}: {error}", source.pod)),
-            Err(_) => Err(format!(
-                "{}: no answer within {SNAPSHOT_BEGUN_WITHIN:?}",
-                source.pod
-            )),
-        }
-    }) }
+    ) -> BoxFuture<'_, Result<MemberSnapshot, String>> {
+        Box::pin(async move {
+            let view = self.view();
+            if let Some(why) = &view.members.snapshot_obstacle {
+                return Err(why.clone());
+            }
+            let is_donor = |member: &&MemberEndpoint| match donors {
+                Donors::Only(pod) => member.pod == pod,
+                Donors::Healthy | Donors::HealthyOrSurviving => true,
+            };
+            let Some(source) = view.members.reachable.iter().find(is_donor) else {
+                return Err("no follower is healthy".to_owned());
+            };
+            match timeout(SNAPSHOT_BEGUN_WITHIN, Box::pin(self.begin_snapshot(source)))
+                .await
+            {
+                Ok(begun) => begun.map_err(|error| format!("{}: {error}", source.pod)),
+                Err(_) => Err(format!(
+                    "{}: no answer within {SNAPSHOT_BEGUN_WITHIN:?}",
+                    source.pod
+                )),
+            }
+        })
+    }
 
-    fn write_counters<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Option<WriteCounters>> { Box::pin(async move {
-        if url == ABSENT_URL {
-            return None;
-        }
-        let client = etcd_resolver::http_client()
-            .no_proxy()
-            .timeout(METRICS_TIMEOUT)
-            .tls_certs_only([]);
-        let answer = client
-            .build()
-            .unwrap()
-            .get(format!("{url}/metrics"))
-            .send()
-            .await
-            .ok()?;
-        WriteCounters::parse(&answer.text().await.ok()?)
-    }) }
+    fn write_counters<'a>(
+        &'a self,
+        url: &'a str,
+    ) -> BoxFuture<'a, Option<WriteCounters>> {
+        Box::pin(async move {
+            if url == ABSENT_URL {
+                return None;
+            }
+            let client = etcd_resolver::http_client()
+                .no_proxy()
+                .timeout(METRICS_TIMEOUT)
+                .tls_certs_only([]);
+            let answer = client
+                .build()
+                .unwrap()
+                .get(format!("{url}/metrics"))
+                .send()
+                .await
+                .ok()?;
+            WriteCounters::parse(&answer.text().await.ok()?)
+        })
+    }
 
     fn verify(
         &self,
         request: VerificationRequest,
-    ) -> BoxFuture<'_, Result<Verified, VerificationError>> { Box::pin(async move {
-        self.verifications_asked.fetch_add(1, Ordering::Relaxed);
-        let earlier = self.verification.send_replace(Verification::NotStarted);
-        assert!(
-            earlier == Verification::None,
-            "the service verifies one backup at a time"
-        );
-        let _end = EndGuard(&self.verification);
-        let mut stages = self.verification.subscribe();
+    ) -> BoxFuture<'_, Result<Verified, VerificationError>> {
+        Box::pin(async move {
+            self.verifications_asked.fetch_add(1, Ordering::Relaxed);
+            let earlier = self.verification.send_replace(Verification::NotStarted);
+            assert!(
+                earlier == Verification::None,
+                "the service verifies one backup at a time"
+            );
+            let _end = EndGuard(&self.verification);
+            let mut stages = self.verification.subscribe();
 
-        let started = stages.wait_for(|stage| *stage != Verification::NotStarted);
-        if timeout(request.start_within, started).await.is_err() {
-            return Err(VerificationError::NotStarted(
-                "no agent had the resources".to_owned(),
-            ));
-        }
-        let ended = stages.wait_for(|stage| *stage != Verification::Running);
-        drop(timeout(VERIFICATION_ENDED_WITHIN, ended).await);
-        match &*self.verification.borrow() {
-            Verification::Ended(result) => Ok(result.clone()),
-            _ => Err(VerificationError::TimedOut(format!(
-                "it took longer than {VERIFICATION_ENDED_WITHIN:?}"
-            ))),
-        }
-    }) }
+            let started = stages.wait_for(|stage| *stage != Verification::NotStarted);
+            if timeout(request.start_within, started).await.is_err() {
+                return Err(VerificationError::NotStarted(
+                    "no agent had the resources".to_owned(),
+                ));
+            }
+            let ended = stages.wait_for(|stage| *stage != Verification::Running);
+            drop(timeout(VERIFICATION_ENDED_WITHIN, ended).await);
+            match &*self.verification.borrow() {
+                Verification::Ended(result) => Ok(result.clone()),
+                _ => Err(VerificationError::TimedOut(format!(
+                    "it took longer than {VERIFICATION_ENDED_WITHIN:?}"
+                ))),
+            }
+        })
+    }
 }
 
 struct StandInMember {
@@ -266,45 +283,72 @@ struct StandInMember {
 }
 
 impl Member for StandInMember {
-    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> { Box::pin(self.etcd.status()) }
+    fn status(&self) -> BoxFuture<'_, Result<MemberStatus, EtcdError>> {
+        Box::pin(self.etcd.status())
+    }
 
-    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> { Box::pin(self.etcd.linearizable_read()) }
+    fn linearizable_read(&self) -> BoxFuture<'_, Result<i64, EtcdError>> {
+        Box::pin(self.etcd.linearizable_read())
+    }
 
-    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> { Box::pin(self.etcd.check_retained(revision)) }
+    fn check_retained(&self, revision: i64) -> BoxFuture<'_, Result<(), EtcdError>> {
+        Box::pin(self.etcd.check_retained(revision))
+    }
 
-    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> { Box::pin(self.etcd.count_keys(revision)) }
+    fn count_keys(&self, revision: i64) -> BoxFuture<'_, Result<u64, EtcdError>> {
+        Box::pin(self.etcd.count_keys(revision))
+    }
 
-    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> { Box::pin(self.etcd.content(revision)) }
+    fn content(&self, revision: i64) -> BoxFuture<'_, Result<Content, EtcdError>> {
+        Box::pin(self.etcd.content(revision))
+    }
 
-    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> { Box::pin(self.etcd.lease_ids()) }
+    fn lease_ids(&self) -> BoxFuture<'_, Result<BTreeSet<i64>, EtcdError>> {
+        Box::pin(self.etcd.lease_ids())
+    }
 
-    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> { Box::pin(self.etcd.granted_ttl(lease)) }
+    fn granted_ttl(&self, lease: i64) -> BoxFuture<'_, Result<Option<i64>, EtcdError>> {
+        Box::pin(self.etcd.granted_ttl(lease))
+    }
 
-    fn are_keys_leased<'a>(&'a self, keys: &'a [(Vec<u8>, i64)]) -> BoxFuture<'a, Result<bool, EtcdError>> { Box::pin(self.etcd.are_keys_leased(keys)) }
+    fn are_keys_leased<'a>(
+        &'a self,
+        keys: &'a [(Vec<u8>, i64)],
+    ) -> BoxFuture<'a, Result<bool, EtcdError>> {
+        Box::pin(self.etcd.are_keys_leased(keys))
+    }
 
-    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> { Box::pin(self.etcd.users()) }
+    fn users(&self) -> BoxFuture<'_, Result<Vec<(String, bool)>, EtcdError>> {
+        Box::pin(self.etcd.users())
+    }
 
     fn write_unchanged<'a>(
         &'a self,
         writes: &'a [Write],
-    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> { Box::pin(async move {
-        self.etcd.pin().await?;
-        self.host
-            .check_lock()
-            .map_err(|reason| EtcdError::NotSent { reason })?;
-        self.etcd.write_unchanged(writes).await
-    }) }
+    ) -> BoxFuture<'a, Result<Result<(), KeyRemark>, EtcdError>> {
+        Box::pin(async move {
+            self.etcd.pin().await?;
+            self.host
+                .check_lock()
+                .map_err(|reason| EtcdError::NotSent { reason })?;
+            self.etcd.write_unchanged(writes).await
+        })
+    }
 
-    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> { Box::pin(self.etcd.auth_status()) }
+    fn authentication(&self) -> BoxFuture<'_, Result<AuthStatus, EtcdError>> {
+        Box::pin(self.etcd.auth_status())
+    }
 
     fn watch(
         &self,
         start_revision: i64,
         _backlog_bytes: u64,
         max_response_bytes: usize,
-    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> { Box::pin(async move {
-        self.etcd.pin().await?;
-        let watch = self.etcd.watch_bounded(start_revision, max_response_bytes);
-        Ok((watch, Box::pin(ready(()))))
-    }) }
+    ) -> BoxFuture<'_, Result<(Watch, BoxFuture<'static, ()>), EtcdError>> {
+        Box::pin(async move {
+            self.etcd.pin().await?;
+            let watch = self.etcd.watch_bounded(start_revision, max_response_bytes);
+            Ok((watch, ready(()).boxed()))
+        })
+    }
 }

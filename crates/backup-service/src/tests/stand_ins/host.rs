@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fs, io};
 
-use futures_util::future::BoxFuture;
 use etcd_api::What;
 use etcd_api::keys::PartialRestore;
 use etcd_backup::Store;
 use etcd_backup::sandbox::SandboxFiles;
 use etcd_config::text_file;
 use etcd_keys::restoring::Deletions;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -91,12 +91,17 @@ pub(crate) struct AgentFaults {
 pub(crate) struct FileSecrets;
 
 impl SecretSource for FileSecrets {
-    fn read_text<'a>(&'a self, location: &'a str) -> BoxFuture<'a, Result<String, String>> { Box::pin(async move {
-        let bytes = tokio::fs::read(location)
-            .await
-            .map_err(|error| error.to_string())?;
-        text_file::decode(&bytes).map_err(|error| error.to_string())
-    }) }
+    fn read_text<'a>(
+        &'a self,
+        location: &'a str,
+    ) -> BoxFuture<'a, Result<String, String>> {
+        Box::pin(async move {
+            let bytes = tokio::fs::read(location)
+                .await
+                .map_err(|error| error.to_string())?;
+            text_file::decode(&bytes).map_err(|error| error.to_string())
+        })
+    }
 }
 
 pub(crate) struct StandInHost {
@@ -180,39 +185,53 @@ impl Host for StandInHost {
         &FileSecrets
     }
 
-    fn save_state<'a>(&'a self, current: &'a (dyn Fn() -> BoxFuture<'a, PersistedState + Sync))> { Box::pin(async move {
-        if self.holds_lock() {
-            self.state.backup_state.write(&current());
-        }
-    }) }
+    fn save_state<'a>(
+        &'a self,
+        current: &'a (dyn Fn() -> PersistedState + Sync),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if self.holds_lock() {
+                self.state.backup_state.write(&current());
+            }
+        })
+    }
 
-    fn save_prefix_restore(&self, restore: PartialRestore) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
-        self.check_lock()?;
-        self.state.prefix_restore.write(&restore);
-        Ok(())
-    }) }
+    fn save_prefix_restore(
+        &self,
+        restore: PartialRestore,
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.check_lock()?;
+            self.state.prefix_restore.write(&restore);
+            Ok(())
+        })
+    }
 
     fn save_deletions(
         &self,
         begun_at_ms: u64,
         deletions: Deletions,
-    ) -> BoxFuture<'_, Result<(), String>> { Box::pin(async move {
-        self.check_lock()?;
-        self.state.deletions.write(&(begun_at_ms, deletions));
-        Ok(())
-    }) }
+    ) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            self.check_lock()?;
+            self.state.deletions.write(&(begun_at_ms, deletions));
+            Ok(())
+        })
+    }
 
     fn read_deletions(
         &self,
         begun_at_ms: u64,
-    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> { Box::pin(async move {
-        match self.state.deletions.read::<(u64, Deletions)>() {
-            Some((of_restore, deletions)) if of_restore == begun_at_ms => {
-                Ok(Some(deletions))
+    ) -> BoxFuture<'_, Result<Option<Deletions>, String>> {
+        Box::pin(async move {
+            match self.state.deletions.read::<(u64, Deletions)>() {
+                Some((of_restore, deletions)) if of_restore == begun_at_ms => {
+                    Ok(Some(deletions))
+                }
+                _ => Ok(None),
             }
-            _ => Ok(None),
-        }
-    }) }
+        })
+    }
 
     fn end_prefix_restore(&self, _: Option<u64>, result: PrefixRestoreResult) {
         *self.prefix_restore_result.lock() = Some(result);
@@ -226,49 +245,51 @@ impl Host for StandInHost {
         &'a self,
         machine: &'a str,
         directory: &'a str,
-    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> { Box::pin(async move {
-        assert_eq!(
-            Some(machine),
-            self.sandbox_machine.as_deref(),
-            "there is only one agent"
-        );
-        let (directory, faults) =
-            (PathBuf::from(directory), self.agent_faults.lock().clone());
-        if let Some(refusal) = faults.refusal {
-            return Err(refusal);
-        }
-        if !directory.is_dir() {
-            return Err(SandboxError::Gone);
-        }
-        let size_of = |file: PathBuf| {
-            let path = file.strip_prefix(&directory).unwrap().display().to_string();
-            (path, file.metadata().unwrap().len())
-        };
-        let mut sizes: Vec<_> =
-            files_below(&directory).into_iter().map(size_of).collect();
-        if let Some(part) = &faults.unlisted {
-            sizes.retain(|(path, _)| !path.contains(part));
-        }
-        let download = move |file: &str| {
-            faults.downloads.lock().push(file.to_owned());
-            let injected_failure = faults.failing_downloads.try_update(
-                Ordering::Relaxed,
-                Ordering::Relaxed,
-                |left| left.checked_sub(1),
+    ) -> BoxFuture<'a, Result<SandboxFiles, SandboxError>> {
+        Box::pin(async move {
+            assert_eq!(
+                Some(machine),
+                self.sandbox_machine.as_deref(),
+                "there is only one agent"
             );
-            let content = match &faults.broken_download {
-                _ if injected_failure.is_ok() => {
-                    Err(io::ErrorKind::ConnectionReset.into())
-                }
-                Some(part) if file.contains(part) => {
-                    Err(io::ErrorKind::ConnectionReset.into())
-                }
-                _ => fs::read(directory.join(file)).map(Into::into),
+            let (directory, faults) =
+                (PathBuf::from(directory), self.agent_faults.lock().clone());
+            if let Some(refusal) = faults.refusal {
+                return Err(refusal);
+            }
+            if !directory.is_dir() {
+                return Err(SandboxError::Gone);
+            }
+            let size_of = |file: PathBuf| {
+                let path = file.strip_prefix(&directory).unwrap().display().to_string();
+                (path, file.metadata().unwrap().len())
             };
-            stream::iter([content]).boxed()
-        };
-        Ok(SandboxFiles::new(sizes, Arc::new(download)))
-    }) }
+            let mut sizes: Vec<_> =
+                files_below(&directory).into_iter().map(size_of).collect();
+            if let Some(part) = &faults.unlisted {
+                sizes.retain(|(path, _)| !path.contains(part));
+            }
+            let download = move |file: &str| {
+                faults.downloads.lock().push(file.to_owned());
+                let injected_failure = faults.failing_downloads.try_update(
+                    Ordering::Relaxed,
+                    Ordering::Relaxed,
+                    |left| left.checked_sub(1),
+                );
+                let content = match &faults.broken_download {
+                    _ if injected_failure.is_ok() => {
+                        Err(io::ErrorKind::ConnectionReset.into())
+                    }
+                    Some(part) if file.contains(part) => {
+                        Err(io::ErrorKind::ConnectionReset.into())
+                    }
+                    _ => fs::read(directory.join(file)).map(Into::into),
+                };
+                stream::iter([content]).boxed()
+            };
+            Ok(SandboxFiles::new(sizes, Arc::new(download)))
+        })
+    }
 
     fn wrap_store(&self, store: Store) -> Store {
         (self.store_layer)(store)

@@ -9,17 +9,17 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use etcd_config::text_file;
 use etcd_planner::status::facts::CredentialProblem;
 use mesos_v1::Election;
+use parking_lot::Mutex;
 use tracing::{info, warn};
 use zookeeper_client::{Acl, AuthId, Client, Error, Permission};
 
-use super::election::{Lock};
+use super::election::Lock;
 use super::standbys::{self, StandbyReport};
 use super::{
     REFUSES, StoreError, Table, Trouble, ZooKeeper, ZooKeeperPlace, acl, connect_as,

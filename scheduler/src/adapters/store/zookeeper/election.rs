@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use mesos_v1::Election;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use zookeeper_client::{
     Acls, Client, CreateMode, Error, LockOptions, LockPrefix, OwnedLockClient,

@@ -61,7 +61,7 @@ impl ZooKeeper {
     /// Returns the reports of the standbys, or `None` until they have been listed for the first
     /// time.
     pub(crate) fn standby_reports(&self) -> Option<Vec<StandbyReport>> {
-        lock_of(&self.lock().ok()?.0).standbys.clone()
+        self.lock().ok()?.0.lock().standbys.clone()
     }
 
     /// Publishes this scheduler's report in an ephemeral node, which lasts as long as the ZooKeeper
