@@ -10,7 +10,7 @@ use super::hosts::Site;
 
 const REPORTED_WITHIN: Duration = Duration::from_secs(50);
 /// How long a member has to fail before `status` advises a next step: see
-/// `docs/operations/monitoring.md`.
+/// `docs/reference/scheduler.md#health-checks`.
 const ADVISED_AFTER: Duration = Duration::from_secs(30);
 const OBSERVED_FOR: Duration = Duration::from_secs(30);
 
