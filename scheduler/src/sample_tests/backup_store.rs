@@ -145,9 +145,8 @@ async fn the_note_leads_to_the_next_store() {
 
 #[tokio::test]
 async fn the_cache_has_the_manifests_of_the_store() {
-    let known = Arc::new(ManifestCache::read(&release::read(
-        "state/backup-manifests.json",
-    )));
+    let cached = release::read("state/backup-manifests.json");
+    let known = Arc::new(ManifestCache::read(&cached));
     // The cache returns its content only after a change. Listing the sample store causes a change,
     // because its URL is not the cached one.
     release::backup_store()

@@ -106,9 +106,8 @@ async fn the_cas_the_prefix_restore_and_the_events_open() {
 
 #[tokio::test]
 async fn every_file_of_the_backup_store_is_listed_and_read() {
-    let known = Arc::new(ManifestCache::read(&release::read(
-        "state/backup-manifests.json",
-    )));
+    let cached = release::read("state/backup-manifests.json");
+    let known = Arc::new(ManifestCache::read(&cached));
     let store = release::backup_store().knowing(&known);
     let listed = store.list_with_problems().await.unwrap();
     let cache: Value =
