@@ -91,7 +91,8 @@ section! {
             Kind::Text(text::ONE_LINE), PROCESS, SECRET;
 
         /// The Mesos role that the service reserves resources for, for example the role
-        /// of a group with a quota. Empty for the default of the DC/OS SDK:
+        /// of a group with a quota. If it is empty, a Marathon group that enforces its role gives
+        /// that one. Otherwise the default is that of the DC/OS SDK:
         /// `<service name, '/' as '__'>-role`.
         role: Option<String> = None, Kind::OptionalText(text::ROLE), PROCESS;
 

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use etcd_config::load::ETCD_FLAG_ADVICE;
-use etcd_config::{OptionRow, Options, Value, option_table, section_title};
+use etcd_config::{ChangeClass, OptionRow, Options, Value, option_table, section_title};
 
 const END_OF_MARK: &str = "run `UPDATE_EXPECT=1 make test`. -->\n";
 
@@ -27,6 +27,9 @@ fn default_of(row: &OptionRow) -> String {
 
 /// What a change of the option means to a service that runs.
 fn change_of(row: &OptionRow) -> String {
+    if row.change.only_at_start && row.change.class == ChangeClass::Scheduler {
+        return "scheduler restart".to_owned();
+    }
     let at_start = if row.change.only_at_start {
         ". Restart the scheduler to change this option"
     } else {

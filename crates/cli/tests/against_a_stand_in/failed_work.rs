@@ -121,10 +121,14 @@ const NOT_WAITING: &str = "status, health, doctor, plan list, plan status, plan 
 
 #[test]
 fn each_waiting_command_has_a_row() {
+    let lists_wait = |line: &str| {
+        line.starts_with("| `--wait` |")
+            || line.starts_with("Shared flags:") && line.contains("`--wait`")
+    };
     let rows = rows::all();
     for (command, help) in reference::commands() {
         let mut own = rows.iter().filter(|row| row.command == command);
-        let is_covered = if help.contains("| `--wait` |") {
+        let is_covered = if help.lines().any(lists_wait) {
             own.any(|row| row.arguments.contains("--wait"))
         } else {
             own.next().is_some() || NOT_WAITING.split(", ").any(|words| words == command)

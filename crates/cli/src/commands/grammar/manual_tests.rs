@@ -178,14 +178,34 @@ fn argument_table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
     }
 }
 
+/// The flags that many commands have with the same help, which the reference explains once.
+const SHARED_FLAGS: [(&str, &str); 3] = [
+    ("--dry-run", "Show what would be done, and change nothing"),
+    ("--wait", "Wait until it is done, and show the progress"),
+    ("--yes", "Do not ask for confirmation"),
+];
+
+fn is_shared(argument: &Arg) -> bool {
+    let help = argument
+        .get_help()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    SHARED_FLAGS.contains(&(&argument.to_string(), &help))
+}
+
 fn describe(group: &Command, words: &str, page: &mut String) {
     for command in group.get_subcommands().filter(|it| it.get_name() != "help") {
         let level = if words.is_empty() { "##" } else { "###" };
         let words = format!("{words} {}", command.get_name());
         let about = command.get_long_about().or(command.get_about()).unwrap();
         *page += &format!("\n{level}{words}\n\n{about}\n");
-        *page +=
-            &argument_table(command.get_arguments().filter(|it| !it.is_global_set()));
+        let own = command.get_arguments().filter(|it| !it.is_global_set());
+        let (shared, own): (Vec<&Arg>, Vec<&Arg>) = own.partition(|it| is_shared(it));
+        *page += &argument_table(own.into_iter());
+        if !shared.is_empty() {
+            let flags: Vec<String> = shared.iter().map(|it| format!("`{it}`")).collect();
+            *page += &format!("\nShared flags: {}\n", flags.join(", "));
+        }
         describe(command, &words, page);
     }
 }
@@ -198,6 +218,10 @@ fn the_reference_matches_the_grammar() {
         [Using the CLI](../operations/cli.md) covers the address, the token and exit codes.\n\n\
         ## Global options\n".to_owned();
     page += &argument_table(grammar.get_arguments());
+    page += "\nThese flags mean the same for each command that lists them as shared:\n\n| flag | meaning |\n|---|---|\n";
+    for (flag, help) in SHARED_FLAGS {
+        page += &format!("| `{flag}` | {help} |\n");
+    }
     describe(&grammar, "", &mut page);
     expect_test::expect_file![root().join("docs/reference/cli.md")].assert_eq(&page);
 }
