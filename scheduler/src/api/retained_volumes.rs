@@ -66,7 +66,8 @@ pub(super) async fn list(
     let list = api::RetainedVolumes {
         volumes: of_pod.map(describe).collect(),
     };
-    // The client may act on this result, so persist it first for the next scheduler.
+    // The client may rely on these backups, so first persist the backup service's state, which tells
+    // the next scheduler where they are.
     state.backups.persist().await;
     Ok(answer::ok(&list))
 }

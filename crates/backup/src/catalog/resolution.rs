@@ -375,8 +375,9 @@ impl Catalog {
         last.is_some_and(|range| ends_before(&range, point))
     }
 
-    /// Finds the range that contains a time or revision. It searches the timeline of the `named`
-    /// backup if one is given, and otherwise the timelines of this installation's past.
+    /// Finds the range of restorable revisions that contains a time or revision. It searches the
+    /// backups of the `named` backup's cluster if one is given, and otherwise those of this
+    /// installation's clusters and their predecessors.
     ///
     /// Files that need another encryption key or a newer etcd are used as a last resort, so that
     /// reading them fails with an error that names the real cause.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// etcd refuses writes while more than this many entries are committed but not yet applied.
 const MAX_UNAPPLIED_ENTRIES: u64 = 5_000;
 
-/// How often an entry is committed while a member may be waiting for one.
+/// How often the scheduler commits a Raft entry to unblock a member that has caught up by snapshot.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks which members may be blocked until the next Raft entry is committed.

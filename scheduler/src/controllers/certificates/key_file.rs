@@ -25,8 +25,8 @@ fn is_valid(line: &[u8]) -> bool {
     line.len() >= MIN_KEY_BYTES && !line.contains(&b' ')
 }
 
-/// Returns the keys in a key file that has not been used for encryption yet. The list is never
-/// empty.
+/// Returns the keys in a key file when none is known beforehand, as at a first start or after the
+/// state was lost. The list is never empty.
 pub(super) fn initial_keys(file: &[u8]) -> Result<Vec<Key>, CertificateError> {
     let whole = file.trim_ascii();
     let length: usize = lines(file).map(|line| line.len() + 1).sum();

@@ -112,8 +112,8 @@ pub(crate) async fn inspect(
     findings
 }
 
-/// Returns a refusal for each certificate, key or password in these options that members could not
-/// use.
+/// Returns refusals for the first TLS certificate or key in these options that members could not
+/// use, and for an unusable root password.
 pub(crate) async fn unusable_certificates(
     options: &Options,
     secrets: &SecretReader,

@@ -84,9 +84,9 @@ pub(crate) fn restored_state(
         is_service_option(row) && !is_kept(row) && !NEVER_RESTORED.contains(&row.name)
     };
     let restored = read_given(saved)?.only(is_restored);
-    // Keeps the operator's explicit `false` for TLS and client certificates. An unprotected cluster
-    // of an earlier release never had these options set, and without them its rebuild would wait
-    // for the operator's consent.
+    // Keep an explicit `false` for TLS or client certificates from the current options. The saved
+    // options of an earlier release may omit it, and the rebuilt cluster would then wait for the
+    // operator's consent to run unprotected.
     let etcd = &current.options.etcd;
     let is_consent = |row: &OptionRow| match row.name {
         "etcd.tls_enabled" => !etcd.tls_enabled,

@@ -313,8 +313,8 @@ impl World {
         })
     }
 
-    /// Returns the setbacks, such as a restored cluster or a replaced member, that the simulation
-    /// shows for an operation that is ending without success.
+    /// Returns the simulated facts that could explain why an operation has not succeeded, such as
+    /// its member having been replaced meanwhile.
     fn setbacks(
         &self,
         operation: &Operation,
