@@ -69,10 +69,10 @@ pub fn run() -> ExitCode {
             parent_pid,
             command,
         }) => {
-            let Some((program, arguments)) = command.split_first() else {
+            let Some((binary, arguments)) = command.split_first() else {
                 return ExitCode::from(64);
             };
-            print_error(&run_etcd::become_etcd(parent_pid, program, arguments));
+            print_error(&run_etcd::become_etcd(parent_pid, binary, arguments));
             return ExitCode::from(71);
         }
         Some(Mode::RunMember { spec }) => on_main_thread(run_member(spec)),

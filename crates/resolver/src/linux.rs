@@ -55,7 +55,7 @@ impl Config {
     /// Mesos-DNS.
     async fn ask_servers(&self, names: &[Name]) -> io::Result<Vec<IpAddr>> {
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
-        let ask = |rank: usize| async move {
+        let query_server = |rank: usize| async move {
             let answer =
                 timeout_at(deadline, self.search_at(self.servers[rank], names)).await;
             (
@@ -63,20 +63,20 @@ impl Config {
                 answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
             )
         };
-        let mut unasked = 0..self.servers.len();
+        let mut unqueried = 0..self.servers.len();
         let (mut pending, mut pending_ranks) = (FuturesUnordered::new(), Vec::new());
         let (mut first_negative, mut errors) = (None, Vec::new());
         loop {
-            if let Some(rank) = unasked.next()
+            if let Some(rank) = unqueried.next()
                 && first_negative.is_none()
             {
-                pending.push(ask(rank));
+                pending.push(query_server(rank));
                 pending_ranks.push(rank);
             }
             let answered = tokio::select! {
                 biased;
                 answered = pending.next() => answered,
-                () = sleep(NEXT_SERVER_AFTER), if !unasked.is_empty() => continue,
+                () = sleep(NEXT_SERVER_AFTER), if !unqueried.is_empty() => continue,
             };
             let Some((rank, answer)) = answered else {
                 return Err(io::Error::other(errors.join("; ")));

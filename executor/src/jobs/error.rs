@@ -15,6 +15,7 @@ pub(crate) enum JobError {
     Io(#[from] io::Error),
     #[error("{0}")]
     Etcd(#[from] EtcdError),
+    /// The etcd binaries have failed their check.
     #[error("{0}")]
     Binary(#[from] Refusal),
     /// `etcdutl` is needed but missing. From etcd 3.6 on, `etcdctl` cannot restore a snapshot: it

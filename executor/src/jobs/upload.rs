@@ -23,30 +23,30 @@ pub(crate) async fn upload(
     path: &Path,
     progress: impl Fn(u64, u64) + Send + 'static,
 ) -> anyhow::Result<()> {
-    let (url, begin, sealing) =
+    let (url, header, encryptor) =
         SnapshotEncryptor::upload(url)?.context("the scheduler has sent no key")?;
     let file = File::open(path).await.with_path("open", path)?;
     let metadata = file.metadata().await.with_path("stat", path)?;
     let (length, mut sent) = (metadata.len(), 0);
-    let pieces = stream::try_unfold(
-        (file, path.to_owned(), Some(sealing)),
-        async |(mut file, path, sealing)| {
-            let Some(mut sealing) = sealing else {
+    let chunks = stream::try_unfold(
+        (file, path.to_owned(), Some(encryptor)),
+        async |(mut file, path, encryptor)| {
+            let Some(mut encryptor) = encryptor else {
                 return anyhow::Ok(None);
             };
-            let mut piece = Vec::with_capacity(CHUNK_BYTES);
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             Ok(Some(
-                match file.read_buf(&mut piece).await.with_path("read", &path)? {
-                    0 => (sealing.finish()?, (file, path, None)),
-                    _ => (sealing.seal(&piece)?, (file, path, Some(sealing))),
+                match file.read_buf(&mut chunk).await.with_path("read", &path)? {
+                    0 => (encryptor.finish()?, (file, path, None)),
+                    _ => (encryptor.seal(&chunk)?, (file, path, Some(encryptor))),
                 },
             ))
         },
     );
-    let body = stream::iter([Ok(begin)])
-        .chain(pieces)
-        .inspect(move |piece| {
-            sent += piece.as_ref().map_or(0, Vec::len) as u64;
+    let body = stream::iter([Ok(header)])
+        .chain(chunks)
+        .inspect(move |chunk| {
+            sent += chunk.as_ref().map_or(0, Vec::len) as u64;
             progress(sent, length);
         });
     let request = client_for(&url, None)?

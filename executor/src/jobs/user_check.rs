@@ -44,8 +44,8 @@ impl Successor {
 /// Whether the agent's flags, given as JSON, turn off `switch_user`. The flag is on by default, and
 /// Mesos reports each flag's value as a string.
 fn disables_switch_user(flags: &[u8]) -> bool {
-    let page: serde_json::Value = serde_json::from_slice(flags).unwrap_or_default();
-    page["flags"]["switch_user"] == "false"
+    let response: serde_json::Value = serde_json::from_slice(flags).unwrap_or_default();
+    response["flags"]["switch_user"] == "false"
 }
 
 /// Checks that a new member can run as `user`. `host` and `sandbox` are those of this executor.
@@ -76,8 +76,8 @@ pub(super) async fn validate(
 /// Whether `user` does not exist on this agent. This runs `id`, because users can also come from a
 /// directory service.
 async fn is_unknown(user: &str) -> bool {
-    let asked = Command::new("id").arg("--").arg(user).output().await;
-    asked.is_ok_and(|output| !output.status.success())
+    let result = Command::new("id").arg("--").arg(user).output().await;
+    result.is_ok_and(|output| !output.status.success())
 }
 
 #[cfg(test)]

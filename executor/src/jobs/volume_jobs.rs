@@ -108,18 +108,18 @@ pub(crate) async fn run(
 
 /// Runs the job that `pick` selects from the scheduler's latest request, once for each job ID. A
 /// running job is cancelled when the request names another job or none.
-async fn run_requested_jobs<Wanted>(
+async fn run_requested_jobs<Request>(
     mut requests: watch::Receiver<VolumeRequest>,
-    pick: impl Fn(&VolumeRequest) -> Option<(String, Wanted)>,
+    pick: impl Fn(&VolumeRequest) -> Option<(String, Request)>,
     progress: &Progress,
-    work: impl AsyncFn(Wanted) -> Result<(), JobState>,
+    work: impl AsyncFn(Request) -> Result<(), JobState>,
     clean_up: impl AsyncFn(),
 ) -> ! {
     loop {
-        let wanted = pick(&requests.borrow_and_update());
-        let id = wanted.as_ref().map(|(id, _)| id.clone());
+        let requested = pick(&requests.borrow_and_update());
+        let id = requested.as_ref().map(|(id, _)| id.clone());
         let attempt = async {
-            match wanted {
+            match requested {
                 Some((id, job)) => {
                     progress.0.send_replace(Some(Job {
                         id,
@@ -140,8 +140,9 @@ async fn run_requested_jobs<Wanted>(
             }
             std::future::pending::<!>().await
         };
-        let is_other = |request: &VolumeRequest| pick(request).map(|(id, _)| id) != id;
-        let replaced = async { requests.wait_for(is_other).await.is_ok() };
+        let names_other_job =
+            |request: &VolumeRequest| pick(request).map(|(id, _)| id) != id;
+        let replaced = async { requests.wait_for(names_other_job).await.is_ok() };
         tokio::select! {
             never = attempt => match never {},
             true = replaced => {}
@@ -154,7 +155,7 @@ impl Worker<'_> {
         // Switch to `Transferring` before the first report, because for a staging job `Processing`
         // means that `etcdutl` is running.
         self.stage.transferred(0, job.bytes);
-        let next = Box::new(LaunchSpec {
+        let next_spec = Box::new(LaunchSpec {
             identity: job.identity,
             peers: job.peers,
             snapshot_url: Some(job.url.clone()),
@@ -164,7 +165,7 @@ impl Worker<'_> {
             first_raft_index: job.first_raft_index,
             ..self.spec.clone()
         });
-        if volume::staged(&self.directories.data, &next.identity).is_dir() {
+        if volume::staged(&self.directories.data, &next_spec.identity).is_dir() {
             return Ok(());
         }
         self.remove_staged().await;
@@ -172,7 +173,7 @@ impl Worker<'_> {
         let version = program_check::check_programs(self.spec, sandbox)
             .await
             .map_err(|refusal| headroom::failed(refusal.into()))?;
-        let fits = restoring::fits_on_volume(&next, version, data)
+        let fits = restoring::fits_on_volume(&next_spec, version, data)
             .map_err(|error| headroom::failed(error.into()))?;
         if !fits {
             return Err(JobState::NoCapacity(
@@ -185,9 +186,9 @@ impl Worker<'_> {
             let download =
                 restoring::download_to_volume(&job.url, data, progress).await?;
             self.stage.set(JobState::Processing);
-            restoring::restore_download(&next, version, self.directories, download)
+            restoring::restore_download(&next_spec, version, self.directories, download)
                 .await?;
-            Ok(volume::finish_staging(data, &next.identity)?)
+            Ok(volume::finish_staging(data, &next_spec.identity)?)
         };
         headroom::guarded(Box::pin(staging), data, self.spec.history.volume_bytes).await
     }
@@ -211,36 +212,36 @@ impl Worker<'_> {
                 .flatten()
                 .map_err(|error| headroom::failed(error.into()))?;
         }
-        let former = match &job.copy {
+        let set_aside_dir = match &job.copy {
             Some(copy) => kept_data::find(&self.directories.data, copy),
             None => volume::data_of(&self.directories.data, &job.owner),
         };
-        let former = former.ok_or_else(|| {
+        let set_aside_dir = set_aside_dir.ok_or_else(|| {
             JobState::Failed("the volume no longer has the data".to_owned())
         })?;
-        if volume::shares_live_database(&self.directories.data, &former) {
+        if volume::shares_live_database(&self.directories.data, &set_aside_dir) {
             let why = "a reseed has reused its database for the running member";
             return Err(JobState::Failed(why.to_owned()));
         }
         let revision = match self.applied.take() {
-            Some((directory, revision)) if directory == former => revision,
+            Some((directory, revision)) if directory == set_aside_dir => revision,
             // The WAL has no entries that the database lacks, so the database is exported as it is.
-            _ if kept_data::is_database_only(&former) => DATABASE_ONLY,
+            _ if kept_data::is_database_only(&set_aside_dir) => DATABASE_ONLY,
             _ => {
-                let applying = self.apply_wal(&former);
+                let applying = self.apply_wal(&set_aside_dir);
                 let applied = headroom::guarded(
                     Box::pin(applying),
                     &self.directories.data,
                     self.spec.history.volume_bytes,
                 )
                 .await;
-                wal_reserve::remove_spare_files(&former);
+                wal_reserve::remove_spare_files(&set_aside_dir);
                 applied?
             }
         };
-        self.applied.set(Some((former.clone(), revision)));
+        self.applied.set(Some((set_aside_dir.clone(), revision)));
         let (url, progress) = (format!("{}/{revision}", job.url), self.export.clone());
-        let database = former.join(volume::DATABASE);
+        let database = set_aside_dir.join(volume::DATABASE);
         let sent = upload(&url, &database, move |bytes, total| {
             progress.transferred(bytes, total)
         })
@@ -248,15 +249,16 @@ impl Worker<'_> {
         sent.map_err(|why| JobState::Failed(format!("cannot upload the data: {why:#}")))
     }
 
-    /// Applies the WAL in the set-aside directory `former` to its database, and returns the
+    /// Applies the WAL in `set_aside_dir` to its database, and returns the
     /// database's revision.
     ///
     /// etcd refuses to run on the WAL of a member that knows that it was removed. In that case, a
     /// reader task (which saves a retained volume) exports the database without the WAL, and the
     /// result reports that. For the safety backup of a restore this is an error instead, since that
     /// backup allows other copies to be deleted.
-    async fn apply_wal(&self, former: &Path) -> Result<i64, JobError> {
-        match restoring::finish(self.spec, former, &self.directories.sandbox).await {
+    async fn apply_wal(&self, set_aside_dir: &Path) -> Result<i64, JobError> {
+        match restoring::finish(self.spec, set_aside_dir, &self.directories.sandbox).await
+        {
             Err(error)
                 if error.is_of_removed_member() && self.spec.generation.is_reader() =>
             {
@@ -277,7 +279,7 @@ impl Worker<'_> {
         let (mut stages, mut exports) =
             (self.stage.0.subscribe(), self.export.0.subscribe());
         loop {
-            let is_reminder = tokio::select! {
+            let is_periodic = tokio::select! {
                 Ok(()) = requests.changed() => false,
                 Ok(()) = stages.changed() => false,
                 Ok(()) = exports.changed() => false,
@@ -285,7 +287,7 @@ impl Worker<'_> {
             };
             let (data, request) =
                 (self.directories.data.clone(), requests.borrow().clone());
-            let own = self.spec.identity.clone();
+            let own_identity = self.spec.identity.clone();
             let reader = self.spec.generation.is_reader().then(|| self.spec.clone());
             let kept = spawn_blocking(move || {
                 if let Some(spec) = reader {
@@ -300,7 +302,8 @@ impl Worker<'_> {
                 // all former data has been moved aside.
                 let guard = volume::read_guard(&data)?;
                 let is_settled = guard.is_some_and(|it| {
-                    own.is_unknown() || it.identity.member_id == own.member_id
+                    own_identity.is_unknown()
+                        || it.identity.member_id == own_identity.member_id
                 });
                 if is_settled {
                     release_and_list(&data, &request).map(Some)
@@ -325,7 +328,7 @@ impl Worker<'_> {
                 stage: stages.borrow_and_update().clone(),
                 export: exports.borrow_and_update().clone(),
             };
-            if is_reminder
+            if is_periodic
                 && report.stage.is_none()
                 && report.kept.as_ref().is_none_or(Vec::is_empty)
             {
@@ -341,20 +344,21 @@ impl Worker<'_> {
     }
 }
 
+/// Releases the set-aside data that `request` covers, and returns the data that remains.
 fn release_and_list(data: &Path, request: &VolumeRequest) -> io::Result<Vec<KeptData>> {
-    let mut all = Vec::new();
-    for aside in volume::directories_set_aside(data)? {
-        match kept_data::read(&aside)? {
+    let mut remaining = Vec::new();
+    for directory in volume::directories_set_aside(data)? {
+        match kept_data::read(&directory)? {
             Some(kept) if request.covers(&kept) => {
-                kept_data::release(&aside)?;
+                kept_data::release(&directory)?;
                 if request.needs_space {
-                    aside_removal::delete(&[aside]);
+                    aside_removal::delete(&[directory]);
                 }
             }
-            kept => all.extend(kept),
+            kept => remaining.extend(kept),
         }
     }
-    Ok(all)
+    Ok(remaining)
 }
 
 #[cfg(test)]

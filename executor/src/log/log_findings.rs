@@ -88,14 +88,14 @@ impl LogFindings {
     /// that a peer has failed its probes for long enough to count as unreachable.
     pub(crate) fn record(&self, entry: &Entry, now: Instant) -> bool {
         let (message, error) = (&entry.message, entry.error.as_str());
-        let is = |finding| entry.finding == Some(finding);
+        let has_finding = |finding| entry.finding == Some(finding);
         let mut findings = self.lock_and_expire(now);
-        findings.lock_wait = is(Finding::DatabaseLocked).then(|| entry.quote());
+        findings.lock_wait = has_finding(Finding::DatabaseLocked).then(|| entry.quote());
         findings.is_data_closed |= entry.finding == Some(Finding::DataClosed);
         if let Some(finding) = entry.finding {
             findings.snapshot = findings.snapshot.after(finding, now);
         }
-        if is(Finding::StreamUp)
+        if has_finding(Finding::StreamUp)
             && let Some(peer) = entry.peer
         {
             findings.failed_probes.remove(&peer);
@@ -109,7 +109,7 @@ impl LogFindings {
             let streak = Streak::extended(before, entry.quote(), now);
             findings.errors.insert(message.to_owned(), streak);
         }
-        if !is(Finding::ProbeFailed) {
+        if !has_finding(Finding::ProbeFailed) {
             return false;
         }
         let Some(peer) = entry.peer else {

@@ -13,6 +13,8 @@ pub(crate) fn is_passed_to_etcd(argument: &str) -> bool {
     parse_level_flag(argument) <= Some(Level::Info)
 }
 
+/// Returns the lowest level that the executor copies from the log, which the last `--log-level`
+/// sets.
 pub(crate) fn minimum(arguments: &[String]) -> Level {
     let last = arguments
         .iter()

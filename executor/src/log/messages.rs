@@ -4,12 +4,15 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
     Serving,
+    /// A Raft stream between this member and a peer has been established.
     StreamUp,
     StreamLost,
     ProbeFailed,
 
     PeerRemoved,
+    /// etcd has rejected a connection to its peer port.
     PeerRejected,
+    /// etcd has rejected a connection, and the message does not name the peer port.
     Rejected,
     /// etcd is waiting for the file lock on its database. It logs this once, and nothing more until
     /// it has the lock.
@@ -24,6 +27,7 @@ pub(crate) enum Finding {
     Differs,
     /// The content of the database file is corrupt, so reading it would fail on any host.
     WrongDatabase,
+    /// The WAL, a snapshot file or the database is missing or unreadable.
     Damaged,
 
     SnapshotArriving,

@@ -46,9 +46,9 @@ pub(crate) async fn run(
     while let Some(entry) = next_entry(&mut log).await {
         let has_lost_peer = findings.record(&entry, Instant::now());
         links.send_if_modified(|links| peer_links::apply(links, &entry) || has_lost_peer);
-        let is_wanted =
+        let passes_level_filter =
             entry.is_fatal || entry.level.is_none_or(|level| level >= min_level);
-        if is_wanted && !refused.is_repeat(&entry) {
+        if passes_level_filter && !refused.is_repeat(&entry) {
             let _ = io::stderr().write_all(format!("{}\n", entry.line).as_bytes());
             tail.push(entry);
         }

@@ -28,11 +28,11 @@ pub(crate) fn validate(files: &[String; 2], host: &str) -> Result<(), Certificat
     };
     let leaf = CertificateDer::from_pem_slice(&read(certificate)?)
         .map_err(|_| error(true, format!("{certificate} has no PEM certificate")))?;
-    let private = PrivateKeyDer::from_pem_slice(&read(key)?)
+    let private_key = PrivateKeyDer::from_pem_slice(&read(key)?)
         .map_err(|_| error(true, format!("{key} has no unencrypted PEM key")))?;
     let pair = CertifiedKey::from_der(
         vec![leaf.clone()],
-        private,
+        private_key,
         &aws_lc_rs::default_provider(),
     );
     if let Err(rustls::Error::InconsistentKeys(_)) = pair {
@@ -127,14 +127,14 @@ mod tests {
             validate(&files, "10.0.0.1")
         };
         assert_eq!(check(&own.0, &own.1), Ok(()));
-        for (certificate, key, words, prevents_start) in [
+        for (certificate, key, expected_cause, prevents_start) in [
             (&own.0, &other.1, "does not match", true),
             (&other.0, &other.1, "not valid for 10.0.0.1", false),
             (&own.1, &own.1, "no PEM certificate", true),
             (&own.0, &own.0, "no unencrypted PEM key", true),
         ] {
             let error = check(certificate, key).unwrap_err();
-            assert!(error.cause.contains(words), "{error:?}");
+            assert!(error.cause.contains(expected_cause), "{error:?}");
             assert_eq!(error.prevents_start, prevents_start);
         }
     }

@@ -75,39 +75,50 @@ impl ContainerLimits {
         }
     }
 
-    /// Reads the limits from the cgroup file system at `mounted`, and falls back to `task_resources` for a
-    /// limit that cannot be read. `groups` is the content of `/proc/self/cgroup`.
-    fn of(groups: &str, mounted: &Path, task_resources: Self, has_image: bool) -> Self {
+    /// Reads the limits from the cgroup file system at `mount_point`, and falls back to
+    /// `task_resources` for a limit that cannot be read. `proc_cgroup` is the content of
+    /// `/proc/self/cgroup`.
+    fn of(
+        proc_cgroup: &str,
+        mount_point: &Path,
+        task_resources: Self,
+        has_image: bool,
+    ) -> Self {
         let read = |controller, v1: &[&str], v2| match Cgroup::find(
-            groups, mounted, controller,
+            proc_cgroup,
+            mount_point,
+            controller,
         )? {
-            Cgroup::V1(own) => v1
+            Cgroup::V1(cgroup_dir) => v1
                 .iter()
-                .map(|file| fs::read_to_string(own.join(file)).ok())
+                .map(|file| fs::read_to_string(cgroup_dir.join(file)).ok())
                 .collect(),
             // In a container with an image, "max" does not mean unlimited: the limit is on a parent
             // cgroup that is not visible.
-            Cgroup::V2Root(own) if has_image => fs::read_to_string(own.join(v2))
-                .ok()
-                .filter(|it| !it.starts_with("max")),
-            Cgroup::V2(own) | Cgroup::V2Root(own) => {
-                fs::read_to_string(own.join(v2)).ok()
+            Cgroup::V2Root(cgroup_dir) if has_image => {
+                fs::read_to_string(cgroup_dir.join(v2))
+                    .ok()
+                    .filter(|it| !it.starts_with("max"))
+            }
+            Cgroup::V2(cgroup_dir) | Cgroup::V2Root(cgroup_dir) => {
+                fs::read_to_string(cgroup_dir.join(v2)).ok()
             }
         };
         let memory = read("memory", &["memory.limit_in_bytes"], "memory.max");
         let cpu = read("cpu", &["cpu.cfs_quota_us", "cpu.cfs_period_us"], "cpu.max");
         // If there is no limit, the files contain `max`, -1, or an absurdly large number.
-        let number = |word: &str| {
+        let parse_limit = |word: &str| {
             word.trim()
                 .parse::<u64>()
                 .ok()
                 .filter(|it| (1..1 << 60).contains(it))
         };
         ContainerLimits {
-            memory: memory.map_or(task_resources.memory, |bytes: String| number(&bytes)),
+            memory: memory
+                .map_or(task_resources.memory, |bytes: String| parse_limit(&bytes)),
             cpus: cpu.map_or(task_resources.cpus, |text| {
-                let (time, period) = text.split_once(char::is_whitespace)?;
-                Some(number(time)?.div_ceil(number(period)?))
+                let (quota, period) = text.split_once(char::is_whitespace)?;
+                Some(parse_limit(quota)?.div_ceil(parse_limit(period)?))
             }),
         }
     }
@@ -128,14 +139,13 @@ pub(crate) fn memory_in_use() -> Option<u64> {
     memory_used_by(&own_cgroups(), Path::new(CGROUP_MOUNT))
 }
 
-fn memory_used_by(groups: &str, mounted: &Path) -> Option<u64> {
-    let (own, field) = match Cgroup::find(groups, mounted, "memory")? {
-        Cgroup::V1(own) => (own, "total_rss "),
-        Cgroup::V2(own) | Cgroup::V2Root(own) => (own, "anon "),
+fn memory_used_by(proc_cgroup: &str, mount_point: &Path) -> Option<u64> {
+    let (cgroup_dir, field) = match Cgroup::find(proc_cgroup, mount_point, "memory")? {
+        Cgroup::V1(cgroup_dir) => (cgroup_dir, "total_rss "),
+        Cgroup::V2(cgroup_dir) | Cgroup::V2Root(cgroup_dir) => (cgroup_dir, "anon "),
     };
-    let numbers = fs::read_to_string(own.join("memory.stat")).ok()?;
-    numbers
-        .lines()
+    let stat = fs::read_to_string(cgroup_dir.join("memory.stat")).ok()?;
+    stat.lines()
         .find_map(|line| line.strip_prefix(field)?.parse().ok())
 }
 
@@ -163,9 +173,9 @@ enum Cgroup {
 }
 
 impl Cgroup {
-    fn find(groups: &str, mounted: &Path, controller: &str) -> Option<Self> {
+    fn find(proc_cgroup: &str, mount_point: &Path, controller: &str) -> Option<Self> {
         let path_of = |wanted: &str| {
-            groups.lines().find_map(|line| {
+            proc_cgroup.lines().find_map(|line| {
                 let (names, path) = line.split_once(':')?.1.split_once(':')?;
                 names
                     .split(',')
@@ -175,23 +185,23 @@ impl Cgroup {
         };
         // In a container with an image, the path does not exist below the mount point, because the
         // container's own cgroup is mounted there directly.
-        let below = |root: &Path, path: &str| {
+        let descendant_dir = |root: &Path, path: &str| {
             let is_descendant = !path.is_empty() && !path.starts_with("..");
             let directory = root.join(path);
             (is_descendant && directory.is_dir()).then_some(directory)
         };
         if let Some(path) = path_of(controller) {
-            let root = mounted.join(controller);
-            return Some(Cgroup::V1(below(&root, path).unwrap_or(root)));
+            let root = mount_point.join(controller);
+            return Some(Cgroup::V1(descendant_dir(&root, path).unwrap_or(root)));
         }
-        match below(mounted, path_of("")?.trim_end_matches("/leaf")) {
-            Some(own) => Some(Cgroup::V2(own)),
+        match descendant_dir(mount_point, path_of("")?.trim_end_matches("/leaf")) {
+            Some(cgroup_dir) => Some(Cgroup::V2(cgroup_dir)),
             // The host's root cgroup has no `memory.max`. It is ignored, since its usage is that of
             // the whole machine.
-            None => mounted
+            None => mount_point
                 .join("memory.max")
                 .exists()
-                .then(|| Cgroup::V2Root(mounted.to_owned())),
+                .then(|| Cgroup::V2Root(mount_point.to_owned())),
         }
     }
 }
@@ -209,43 +219,47 @@ mod tests {
     /// Asserts what is read from these cgroup files. `expected` has the memory limit, the CPU limit
     /// and the memory in use, with 0 for `None`.
     #[track_caller]
-    fn check(groups: &str, files: &[(String, &str)], expected: [u64; 3]) {
-        check_task(false, groups, files, expected);
+    fn check(proc_cgroup: &str, files: &[(String, &str)], expected: [u64; 3]) {
+        check_task(false, proc_cgroup, files, expected);
     }
 
     #[track_caller]
     fn check_task(
         has_image: bool,
-        groups: &str,
+        proc_cgroup: &str,
         files: &[(String, &str)],
         expected: [u64; 3],
     ) {
-        let mounted = tempfile::tempdir().unwrap();
+        let mount_point = tempfile::tempdir().unwrap();
         for (name, content) in files {
-            let path = mounted.path().join(name);
+            let path = mount_point.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{content}\n")).unwrap();
         }
-        let limits =
-            ContainerLimits::of(groups, mounted.path(), TASK_RESOURCES, has_image);
+        let limits = ContainerLimits::of(
+            proc_cgroup,
+            mount_point.path(),
+            TASK_RESOURCES,
+            has_image,
+        );
         let found = [
             limits.memory,
             limits.cpus,
-            memory_used_by(groups, mounted.path()),
+            memory_used_by(proc_cgroup, mount_point.path()),
         ];
         assert_eq!(found.map(Option::unwrap_or_default), expected);
     }
 
     #[test]
     fn cgroups_v1() {
-        let group = |path, memory, time| {
+        let group = |path, memory, quota| {
             [
                 (format!("memory/{path}/memory.limit_in_bytes"), memory),
                 (
                     format!("memory/{path}/memory.stat"),
                     "rss 1\ntotal_rss 70\ntotal_rss_huge 0",
                 ),
-                (format!("cpu/{path}/cpu.cfs_quota_us"), time),
+                (format!("cpu/{path}/cpu.cfs_quota_us"), quota),
                 (format!("cpu/{path}/cpu.cfs_period_us"), "100000"),
             ]
         };

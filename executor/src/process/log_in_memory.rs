@@ -69,9 +69,9 @@ pub(crate) fn check_start(data: &Path) -> Result<(), Refusal> {
     let Some(memory) = ContainerLimits::read().memory else {
         return Ok(());
     };
-    let fits = memory.saturating_sub(BASE_MEMORY_BYTES).max(memory / 2);
+    let available_bytes = memory.saturating_sub(BASE_MEMORY_BYTES).max(memory / 2);
     // If the WAL cannot be read, let etcd start, since its own error describes the problem best.
-    let Ok(Some(bytes)) = wal::bytes_read_at_start(data, fits) else {
+    let Ok(Some(bytes)) = wal::bytes_read_at_start(data, available_bytes) else {
         return Ok(());
     };
     // Double the size, because etcd holds a second copy of an entry while it applies the entry.
@@ -181,24 +181,25 @@ impl KeptEntries {
         version: Option<EtcdVersion>,
         tuning: &Tuning,
     ) -> Self {
-        let largest = tuning
+        let max_entry_bytes = tuning
             .max_request_bytes
             .unwrap_or(DEFAULT_MAX_REQUEST_BYTES)
             .max(DEFAULT_MAX_REQUEST_BYTES);
-        let most = tuning.snapshot_count;
-        let fit = |size: u64| {
+        let max_snapshot_count = tuning.snapshot_count;
+        let fitting_entries = |size: u64| {
             memory.map(|memory| (memory / LOG_MEMORY_DIVISOR / size).max(MIN_ENTRIES))
         };
         let has_flag = version.and_then(EtcdVersion::catch_up_flag).is_some();
         let catch_up_entries = if has_flag {
-            fit(bytes_per_entry.max(MIN_ASSUMED_ENTRY_BYTES))
+            fitting_entries(bytes_per_entry.max(MIN_ASSUMED_ENTRY_BYTES))
         } else {
             None
         };
         KeptEntries {
-            until_snapshot: fit(largest).map_or(most, |fit| fit.min(most)),
+            until_snapshot: fitting_entries(max_entry_bytes)
+                .map_or(max_snapshot_count, |count| count.min(max_snapshot_count)),
             catch_up_entries: catch_up_entries
-                .map(|fit| fit.min(DEFAULT_CATCH_UP_ENTRIES)),
+                .map(|count| count.min(DEFAULT_CATCH_UP_ENTRIES)),
         }
     }
 
@@ -225,8 +226,9 @@ impl KeptEntries {
     ) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let now = KeptEntries::of(data, version, tuning);
-            if now.catch_up_entries < self.catch_up_entries.map(|count| count / 3 * 2) {
+            let current = KeptEntries::of(data, version, tuning);
+            if current.catch_up_entries < self.catch_up_entries.map(|count| count / 3 * 2)
+            {
                 return;
             }
         }
@@ -236,18 +238,18 @@ impl KeptEntries {
 /// Waits until this member's next time slot for a restart begins. The slots rotate by the wall
 /// clock among the `members`, and `index` is this member's position among them.
 pub(crate) async fn wait_for_restart_slot(index: usize, members: usize) {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let members = u32::try_from(members.max(1)).unwrap_or(1);
     let index = u32::try_from(index).unwrap_or(0);
     let round = RESTART_SLOT * members;
-    let now = Duration::from_millis(
-        u64::try_from(since.unwrap_or_default().as_millis() % round.as_millis())
+    let time_in_round = Duration::from_millis(
+        u64::try_from(since_epoch.unwrap_or_default().as_millis() % round.as_millis())
             .unwrap_or_default(),
     );
-    let begins = RESTART_SLOT * index;
-    let wait = match begins.checked_sub(now) {
+    let slot_start = RESTART_SLOT * index;
+    let wait = match slot_start.checked_sub(time_in_round) {
         Some(wait) => wait,
-        None => round - now + begins,
+        None => round - time_in_round + slot_start,
     };
     tokio::time::sleep(wait).await;
 }

@@ -68,6 +68,7 @@ impl Config {
         config
     }
 
+    /// Returns the addresses of `host` in the hosts file.
     pub(super) fn static_addresses(&self, host: &str) -> Vec<IpAddr> {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         let listed = self.hosts_file.lines().filter_map(|line| {

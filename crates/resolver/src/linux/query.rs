@@ -33,9 +33,12 @@ pub(super) async fn addresses(
     name: &Name,
     transport: Transport,
 ) -> io::Result<Vec<IpAddr>> {
-    let ask =
+    let query_type =
         |record_type| records(server, Query::query(name.clone(), record_type), transport);
-    let (ipv4, ipv6) = (pin!(ask(RecordType::A)), pin!(ask(RecordType::AAAA)));
+    let (ipv4, ipv6) = (
+        pin!(query_type(RecordType::A)),
+        pin!(query_type(RecordType::AAAA)),
+    );
     let (Either::Left((first, other)) | Either::Right((first, other))) =
         select(ipv4, ipv6).await;
     match first {

@@ -49,30 +49,32 @@ impl World {
             return Ok(());
         }
         // The known launch configurations include those that a member can roll back to.
-        let mut known = self.stored.launch_configs().peekable();
-        if known.peek().is_none() {
+        let mut known_configs = self.stored.launch_configs().peekable();
+        if known_configs.peek().is_none() {
             return Ok(());
         }
         let voters = quorum::voters(&self.stored);
-        let is_well =
+        let is_serving =
             |voter: &&SlotName| member_status::of(&self.model, **voter).is_serving();
         // Without a serving majority, no snapshot is required: the new binary may be a patch that
         // the members cannot run without.
-        if voters.iter().filter(is_well).count() < quorum::majority(voters.len()) {
+        if voters.iter().filter(is_serving).count() < quorum::majority(voters.len()) {
             return Ok(());
         }
-        let known: Vec<_> = known.map(|launch_config| &launch_config.program).collect();
+        let known_binaries: Vec<_> = known_configs
+            .map(|launch_config| &launch_config.program)
+            .collect();
         let state = &decision.state;
-        let is_new = state.launch_configs_in_use().any(|launch_config| {
-            !known
+        let has_new_binary = state.launch_configs_in_use().any(|launch_config| {
+            !known_binaries
                 .iter()
                 .any(|it| it.has_same_etcd(&launch_config.program))
         });
         let snapshot = state.snapshot();
         // A restore needs no snapshot, because it saves the current data itself.
-        let is_restored = state.is_restoring();
-        if is_new
-            && !is_restored
+        let is_restoring = state.is_restoring();
+        if has_new_binary
+            && !is_restoring
             && snapshot.is_none_or(|it| it.target != self.model.target_id)
         {
             return Err("a member gets another etcd without a snapshot".into());
@@ -124,8 +126,8 @@ impl World {
         if let Some(host) = &self.destroyed_data {
             return Err(format!("a member's volume was destroyed on {host}"));
         }
-        if let Some(broken) = self.broken.take() {
-            return Err(broken);
+        if let Some(violation) = self.broken.take() {
+            return Err(violation);
         }
         if self.formed.len() > 1 {
             return Err(format!("two clusters were formed: {:?}", self.formed));
@@ -163,29 +165,29 @@ impl World {
     /// formed cluster, and no work is pending for them.
     pub(crate) fn is_converged(&self) -> bool {
         let state = &self.model.state;
-        let asked = state.rolling_restart().map(|asked| asked.since);
+        let requested_at = state.rolling_restart().map(|request| request.since);
         let restarted_since = |pod: &etcd_planner::model::state::Slot| {
             let issued = pod.launch().map(|launch| launch.issued);
-            asked.is_none_or(|asked| issued.is_some_and(|issued| issued >= asked))
+            requested_at.is_none_or(|since| issued.is_some_and(|issued| issued >= since))
         };
-        let decided = state.left_volumes().iter().all(|place| {
-            let id = place.id();
+        let are_left_volumes_settled = state.left_volumes().iter().all(|volume| {
+            let id = volume.id();
             let is_offered = || {
                 self.agents
                     .iter()
                     .any(|agent| !agent.is_dead && agent.reserved.contains_key(id))
             };
-            !(place.awaits_operator()
+            !(volume.awaits_operator()
                 || self.shown_as_unsaved().contains(id) && is_offered())
         });
-        let nobody_else = decided
+        let has_only_target_pods = are_left_volumes_settled
             && state.slots().values().count() == usize::from(self.model.target.members);
         state.cluster().is_formed()
             && state.cluster().shutdown().is_none()
             && state.maintenance().open().is_none()
             && state.authority().rotation.is_none()
             && !state.is_restoring()
-            && nobody_else
+            && has_only_target_pods
             && self.are_volumes_tidy()
             && !self.is_saving()
             && !self.is_stalled()
@@ -243,8 +245,8 @@ impl World {
     /// Returns the number of former reservations that are no longer needed and still have to be
     /// released.
     pub(crate) fn reservations_to_release(&self) -> u64 {
-        let places = self.model.state.left_volumes().iter();
-        places.filter(|place| place.is_unowned()).count() as u64
+        let volumes = self.model.state.left_volumes().iter();
+        volumes.filter(|volume| volume.is_unowned()).count() as u64
     }
 
     /// Checks the end of a run: however the cluster came about, it has exactly as many voters as
@@ -258,14 +260,17 @@ impl World {
         if let Some(to) = cluster.agreed.downgrade_to {
             return Err(format!("the cluster is on its way to etcd 3.{to} for ever"));
         }
-        let wanted = usize::from(self.model.target.members);
+        let target_members = usize::from(self.model.target.members);
         let learners = cluster
             .members
             .values()
             .filter(|member| member.is_learner)
             .count();
-        if cluster.members.len() != wanted || learners != 0 {
-            return Err(format!("{wanted} voters are wanted: {:?}", cluster.members));
+        if cluster.members.len() != target_members || learners != 0 {
+            return Err(format!(
+                "{target_members} voters are wanted: {:?}",
+                cluster.members
+            ));
         }
         let unknown = &self.model.observed.unknown_reservations;
         if !unknown.is_empty() {
@@ -278,22 +283,22 @@ impl World {
     /// all other reservations are recorded there as former ones.
     fn check_reserved(&self) -> Result<(), String> {
         let state = &self.model.state;
-        let of_pods = state.slots().values().filter_map(|pod| pod.placement());
-        let of_pods: BTreeMap<&ReservationId, &Placement> =
-            of_pods.map(|at| (&at.reservation_id, at)).collect();
-        let given_up = state.left_volumes().iter().map(|old| old.id());
-        let given_up: BTreeSet<&ReservationId> = given_up.collect();
-        let mut present: Vec<&Agent> = self.agents.iter().collect();
-        present.retain(|agent| !agent.gone && !agent.is_dead);
-        for (id, held) in present.into_iter().flat_map(|agent| &agent.reserved) {
-            match of_pods.get(id) {
+        let placements = state.slots().values().filter_map(|pod| pod.placement());
+        let placements: BTreeMap<&ReservationId, &Placement> =
+            placements.map(|at| (&at.reservation_id, at)).collect();
+        let left_volumes = state.left_volumes().iter().map(|old| old.id());
+        let left_volumes: BTreeSet<&ReservationId> = left_volumes.collect();
+        let mut live_agents: Vec<&Agent> = self.agents.iter().collect();
+        live_agents.retain(|agent| !agent.gone && !agent.is_dead);
+        for (id, held) in live_agents.into_iter().flat_map(|agent| &agent.reserved) {
+            match placements.get(id) {
                 Some(placement) => {
                     let (held, recorded) = (&held.amounts, placement.amounts());
                     if !held.covers(&recorded) || !recorded.covers(held) {
                         return Err(format!("{held} reserved, and recorded {recorded}"));
                     }
                 }
-                None if given_up.contains(id) => {}
+                None if left_volumes.contains(id) => {}
                 None => return Err(format!("{} is left over: {id}", held.amounts)),
             }
         }

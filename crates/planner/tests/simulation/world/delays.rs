@@ -12,20 +12,22 @@ const MAX_DELAY_TICKS: u64 = 3;
 pub(super) type Queue = Vec<(u64, EffectId, Effect)>;
 
 impl World {
+    /// Delivers `effect` at once, or queues it if it or an earlier effect of its kind is delayed.
     pub(super) fn send(&mut self, id: EffectId, effect: Effect) -> Result<(), Stop> {
         if let Effect::RemoveMember { member_id, .. } = effect {
             self.check_removal(member_id)?;
         }
         let is_delayed =
             self.faults.delays > 0 && self.chance.once_in(self.faults.delays);
-        let own = is_delayed.then(|| self.tick + 1 + self.chance.below(MAX_DELAY_TICKS));
+        let arrival_tick =
+            is_delayed.then(|| self.tick + 1 + self.chance.below(MAX_DELAY_TICKS));
         // Calls to Mesos stay in order, and so do membership changes, but the two kinds may
         // overtake each other.
         let earlier = self
             .delayed
             .iter()
             .filter(|(.., other)| other.changes_members() == effect.changes_members());
-        match own.max(earlier.map(|(at, ..)| *at).max()) {
+        match arrival_tick.max(earlier.map(|(at, ..)| *at).max()) {
             Some(at) => {
                 if let Effect::Kill { task_id, .. } = &effect
                     && (!self.stored.cluster().is_formed() || self.stored.is_stopped())

@@ -21,9 +21,9 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
     let same_task = after
         .running()
         .filter(|_| before.generation() == after.generation());
-    let is_rolled =
+    let is_stopped_for_update =
         same_task.is_some_and(|launch| launch.stop_asked == Some(StopCause::Roll));
-    let is_operators = before
+    let is_paused_by_operator = before
         .paused()
         .is_some_and(|pause| pause.by.to_string() == "alice");
     // An update that failed only for lack of an agent may continue once there is one, so that
@@ -38,7 +38,7 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
                 && after.restart().is_none()
                 && same_task.is_some(),
         ),
-        ("pause", is_operators && after.paused().is_none()),
+        ("pause", is_paused_by_operator && after.paused().is_none()),
         (
             "failed target",
             has_failed && after.update_failure().is_none(),
@@ -48,7 +48,7 @@ fn dropped(model: &Model, before: &Slot, after: &Slot) -> Option<&'static str> {
             before.updating().is_some_and(|update| {
                 !before.is_moved_by_update() && update.generation == before.generation()
             }) && after.updating().is_none()
-                && is_rolled,
+                && is_stopped_for_update,
         ),
     ];
     losses

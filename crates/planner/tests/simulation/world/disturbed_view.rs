@@ -26,7 +26,9 @@ pub(crate) enum ViewFault {
     ClientPortsBlocked,
     AgentsUnreachable,
     PacketLoss,
+    /// The scheduler's process is suspended again and again.
     Pauses,
+    /// The scheduler has run out of file descriptors.
     NoFiles,
     /// No probe or client check ever completes, so the scheduler's observations grow stale.
     Stale,
@@ -158,7 +160,7 @@ impl World {
         let start = self.tick;
         let end = start + 90 + self.chance.below(60);
         self.cut_off_hosts(fault, end);
-        let (mut visible_since, mut is_named) = (BTreeMap::new(), false);
+        let (mut visible_since, mut is_host_problem_reported) = (BTreeMap::new(), false);
         while self.tick < end + 60 {
             self.view.fault = (self.tick < end).then_some(fault);
             if self.view.fault == Some(ViewFault::Pauses) && self.tick.is_multiple_of(20)
@@ -166,22 +168,23 @@ impl World {
                 self.hidden.stalled_until = self.tick + 13;
             }
             self.step()?;
-            let is_touched = self.stored.slots().values().any(|slot| {
+            let is_member_disrupted = self.stored.slots().values().any(|slot| {
                 slot.is_to_be_replaced()
                     || slot.running().is_none_or(|launch| {
                         launch.stop_asked.is_some() || !tasks.contains(&launch.task_id)
                     })
             });
-            if is_touched {
+            if is_member_disrupted {
                 return Err("a member that serves is stopped or replaced".into());
             }
             if !self.is_stalled() {
                 let is_stale =
                     self.view.fault == Some(ViewFault::Stale) && self.tick > start + 10;
-                is_named |= self.check_view(&mut visible_since, is_stale)?;
+                is_host_problem_reported |=
+                    self.check_view(&mut visible_since, is_stale)?;
             }
         }
-        if !is_named
+        if !is_host_problem_reported
             && matches!(
                 fault,
                 ViewFault::PacketLoss | ViewFault::Pauses | ViewFault::NoFiles
@@ -236,11 +239,11 @@ impl World {
     ) -> Result<bool, String> {
         let leader = self.current_cluster().unwrap().leader;
         for task in self.tasks.values() {
-            let is_followed = Some(task.spec.identity.member_id) == leader
+            let is_reported_as_leader = Some(task.spec.identity.member_id) == leader
                 && self.reaches_the_cluster();
             if self.injected_probe_error(task.agent).is_none()
                 || self.hears_executor(task.agent)
-                || is_followed
+                || is_reported_as_leader
             {
                 visible_since.entry(task.spec.pod).or_insert(self.tick);
             } else {

@@ -15,6 +15,7 @@ pub(crate) const SAMPLES: [&str; 2] = [
 
 #[derive(Deserialize)]
 pub(crate) struct Sample {
+    /// The procedure that was in progress when the state was written.
     pub(crate) amid: String,
     now: Timestamp,
     /// The member ID of etcd-1 before the procedure began.
@@ -96,6 +97,7 @@ pub(super) fn task(
     }
 }
 
+/// Adds the reservation of `placement`, with `disk` as its volume, and returns its agent's number.
 pub(super) fn reserve(
     world: &mut World,
     pod: SlotName,

@@ -28,6 +28,7 @@ pub(crate) fn samples_of_1_7_0() -> String {
 
 #[derive(Deserialize)]
 pub(crate) struct Sample {
+    /// The procedure that was in progress when the state was written.
     pub(crate) amid: String,
     now: Timestamp,
     #[serde(rename = "record")]
@@ -56,6 +57,7 @@ struct SampleCluster {
 #[derive(Deserialize)]
 struct SampleVolume {
     wal: Option<SampleWal>,
+    /// The WALs that are set aside on the volume.
     kept: Vec<SampleWal>,
     guard: Option<(Identity, bool)>,
     staged: Option<Stage>,
@@ -66,6 +68,7 @@ struct SampleVolume {
 #[derive(Deserialize)]
 struct SampleWal {
     identity: Identity,
+    /// The index of the WAL's last entry.
     log: u64,
     term: u64,
     minor: Option<u16>,

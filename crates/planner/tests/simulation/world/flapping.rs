@@ -27,17 +27,17 @@ impl World {
     pub(crate) fn flap(&mut self) -> Result<(), String> {
         self.run_until(300, |world| world.is_converged())?;
         let mut victims = self.member_ids();
-        let before = victims.clone();
-        victims.rotate_left(self.pick(before.len() as u64));
-        victims.truncate(1 + self.pick(before.len() as u64));
+        let initial_members = victims.clone();
+        victims.rotate_left(self.pick(initial_members.len() as u64));
+        victims.truncate(1 + self.pick(initial_members.len() as u64));
         let suspends = self.chance.once_in(2);
-        let longest = [1 + self.chance.below(20), 1 + self.chance.below(30)];
+        let max_ticks = [1 + self.chance.below(20), 1 + self.chance.below(30)];
         let mut histories: BTreeMap<MemberId, Vec<bool>> = BTreeMap::new();
         let end = self.tick + 150;
         while self.tick < end {
-            for (members, longest) in [&victims[..], &[]].into_iter().zip(longest) {
+            for (members, max_ticks) in [&victims[..], &[]].into_iter().zip(max_ticks) {
                 self.disturb(members, suspends);
-                for _ in 0..=self.chance.below(longest) {
+                for _ in 0..=self.chance.below(max_ticks) {
                     self.step()?;
                     self.check_flapping(&mut histories)?;
                 }
@@ -48,7 +48,9 @@ impl World {
             self.check_flapping(&mut histories)?;
         }
         let conditions = self.conditions();
-        if Verdict::of(&conditions) != Verdict::Healthy || self.member_ids() != before {
+        if Verdict::of(&conditions) != Verdict::Healthy
+            || self.member_ids() != initial_members
+        {
             return Err(format!("not as before the fault: {conditions:?}"));
         }
         Ok(())

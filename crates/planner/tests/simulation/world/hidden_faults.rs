@@ -33,8 +33,11 @@ pub(crate) enum HiddenFault {
     LockingFlag,
     /// A pod is replaced, and all spare agents have a closed peer port.
     ClosedSparePorts,
+    /// A source of observations, such as the probes, stops reporting.
     SilentSource,
+    /// A source of observations keeps repeating a stale value.
     RepeatingSource,
+    /// A member keeps running, but stops applying Raft entries.
     AppliesNothing,
     FullDatabase,
 }
@@ -112,6 +115,7 @@ impl HiddenFaults {
 }
 
 impl World {
+    /// Whether the scheduler's process is currently stalled.
     pub(super) fn is_stalled(&self) -> bool {
         self.tick < self.hidden.stalled_until
     }
@@ -127,8 +131,8 @@ impl World {
             })
         });
         // An unmounted disk may be mounted again after its pod has moved away.
-        for place in self.stored.left_volumes() {
-            let id = place.id();
+        for volume in self.stored.left_volumes() {
+            let id = volume.id();
             if let Some(held) = self
                 .agents
                 .iter_mut()
@@ -168,8 +172,9 @@ impl World {
                     .try_into()
                     .unwrap(),
             );
-            let asked = Command::RestartPod { pod }.validate(&self.model, String::new());
-            self.inbox.extend(asked.map(|(event, _)| event));
+            let validated =
+                Command::RestartPod { pod }.validate(&self.model, String::new());
+            self.inbox.extend(validated.map(|(event, _)| event));
         }
         if self.faults.blocked_schemes {
             self.switch_tls_against_a_firewall();
@@ -246,13 +251,14 @@ impl World {
         self.set_tls();
     }
 
+    /// Returns `//ADDRESS:`, by which a firewall rule matches the URLs of this agent.
     pub(super) fn url_host_part(&self, agent: usize) -> String {
         format!("//{}:", self.agents[agent].address)
     }
 
     fn inject(&mut self, fault: HiddenFault, id: &TaskId) {
         let task = &self.tasks[id];
-        let (agent, identity, place) = (
+        let (agent, identity, placement) = (
             task.agent,
             task.spec.identity.clone(),
             task.placement.clone(),
@@ -268,18 +274,18 @@ impl World {
             Unmounted => {
                 let volumes = &mut self.agents[agent]
                     .reserved
-                    .get_mut(&place.reservation_id)
+                    .get_mut(&placement.reservation_id)
                     .unwrap()
                     .volumes;
-                let disk = volumes.remove(&place.volume_id).unwrap();
+                let disk = volumes.remove(&placement.volume_id).unwrap();
                 if !self.chance.once_in(4) {
-                    volumes.insert(place.volume_id.clone(), Disk::default());
+                    volumes.insert(placement.volume_id.clone(), Disk::default());
                 }
                 // One in four unmounted disks never returns.
                 if !self.chance.once_in(4) {
                     self.hidden
                         .unmounted
-                        .insert(place.reservation_id, (place.volume_id, disk));
+                        .insert(placement.reservation_id, (placement.volume_id, disk));
                 }
             }
             Damaged | Deleted => self
@@ -444,7 +450,7 @@ impl World {
             return false;
         };
         let members = || cluster.members.iter();
-        let is_reached = |(id, to)| {
+        let is_reachable_by_all = |(id, to)| {
             members()
                 .all(|(other, from)| other == id || from.can_dial(to, &self.etcd.blocks))
         };
@@ -459,7 +465,7 @@ impl World {
                 .is_some_and(|volume| volume.is_unwritable())
                 || self.stored.unread_volumes().contains(id)
         };
-        !members().all(is_reached)
+        !members().all(is_reachable_by_all)
             || cluster.space.alarm.is_some()
             || self.sources.fault.is_some()
             || reserved.any(needs_operator)
@@ -487,10 +493,10 @@ impl World {
     fn links_of(&self, id: &TaskId) -> Option<PeerLinks> {
         let identity = &self.tasks[id].spec.identity;
         let members = &self.etcd.clusters.get(&identity.cluster_id)?.members;
-        let own = members
+        let member = members
             .get(&identity.member_id)
-            .filter(|own| own.running.is_some())?;
-        if own.hangs {
+            .filter(|member| member.running.is_some())?;
+        if member.hangs {
             return self.hidden.reported.get(id).cloned();
         }
         let others = members
@@ -499,7 +505,7 @@ impl World {
         let outgoing = others.map(|(id, other)| {
             (
                 *id,
-                if own.can_dial(other, &self.etcd.blocks) {
+                if member.can_dial(other, &self.etcd.blocks) {
                     LinkState::Up
                 } else {
                     LinkState::Down("i/o timeout".into())

@@ -90,21 +90,21 @@ impl HostAwayCase {
 impl World {
     /// Runs the operation without faults, and returns the ticks at which its phases begin. A phase
     /// begins with each new waiting reason or stage.
-    pub(crate) fn phases(&mut self, row: HostAwayCase) -> Result<Vec<u64>, String> {
-        self.prepare_for(row)?;
-        self.request(row)?;
-        let (mut seen, mut phases) = (BTreeSet::new(), Vec::new());
+    pub(crate) fn phases(&mut self, case: HostAwayCase) -> Result<Vec<u64>, String> {
+        self.prepare_for(case)?;
+        self.request(case)?;
+        let (mut seen_phases, mut phases) = (BTreeSet::new(), Vec::new());
         for _ in 0..DONE_WITHIN {
-            self.advance(row)?;
+            self.advance(case)?;
             if self.is_converged() && phases.len() < usize::try_from(MAX_PHASES).unwrap()
             {
                 return Ok(phases);
             }
-            let known = seen.len();
+            let seen_count = seen_phases.len();
             let waiting = self.decide().waiting;
-            seen.extend(waiting.values().map(|reason| reason.code().to_owned()));
+            seen_phases.extend(waiting.values().map(|reason| reason.code().to_owned()));
             let state = &self.stored;
-            seen.insert(format!(
+            seen_phases.insert(format!(
                 "{:?}",
                 (
                     state.cluster().phase(),
@@ -121,7 +121,7 @@ impl World {
                         .max(),
                 )
             ));
-            if seen.len() > known {
+            if seen_phases.len() > seen_count {
                 phases.push(self.tick);
             }
         }
@@ -132,47 +132,47 @@ impl World {
 
     pub(crate) fn operate_with_host_away(
         &mut self,
-        row: HostAwayCase,
+        case: HostAwayCase,
         phases: &[u64],
     ) -> Result<(), String> {
-        let cluster = self.prepare_for(row)?;
-        let off_at = (row.phase % (phases.len() + 1))
+        let cluster = self.prepare_for(case)?;
+        let off_at = (case.phase % (phases.len() + 1))
             .checked_sub(1)
             .map(|phase| phases[phase]);
-        if off_at.is_none() && row.operation != Operation::Reseed {
+        if off_at.is_none() && case.operation != Operation::Reseed {
             self.kill_a_members_host();
             self.pass_unattended(NOTICED_WITHIN)?;
         }
-        let requested = self.request(row);
+        let requested = self.request(case);
         // Other commands may be refused, which changes nothing. But a restore or reseed must be
         // accepted, or the service could not recover.
-        if matches!(row.operation, Operation::Restore | Operation::Reseed) {
+        if matches!(case.operation, Operation::Restore | Operation::Reseed) {
             requested?;
         }
         if let Some(off_at) = off_at {
             while self.tick < off_at {
-                self.advance(row)?;
+                self.advance(case)?;
             }
             self.kill_a_members_host();
         }
 
         let (start, away_for) = (self.tick, [8, 40, 400][self.pick(3)]);
         // Half of the time, the operator gives up on a host that will return.
-        let waits_for_host = row.host_returns && self.chance.once_in(2);
+        let waits_for_host = case.host_returns && self.chance.once_in(2);
         self.reader.waits_for_hosts = waits_for_host;
         for _ in 0..DONE_WITHIN {
-            self.advance(row)?;
+            self.advance(case)?;
             self.check_writes_remain(cluster)?;
             let stage = self.stored.restore().map(|restore| &restore.stage);
             if let Some(RestoreStage::Failed(why)) = stage.filter(|_| off_at.is_none()) {
                 return Err(format!("it has passed its dry run, and fails: {why}"));
             }
-            if row.host_returns && self.tick == start + away_for {
+            if case.host_returns && self.tick == start + away_for {
                 // The loss of one host must not block clients for long. A reseed and a cluster with
                 // fewer than three voters, as in a rollback, are exempt: their first members have
                 // writes that no other member has.
                 if away_for > 40
-                    && row.operation != Operation::Reseed
+                    && case.operation != Operation::Reseed
                     && quorum::voter_count(&self.stored) >= 3
                     && !self.serves_clients()
                 {
@@ -187,16 +187,16 @@ impl World {
         self.run_until(1, |_| false)
     }
 
-    fn prepare_for(&mut self, row: HostAwayCase) -> Result<ClusterId, String> {
+    fn prepare_for(&mut self, case: HostAwayCase) -> Result<ClusterId, String> {
         // Turn off the scheduled backups that come with `obeys`, because they would hide the loss
         // of a volume.
         self.obeys = false;
-        if row.operation == Operation::CaRotation {
+        if case.operation == Operation::CaRotation {
             self.model.target.tls = TlsStage::On;
         }
         self.run_until(DONE_WITHIN, |world| world.is_converged())?;
         self.pass_unattended(15)?;
-        if row.operation == Operation::Reseed {
+        if case.operation == Operation::Reseed {
             let [survivor, second, third] =
                 [0, 1, 2].map(|pod| self.agent_of(SlotName::of(pod)).unwrap());
             self.kill_host(survivor);
@@ -209,9 +209,9 @@ impl World {
         Ok(*self.formed.first().unwrap())
     }
 
-    /// Requests the row's operation. Returns the refusal if the command fails its validation, which
-    /// is also its dry run.
-    fn request(&mut self, row: HostAwayCase) -> Result<(), String> {
+    /// Requests the case's operation. Returns the refusal if the command fails its validation,
+    /// which is also its dry run.
+    fn request(&mut self, case: HostAwayCase) -> Result<(), String> {
         let pods = self.stored.slots().names();
         let fenced = pods
             .filter(|pod| {
@@ -221,7 +221,7 @@ impl World {
             .collect();
         let pod = SlotName::of(0);
         let heartbeat = self.model.target.tuning.heartbeat_interval_ms;
-        let command = match row.operation {
+        let command = match case.operation {
             Operation::Restore | Operation::Rollback => Command::Restore {
                 backup: "1".into(),
                 deletes_old: false,
@@ -262,12 +262,12 @@ impl World {
         Ok(())
     }
 
-    fn advance(&mut self, row: HostAwayCase) -> Result<(), String> {
+    fn advance(&mut self, case: HostAwayCase) -> Result<(), String> {
         let is_restoring = self
             .stored
             .restore()
             .is_some_and(|restore| restore.error.is_none() && restore.number == 1);
-        if row.operation == Operation::Rollback
+        if case.operation == Operation::Rollback
             && is_restoring
             && self.stored.cluster().phase() == MembersPhase::Forming
         {
@@ -319,16 +319,16 @@ impl World {
             .iter()
             .flat_map(|agent| agent.reserved.values())
             .flat_map(|reserved| reserved.volumes.values());
-        let left = disks
+        let surviving_writes = disks
             .flat_map(|disk| disk.wal.iter().chain(&disk.kept))
             .filter(|wal| wal.identity.cluster_id == cluster)
             .map(|wal| wal.log)
             .chain(self.restores.protected.get(&cluster).copied())
             .chain(self.restores.released.get(&cluster).copied())
             .max();
-        if left < Some(acknowledged) {
+        if surviving_writes < Some(acknowledged) {
             return Err(format!(
-                "{left:?} of {acknowledged} acknowledged writes are left"
+                "{surviving_writes:?} of {acknowledged} acknowledged writes are left"
             ));
         }
         Ok(())

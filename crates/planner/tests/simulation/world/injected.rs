@@ -11,8 +11,10 @@ use crate::etcd::{Cluster, Member};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Injected {
+    /// A fault that a condition with this code must report for the pod.
     OfPod(Code, SlotName),
     Hang(SlotName),
+    /// The pod's member hangs because an update has given it a bad flag.
     LockedOut(SlotName),
     AddedByHand(MemberId),
 }
@@ -99,17 +101,17 @@ impl World {
     }
 
     fn faults_of(&self, slot: &Slot, cluster: &Cluster) -> Option<Vec<Injected>> {
-        let (pod, place) = (slot.name(), slot.placement()?);
+        let (pod, placement) = (slot.name(), slot.placement()?);
         let member_id = slot.membership().enrolled()?.member_id;
         let member = cluster.members.get(&member_id)?;
         let agent = self
             .agents
             .iter()
-            .position(|agent| agent.id == place.agent_id)?;
-        let of_pod = |code| Injected::OfPod(code, pod);
+            .position(|agent| agent.id == placement.agent_id)?;
+        let pod_fault = |code| Injected::OfPod(code, pod);
         if self.agents[agent].is_dead {
             return (!slot.notes().host_gone)
-                .then(|| vec![of_pod(Code::AgentUnreachable)]);
+                .then(|| vec![pod_fault(Code::AgentUnreachable)]);
         }
         let launch = slot.running().filter(|launch| {
             self.tasks
@@ -119,9 +121,9 @@ impl World {
         let Some(launch) = launch else {
             let disk = self.agents[agent]
                 .reserved
-                .get(&place.reservation_id)?
+                .get(&placement.reservation_id)?
                 .volumes
-                .get(&place.volume_id);
+                .get(&placement.volume_id);
             let wal = disk.and_then(|disk| disk.wal.as_ref());
             let code = match wal {
                 _ if disk.is_some_and(|disk| disk.is_read_only) => Code::VolumeUnusable,
@@ -133,11 +135,12 @@ impl World {
             let is_launched = slot.paused().is_none()
                 && (!member.is_learner || cluster.leader.is_some());
             // While the task is running, its executor has yet to discover the fault.
-            return (is_launched && slot.running().is_none()).then(|| vec![of_pod(code)]);
+            return (is_launched && slot.running().is_none())
+                .then(|| vec![pod_fault(code)]);
         };
         let mut faults = Vec::new();
         if self.runs_on_deleted_data(&launch.task_id) {
-            faults.push(of_pod(Code::DataDeleted));
+            faults.push(pod_fault(Code::DataDeleted));
         }
         if self.tasks[&launch.task_id]
             .spec
@@ -156,7 +159,7 @@ impl World {
             faults.extend(is_expected_to_answer.then_some(Injected::Hang(pod)));
         } else {
             if self.hidden.expired.contains(&agent) && member.serving {
-                faults.push(of_pod(Code::CertificateExpired));
+                faults.push(pod_fault(Code::CertificateExpired));
             }
             // A peer link counts as failed only once both members have been running for some time.
             let is_settled = |end: &Member| end.started_at + 20 <= self.tick;
@@ -176,7 +179,7 @@ impl World {
             let symptoms = cut_off.map(|(_, other)| {
                 if member.serving || member.is_learner || !member.can_dial(other, blocks)
                 {
-                    of_pod(Code::PeerLinkDown)
+                    pod_fault(Code::PeerLinkDown)
                 } else {
                     Injected::Hang(pod)
                 }

@@ -24,7 +24,7 @@ impl World {
         let mut target = previous.clone();
         target.tuning.snapshot_count += 1;
         let new_count = target.tuning.snapshot_count;
-        let updated = |world: &World| {
+        let updated_count = |world: &World| {
             let tasks = world.tasks.values();
             tasks
                 .filter(|task| task.spec.tuning.snapshot_count == new_count)
@@ -34,7 +34,7 @@ impl World {
         let update = self.change_to(TargetId("canary".to_owned()), target);
         self.send_command(update, "alice")
             .ok_or("the update is refused")?;
-        self.run_until(ENDS_WITHIN, |world| updated(world) == 1)?;
+        self.run_until(ENDS_WITHIN, |world| updated_count(world) == 1)?;
         for _ in 0..60 {
             self.step()?;
         }
@@ -42,7 +42,7 @@ impl World {
         let approval = self
             .send_command(resume, "alice")
             .ok_or("the approval is refused")?;
-        self.run_until(ENDS_WITHIN, |world| updated(world) == 2)?;
+        self.run_until(ENDS_WITHIN, |world| updated_count(world) == 2)?;
 
         let mut cancel = self.change_to(previous_id, previous);
         if let Command::ChangeTarget { previous, .. } = &mut cancel {
@@ -61,7 +61,7 @@ impl World {
             (
                 Some((_, OperationResult::Superseded { by, .. })),
                 Some((_, OperationResult::Succeeded)),
-            ) if *by == cancel && updated(self) == 0 => Ok(()),
+            ) if *by == cancel && updated_count(self) == 0 => Ok(()),
             ends => Err(format!(
                 "the approval and the cancel have ended with {ends:?}"
             )),
@@ -82,7 +82,7 @@ impl World {
         };
         self.send_command(restart, "alice")
             .ok_or("the restart is refused")?;
-        let stopping = |world: &World| {
+        let find_stopping_member = |world: &World| {
             let mut tasks = world.tasks.values();
             let task = tasks.find(|task| matches!(task.phase, TaskPhase::Stopping(_)))?;
             Some((
@@ -90,8 +90,8 @@ impl World {
                 Hostname(world.agents[task.agent].host.clone()),
             ))
         };
-        self.run_until(ENDS_WITHIN, |world| stopping(world).is_some())?;
-        let (pod, host) = stopping(self).ok_or("no member stops")?;
+        self.run_until(ENDS_WITHIN, |world| find_stopping_member(world).is_some())?;
+        let (pod, host) = find_stopping_member(self).ok_or("no member stops")?;
         for _ in 0..self.chance.below(6) {
             self.step()?;
         }
@@ -100,7 +100,7 @@ impl World {
         } else {
             Command::replace(pod, NewPlace::Any)
         };
-        let moved = self
+        let move_operation = self
             .send_command(command, "bob")
             .ok_or("the move is refused")?;
         self.step()?;
@@ -108,7 +108,7 @@ impl World {
             self.restart_scheduler();
         }
 
-        let wanted = usize::from(self.model.target.members);
+        let target_members = usize::from(self.model.target.members);
         for _ in 0..ENDS_WITHIN {
             if self.tick.is_multiple_of(10) {
                 self.list_agents();
@@ -119,14 +119,14 @@ impl World {
                 .clusters
                 .values()
                 .flat_map(|cluster| cluster.members.values());
-            if members.filter(|member| !member.is_learner).count() < wanted {
+            if members.filter(|member| !member.is_learner).count() < target_members {
                 return Err(format!("{pod} has left before its successor has joined"));
             }
             if self.stored.operations().running().next().is_none() {
                 break;
             }
         }
-        match &self.operation(moved).end {
+        match &self.operation(move_operation).end {
             Some((_, OperationResult::Succeeded)) => Ok(()),
             end => Err(format!("the move of {pod} has ended with {end:?}")),
         }

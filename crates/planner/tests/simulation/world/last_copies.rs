@@ -105,15 +105,15 @@ impl World {
         let hosts = (0..self.agents.len()).filter(|host| {
             !self.agents[*host].is_dead || !self.is_power_state_noticed(*host)
         });
-        let elsewhere = hosts
+        let writes_elsewhere = hosts
             .flat_map(|host| wals(&self.agents[host], true))
             .filter(|other| other.identity.cluster_id == cluster)
             .map(|other| other.log)
             .chain(copies.continued.get(&cluster).copied())
             .fold(self.best_backup(cluster), u64::max);
-        if elsewhere < acknowledged {
+        if writes_elsewhere < acknowledged {
             self.broken = Some(format!(
-                "a destroyed volume had {acknowledged} acknowledged writes of {cluster}, and other copies have {elsewhere}"
+                "a destroyed volume had {acknowledged} acknowledged writes of {cluster}, and other copies have {writes_elsewhere}"
             ));
         }
     }

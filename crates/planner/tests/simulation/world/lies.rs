@@ -79,7 +79,7 @@ impl Liar {
         else {
             return;
         };
-        let stranger = MemberSeen {
+        let foreign_member = MemberSeen {
             member_id: MemberId(0xf00),
             name: "default".into(),
             peer_urls: vec!["http://localhost:2380".into()],
@@ -101,9 +101,9 @@ impl Liar {
             Lie::OtherCluster => {
                 *answer = MemberAnswer {
                     cluster_id: ClusterId(0xbad),
-                    member_id: stranger.member_id,
+                    member_id: foreign_member.member_id,
                     version: "3.4.16".into(),
-                    leader: Some(stranger.member_id),
+                    leader: Some(foreign_member.member_id),
                     raft_term: 1 << 20,
                     raft_index: 1 << 40,
                     raft_applied_index: 1 << 40,
@@ -111,17 +111,17 @@ impl Liar {
                     is_learner: false,
                     errors: vec![format!(
                         "memberID:{} alarm:NOSPACE ",
-                        stranger.member_id.0
+                        foreign_member.member_id.0
                     )],
                     linearizable: true,
-                    members: vec![stranger],
+                    members: vec![foreign_member],
                     ..answer.clone()
                 };
             }
             Lie::OtherClustersList => {
                 // Make this the newest answer, which is the one that the planner prefers.
                 answer.raft_applied_index += 1;
-                answer.members = vec![stranger];
+                answer.members = vec![foreign_member];
             }
             Lie::ClockAhead | Lie::ClockBack => {}
         }
@@ -180,11 +180,11 @@ impl World {
             1 => self.reboot_a_host(),
             _ => self.begin_planned_work(),
         }
-        let (mut cost, mut chance) = (Cost::default(), Chance::new(!seed));
+        let (mut cost, mut rng) = (Cost::default(), Chance::new(!seed));
         let last_lie = lies.keys().last().copied().unwrap_or_default();
         self.settle(&mut cost, last_lie, |world, tick| {
             if let Some(lie) = lies.get(&tick) {
-                world.tell_lie(*lie, &mut chance);
+                world.tell_lie(*lie, &mut rng);
             }
         })?;
         self.check_end_state()?;
@@ -199,11 +199,11 @@ impl World {
     /// Returns the ticks at which to inject `lie` in an operation that takes `ticks`: a single
     /// random tick for even seeds, and a series of ticks for odd seeds.
     pub(crate) fn lies(seed: u64, lie: Lie, ticks: u64) -> BTreeMap<u64, Lie> {
-        let mut chance = Chance::new(seed ^ 0x11e5);
+        let mut rng = Chance::new(seed ^ 0x11e5);
         if seed.is_multiple_of(2) {
-            return [(chance.below(ticks + 1), lie)].into();
+            return [(rng.below(ticks + 1), lie)].into();
         }
-        let gaps = std::iter::repeat_with(|| MIN_LIE_INTERVAL + chance.below(8));
+        let gaps = std::iter::repeat_with(|| MIN_LIE_INTERVAL + rng.below(8));
         let lie_ticks = gaps.scan(0, |tick, gap| {
             *tick += gap;
             Some(*tick - MIN_LIE_INTERVAL)
@@ -217,7 +217,7 @@ impl World {
     fn settle(
         &mut self,
         cost: &mut Cost,
-        at_least: u64,
+        min_ticks: u64,
         mut before_tick: impl FnMut(&mut World, u64),
     ) -> Result<(), String> {
         for tick in 0..ENDS_WITHIN {
@@ -226,7 +226,7 @@ impl World {
             self.add_to(cost);
             if !self.is_converged() {
                 cost.ticks = tick;
-            } else if tick > cost.ticks.max(at_least) + SETTLE_TICKS {
+            } else if tick > cost.ticks.max(min_ticks) + SETTLE_TICKS {
                 return Ok(());
             }
         }
@@ -253,19 +253,19 @@ impl World {
         self.etcd.stop(&task.spec.identity);
     }
 
-    fn tell_lie(&mut self, lie: Lie, chance: &mut Chance) {
+    fn tell_lie(&mut self, lie: Lie, rng: &mut Chance) {
         let step_ms = i64::try_from(CLOCK_STEP.as_millis()).unwrap();
         let pods: Vec<SlotName> = self.model.state.slots().names().collect();
-        let pod = pods[usize::try_from(chance.below(pods.len() as u64)).unwrap()];
+        let pod = pods[usize::try_from(rng.below(pods.len() as u64)).unwrap()];
         self.note(|| format!("lie: {lie:?}, about {pod}"));
         match lie {
             Lie::ClockAhead => self.liar.clock_offset_ms += step_ms,
             Lie::ClockBack => self.liar.clock_offset_ms -= step_ms,
-            _ => return self.liar.pending = Some((pod, lie, chance.next())),
+            _ => return self.liar.pending = Some((pod, lie, rng.next())),
         }
         // Sometimes the clock jumps while no scheduler runs. The next scheduler's monotonic clock
         // starts at the wall-clock time.
-        if chance.once_in(4) {
+        if rng.once_in(4) {
             self.crash();
             self.now = self.liar.calendar(self.now);
             self.liar.clock_offset_ms = 0;

@@ -267,10 +267,10 @@ impl World {
             .iter()
             .find_map(|agent| agent.reserved.get(&volume))?;
         let disk = held.volumes.values().next()?;
-        let is_named = |wal: &&Wal| {
+        let is_source_wal = |wal: &&Wal| {
             [wal.identity.member_id, MemberId(0)].contains(&identity.member_id)
         };
-        let wal = disk.wal.iter().chain(&disk.kept).find(is_named)?;
+        let wal = disk.wal.iter().chain(&disk.kept).find(is_source_wal)?;
         Some((wal.identity.cluster_id, wal.log))
     }
 
@@ -282,7 +282,7 @@ impl World {
             self.lineage.is_later(other, cluster) || other == cluster && writes > log
         };
         for (number, agent) in self.agents.iter().enumerate() {
-            let counts = if agent.is_dead {
+            let is_relevant = if agent.is_dead {
                 self.is_awaited(number)
             } else {
                 self.is_power_state_noticed(number)
@@ -294,9 +294,9 @@ impl World {
                     matches!(slot.membership(), Membership::Learner(learner) if learner.member_id == wal.identity.member_id)
                 })
             };
-            let mut all = wals(agent, true).filter(|wal| !is_learner(wal));
-            if counts
-                && all
+            let mut voter_wals = wals(agent, true).filter(|wal| !is_learner(wal));
+            if is_relevant
+                && voter_wals
                     .any(|wal| wal.term > 1 && is_newer(wal.identity.cluster_id, wal.log))
             {
                 return Some(format!("{} has newer data", agent.id));

@@ -27,13 +27,17 @@ pub(super) fn cluster_and_member_ids(identity: &Identity) -> SupersededIdentity 
 /// state knows no token and perhaps no IDs, and the identity then comes from the volume's guard
 /// file.
 pub(super) fn identity_on(disk: &Disk, spec: &LaunchSpec) -> Option<Identity> {
-    let named = disk.guard.as_ref().map(|(identity, _)| identity);
-    let matches_launch = |named: &&Identity| {
+    let guard_identity = disk.guard.as_ref().map(|(identity, _)| identity);
+    let matches_launch = |guard_identity: &&Identity| {
         spec.identity.is_unknown()
-            || cluster_and_member_ids(named) == cluster_and_member_ids(&spec.identity)
+            || cluster_and_member_ids(guard_identity)
+                == cluster_and_member_ids(&spec.identity)
     };
-    let own = (!spec.identity.is_unknown()).then_some(&spec.identity);
-    named.filter(matches_launch).or(own).cloned()
+    let spec_identity = (!spec.identity.is_unknown()).then_some(&spec.identity);
+    guard_identity
+        .filter(matches_launch)
+        .or(spec_identity)
+        .cloned()
 }
 
 fn is_agent_present(agent: &Agent) -> bool {
@@ -138,11 +142,11 @@ impl World {
     /// Returns the reservations that the master lists for the agents that are up.
     pub(super) fn listed_reservations(&self) -> Vec<FoundReservation> {
         let present = self.agents.iter().filter(|agent| is_agent_present(agent));
-        let places = present.flat_map(|agent| {
+        let reservations = present.flat_map(|agent| {
             let reserved = agent.reserved.values();
             reserved.map(|held| self.place_found(agent, held))
         });
-        places.collect()
+        reservations.collect()
     }
 
     pub(super) fn found(&self) -> FoundService {
@@ -164,13 +168,13 @@ impl World {
                 ..task.placement.clone()
             },
         });
-        let mut places: Vec<FoundReservation> =
+        let mut reservations: Vec<FoundReservation> =
             self.listed_reservations().into_iter().chain(lost).collect();
-        for place in &mut places {
-            let volume = &place.placement.reservation_id;
+        for reservation in &mut reservations {
+            let volume = &reservation.placement.reservation_id;
             let task =
                 members().find(|(_, task)| task.placement.reservation_id == *volume);
-            place.placement.notes.holds = task.and_then(|(_, task)| {
+            reservation.placement.notes.holds = task.and_then(|(_, task)| {
                 Some(Holds {
                     cluster_id: task.label?,
                     started_ms: self.liar.calendar(task.since).0,
@@ -184,7 +188,7 @@ impl World {
             framework_id: self.framework_id(),
             reserved_as: (self.frameworks > 0).then(|| FrameworkId("f0".into())),
             framework_user: USER.into(),
-            reservations: places,
+            reservations,
             tasks: self.member_tasks(),
             answers: answers.collect(),
         }
@@ -209,32 +213,36 @@ impl World {
         found.collect()
     }
 
-    fn place_found(&self, agent: &Agent, held: &Reserved) -> FoundReservation {
+    fn place_found(&self, agent: &Agent, reservation: &Reserved) -> FoundReservation {
         let mut tasks = self.tasks.values().map(|task| &task.placement);
-        let used = tasks.find(|it| it.reservation_id == held.placement.reservation_id);
-        let wanted = &self.model.target.needs;
-        let mut needs =
-            needs_of_found_reservation(&held.amounts, held.volume_size, wanted);
-        if let Some(used) = used {
-            needs.client_port = used.needs.client_port;
-            needs.peer_port = used.needs.peer_port;
+        let task_placement =
+            tasks.find(|it| it.reservation_id == reservation.placement.reservation_id);
+        let target_needs = &self.model.target.needs;
+        let mut needs = needs_of_found_reservation(
+            &reservation.amounts,
+            reservation.volume_size,
+            target_needs,
+        );
+        if let Some(task_placement) = task_placement {
+            needs.client_port = task_placement.needs.client_port;
+            needs.peer_port = task_placement.needs.peer_port;
         }
-        let volume = held.volumes.keys().next();
+        let volume = reservation.volumes.keys().next();
         let placement = Placement {
             agent_id: agent.id.clone(),
             hostname: Hostname(agent.host.clone()),
             address: agent.address.clone(),
             volume_id: volume.cloned().unwrap_or(VolumeId(String::new())),
-            needs: volume.map_or(*wanted, |_| needs),
-            user: used.map_or(Some(USER.into()), |used| used.user.clone()),
+            needs: volume.map_or(*target_needs, |_| needs),
+            user: task_placement.map_or(Some(USER.into()), |it| it.user.clone()),
             network: Some(Network::Host),
             stage: PlacementStage::Confirmed,
             resize: None,
             over_since: None,
-            ..held.placement.clone()
+            ..reservation.placement.clone()
         };
         FoundReservation {
-            pod: held.pod.pod(),
+            pod: reservation.pod.pod(),
             placement,
         }
     }

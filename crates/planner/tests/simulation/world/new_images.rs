@@ -15,15 +15,15 @@ impl World {
     pub(super) fn replace_hosts(&mut self) {
         let mut old = 0..self.faults.old_hosts;
         let old = old.find(|number| !self.agents[*number].is_dead);
-        let works = self.tick >= BEGINS_AT && self.faulty() || self.only_obeys;
-        let Some(number) = old.filter(|_| works) else {
+        let is_script_active = self.tick >= BEGINS_AT && self.faulty() || self.only_obeys;
+        let Some(number) = old.filter(|_| is_script_active) else {
             return;
         };
         let host = Hostname(self.agents[number].host.clone());
-        let judged = validate_host_deletion(&self.model, &host);
-        self.note(|| format!("may agent-{number} be deleted? {judged:?}"));
+        let validation = validate_host_deletion(&self.model, &host);
+        self.note(|| format!("may agent-{number} be deleted? {validation:?}"));
         let by = "a script".to_owned();
-        match judged {
+        match validation {
             Ok(()) => self.delete_host(number),
             Err(HostNeeded::HasStopped(pod)) => {
                 self.inbox.push(Command::ResumePod { pod }.by("alice"));
@@ -38,8 +38,8 @@ impl World {
 
     fn delete_host(&mut self, number: usize) {
         if !self.agents[number].reserved.is_empty() {
-            let broken = format!("agent-{number} is deleted, and a volume is there");
-            self.broken = Some(broken);
+            let violation = format!("agent-{number} is deleted, and a volume is there");
+            self.broken = Some(violation);
         }
         self.kill_host(number);
         self.add_an_agent();

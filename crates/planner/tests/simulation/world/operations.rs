@@ -56,7 +56,8 @@ impl World {
             }
             let result = operation.end.as_ref().map(|(_, result)| result);
             let stored = self.stored.operations().get(operation.id);
-            let is_true = match (stored.and_then(|stored| stored.end.as_ref()), result) {
+            let is_correct = match (stored.and_then(|stored| stored.end.as_ref()), result)
+            {
                 (Some((_, earlier)), _) => result == Some(earlier),
                 (None, None) => true,
                 (None, Some(OperationResult::Succeeded)) => {
@@ -68,7 +69,7 @@ impl World {
                     true
                 }
             };
-            if !is_true {
+            if !is_correct {
                 return Err(format!("a result is untrue, or has changed: {operation:?}"));
             }
         }
@@ -176,11 +177,11 @@ impl World {
                 state.target() == target && self.is_plan_done(*plan, operation, state)
             }
             Goal::Update(update) => {
-                let is_taken_back =
+                let is_reverted =
                     update.from != update.to && *state.target() == update.from;
                 let is_awaited_target =
                     update.from != update.to || *state.target() == update.to;
-                !is_taken_back && is_awaited_target && self.runs_target(state)
+                !is_reverted && is_awaited_target && self.runs_target(state)
             }
             Goal::Restore { .. } => {
                 has_cluster && state.cluster().since() >= Some(operation.started_at)
@@ -225,7 +226,8 @@ impl World {
                 old_task: Some(old),
                 ..
             } => {
-                let reservation = slot.placement().map(|place| &place.reservation_id);
+                let reservation =
+                    slot.placement().map(|placement| &placement.reservation_id);
                 self.tasks.get(old).is_none_or(|task| {
                     Some(&task.placement.reservation_id) != reservation
                 })
@@ -295,7 +297,7 @@ impl World {
 
     /// Whether every running etcd has the options of the current target.
     fn runs_target(&self, state: &PersistedState) -> bool {
-        let wanted = &self.model.target.tuning;
+        let target_tuning = &self.model.target.tuning;
         // Adopted tasks are exempt. An adoption cannot know the options of a running member, so the
         // manual asks for a rolling restart afterwards.
         let launches = state.slots().values().filter_map(|slot| slot.running());
@@ -307,9 +309,14 @@ impl World {
             .current_tasks(state)
             .filter(|(id, task)| runs_etcd(task) && !adopted.contains(id));
         running.all(|(_, task)| {
-            let own = &task.spec.tuning;
-            (own.heartbeat_interval_ms, own.snapshot_count)
-                == (wanted.heartbeat_interval_ms, wanted.snapshot_count)
+            let task_tuning = &task.spec.tuning;
+            (
+                task_tuning.heartbeat_interval_ms,
+                task_tuning.snapshot_count,
+            ) == (
+                target_tuning.heartbeat_interval_ms,
+                target_tuning.snapshot_count,
+            )
         })
     }
 

@@ -25,6 +25,7 @@ const ENDS_WITHIN: u64 = 1_500;
 pub(crate) enum OverlappedCommand {
     Restart,
     Replace,
+    /// A replacement of the member in place.
     Reset,
     Pause,
     Drain,
@@ -111,33 +112,33 @@ impl World {
             OverlappedCommand::Undo => self.undo(first, pod, (original_id, original)),
             kind => self.command_of(kind, other),
         };
-        let claim = overlaps(&self.model.state, &self.model.target, &command)
+        let prediction = overlaps(&self.model.state, &self.model.target, &command)
             .iter()
             .find(|overlap| overlap.running.id == running)
             .map(|overlap| overlap.relation);
-        self.note(|| format!("the preview of \"{command}\" says {claim:?}"));
+        self.note(|| format!("the preview of \"{command}\" says {prediction:?}"));
         let (defragmented, voters) = (self.defragmentations(), self.voters_by_pod());
         let rollout = match &command {
             Command::ChangeTarget { target, .. } => Some(self.preview_of(target)),
             _ => None,
         };
-        let said = command
+        let preview = command
             .clone()
             .validate(&self.model, String::new())
             .ok()
-            .and_then(|(_, said)| said);
-        let Some(own) = self.send_command(command.clone(), "bob") else {
+            .and_then(|(_, preview)| preview);
+        let Some(second_id) = self.send_command(command.clone(), "bob") else {
             return self.finish_with_success(running);
         };
         // The details of a preview must come true, unless it has named a conflict or a restore
         // gives every pod a new member.
         let has_details = first != OverlappedCommand::Restore;
-        if let (Command::ReplacePod { pod, how }, Some(said)) = (command, said)
+        if let (Command::ReplacePod { pod, how }, Some(preview)) = (command, preview)
             && has_details
             && first != OverlappedCommand::Pause
-            && matches!(claim, Some(Relation::Continues | Relation::MayFail(_)))
+            && matches!(prediction, Some(Relation::Continues | Relation::MayFail(_)))
         {
-            self.compare_queued_replacement(pod, how, &said)?;
+            self.compare_queued_replacement(pod, how, &preview)?;
         }
         self.step()?;
         if self.chance.once_in(3) {
@@ -155,10 +156,10 @@ impl World {
             compare_members(&rollout, &voters, &self.voters_by_pod(), replaced_anyway)
                 .map_err(|error| format!("{error}: {rollout:?}"))?;
         }
-        self.check_claim(claim, running, own, &defragmented)
+        self.check_claim(prediction, running, second_id, &defragmented)
             .map_err(|error| {
                 format!(
-                    "{claim:?} was previewed, but {error}: {:?}",
+                    "{prediction:?} was previewed, but {error}: {:?}",
                     self.stored.operations()
                 )
             })
@@ -278,7 +279,7 @@ impl World {
         self.note(|| {
             format!(
                 "{by}: {text}: {:?}",
-                validated.as_ref().map(|(_, said)| said)
+                validated.as_ref().map(|(_, preview)| preview)
             )
         });
         self.model.apply(validated.ok()?.0, self.now);
@@ -365,19 +366,19 @@ impl World {
 
     fn check_claim(
         &self,
-        claim: Claim,
+        prediction: Claim,
         running: OperationId,
-        own: OperationId,
+        second_id: OperationId,
         defragmented: &BTreeSet<Timestamp>,
     ) -> Result<(), &'static str> {
         let [(ended_at, first), (_, second)] =
-            [running, own].map(|id| self.operation(id).end.clone().unwrap());
-        let is_true = match claim {
+            [running, second_id].map(|id| self.operation(id).end.clone().unwrap());
+        let is_correct = match prediction {
             Some(Relation::Cancelled) => {
                 matches!(first, OperationResult::Cancelled { .. })
             }
             Some(Relation::Superseded) => {
-                matches!(first, OperationResult::Superseded { by, .. } if by == own)
+                matches!(first, OperationResult::Superseded { by, .. } if by == second_id)
             }
             Some(Relation::MayFail(setback) | Relation::Conflicts(setback, _)) => {
                 first == OperationResult::Succeeded || self.has_suffered(running, setback)
@@ -391,12 +392,12 @@ impl World {
             )
             | None => first == OperationResult::Succeeded,
         };
-        if !is_true {
+        if !is_correct {
             return Err("the running operation has another result");
         }
-        let is_excused = match claim {
+        let is_excused = match prediction {
             Some(Relation::MayPrevent(setback) | Relation::Conflicts(_, setback)) => {
-                self.has_suffered(own, setback)
+                self.has_suffered(second_id, setback)
             }
             _ => false,
         };
@@ -409,7 +410,7 @@ impl World {
             .defragmentations()
             .difference(defragmented)
             .any(|at| *at < ended_at);
-        if claim == Some(Relation::GoesFirst) && has_overtaken {
+        if prediction == Some(Relation::GoesFirst) && has_overtaken {
             return Err("the new operation has not waited");
         }
         Ok(())
@@ -437,15 +438,16 @@ fn compare_members(
             .members
             .iter()
             .any(|change| change.pod == *pod && change.is_replaced);
-        let is_open = rollout.undecided.contains(pod) || replaced_anyway == Some(*pod);
-        let is_true = match (before.get(pod), after.get(pod)) {
+        let is_undecided =
+            rollout.undecided.contains(pod) || replaced_anyway == Some(*pod);
+        let is_correct = match (before.get(pod), after.get(pod)) {
             (_, None) => rollout.removed.contains(pod),
             (old, new) if old == new => {
-                is_open || !is_replaced && !rollout.added.contains(pod)
+                is_undecided || !is_replaced && !rollout.added.contains(pod)
             }
-            _ => is_open || is_replaced || rollout.added.contains(pod),
+            _ => is_undecided || is_replaced || rollout.added.contains(pod),
         };
-        if !is_true {
+        if !is_correct {
             return Err(format!("the preview was wrong about {pod}"));
         }
     }

@@ -49,7 +49,7 @@ impl World {
         self.reader.waits_until = u64::MAX;
         self.run_until(DONE_WITHIN, |world| world.has_all_voters())?;
 
-        let (mut older_state, mut never_return) = (None, Vec::new());
+        let (mut older_state, mut permanently_lost) = (None, Vec::new());
         for _ in 0..self.chance.below(4) {
             let operation = self.pick_operation();
             let copy = self.copy_state();
@@ -60,7 +60,7 @@ impl World {
             }
             for agent in fenced {
                 if operation == Operation::Replace && self.chance.once_in(2) {
-                    never_return.push(agent);
+                    permanently_lost.push(agent);
                 } else if !self.chance.once_in(4) {
                     self.power_on(agent);
                 }
@@ -69,14 +69,14 @@ impl World {
         }
 
         if ends_with_scale_in {
-            return self.recover_after_scale_in(&never_return);
+            return self.recover_after_scale_in(&permanently_lost);
         }
 
         // Use an older state only if tasks have cluster labels, because nothing else can show that
         // a state is out of date.
         let older_state =
             older_state.filter(|_| self.labels_tasks && self.chance.once_in(3));
-        let (is_outdated, mut last) = (older_state.is_some(), None);
+        let (is_outdated, mut unfinished_operation) = (older_state.is_some(), None);
         if let Some(copy) = older_state {
             self.run_with_older_state(copy)?;
         } else if self.chance.once_in(2) {
@@ -85,23 +85,26 @@ impl World {
             for _ in 0..self.chance.below(OPERATION_TICKS) {
                 self.continue_operation(operation)?;
             }
-            last = Some(operation);
+            unfinished_operation = Some(operation);
         }
 
-        let mut returns = self.lose_hosts();
-        returns.retain(|(_, agent)| !never_return.contains(agent));
+        let mut host_returns = self.lose_hosts();
+        host_returns.retain(|(_, agent)| !permanently_lost.contains(agent));
         if is_outdated || !self.chance.once_in(4) {
             if !self.try_to_lose_state() {
                 return Ok(());
             }
-            last = None;
+            unfinished_operation = None;
         }
-        self.recover(&returns, last)
+        self.recover(&host_returns, unfinished_operation)
     }
 
     /// Scales in by two members without releasing their volumes. Then ends all etcd processes,
     /// loses the state, and checks that the service recovers.
-    fn recover_after_scale_in(&mut self, never_return: &[usize]) -> Result<(), String> {
+    fn recover_after_scale_in(
+        &mut self,
+        permanently_lost: &[usize],
+    ) -> Result<(), String> {
         self.begin_operation(Operation::Shrink)?;
         if self.chance.once_in(4) {
             let ticks = self.chance.below(OPERATION_TICKS);
@@ -110,13 +113,13 @@ impl World {
             self.finish(Operation::Shrink)?;
             self.pass(NOTICED_WITHIN)?;
         }
-        let mut returns = self.lose_hosts();
-        returns.retain(|(_, agent)| !never_return.contains(agent));
+        let mut host_returns = self.lose_hosts();
+        host_returns.retain(|(_, agent)| !permanently_lost.contains(agent));
         self.cut_power();
         if !self.try_to_lose_state() {
             return Ok(());
         }
-        self.recover(&returns, None)
+        self.recover(&host_returns, None)
     }
 
     /// Ends the tasks on all hosts that are up, as a power cut does. Mesos then lists only the
@@ -149,8 +152,8 @@ impl World {
                 self.kill_host(host);
             }
         }
-        let returns = self.lose_hosts();
-        self.recover(&returns, None)
+        let host_returns = self.lose_hosts();
+        self.recover(&host_returns, None)
     }
 
     fn pick_operation(&mut self) -> Operation {
@@ -171,14 +174,14 @@ impl World {
     fn begin_operation(&mut self, operation: Operation) -> Result<Vec<usize>, String> {
         self.note(|| format!("the operator begins: {operation:?}"));
         let members = self.model.target.members;
-        let off = match operation {
+        let fenced_count = match operation {
             Operation::Restore(fenced) => fenced,
             Operation::Reseed => quorum::majority(members.into()),
             Operation::Replace => 1,
             Operation::Shrink | Operation::Grow | Operation::Rollback => 0,
         };
         let mut pods: Vec<SlotName> = (0..members).map(SlotName::of).collect();
-        let fenced: Vec<SlotName> = (0..off)
+        let fenced: Vec<SlotName> = (0..fenced_count)
             .map(|_| pods.remove(self.pick(pods.len() as u64)))
             .collect();
         let hosts: Vec<usize> = fenced
@@ -290,25 +293,26 @@ impl World {
     /// Switches random hosts off. Returns the tick and agent number for each host that will come
     /// back, including hosts that were fenced earlier.
     fn lose_hosts(&mut self) -> Vec<(u64, usize)> {
-        let of_members: Vec<usize> = self
+        let member_agents: Vec<usize> = self
             .stored
             .slots()
             .names()
             .filter_map(|pod| self.agent_of(pod))
             .collect();
-        let (all_members, share) = (self.chance.once_in(4), 2 + self.chance.below(3));
+        let (loses_all_members, loss_odds) =
+            (self.chance.once_in(4), 2 + self.chance.below(3));
         for agent in 0..self.agents.len() {
-            let is_lost = if all_members {
-                of_members.contains(&agent)
+            let is_lost = if loses_all_members {
+                member_agents.contains(&agent)
             } else {
-                self.chance.once_in(share)
+                self.chance.once_in(loss_odds)
             };
             if is_lost && !self.agents[agent].is_dead {
                 self.kill_host(agent);
             }
         }
 
-        let mut returns = Vec::new();
+        let mut host_returns = Vec::new();
         for agent in 0..self.agents.len() {
             if !self.agents[agent].is_dead {
                 continue;
@@ -327,11 +331,11 @@ impl World {
             {
                 self.add_an_agent();
             } else {
-                returns
+                host_returns
                     .push((self.tick + 1 + self.chance.below(MAX_ABSENCE_TICKS), agent));
             }
         }
-        returns
+        host_returns
     }
 
     /// Loses the persisted state. Returns whether the next scheduler can find any trace of the
@@ -357,20 +361,20 @@ impl World {
 
     fn recover(
         &mut self,
-        returns: &[(u64, usize)],
+        host_returns: &[(u64, usize)],
         mut operation: Option<Operation>,
     ) -> Result<(), String> {
         // An impatient operator declares hosts gone that later return.
         let patience = [0, 100, MAX_ABSENCE_TICKS + 50][self.pick(3)];
         let (start, last_return) =
-            (self.tick, returns.iter().map(|(tick, _)| *tick).max());
+            (self.tick, host_returns.iter().map(|(tick, _)| *tick).max());
         self.reader.waits_until = start + NOTICED_WITHIN;
         if operation.is_none() {
             self.etcd.blocks.clear();
         }
         for _ in 0..DONE_WITHIN {
             self.reader.waits_for_hosts = self.tick < start + patience;
-            for &(tick, agent) in returns {
+            for &(tick, agent) in host_returns {
                 if tick == self.tick {
                     self.power_on(agent);
                 }

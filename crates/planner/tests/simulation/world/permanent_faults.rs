@@ -93,12 +93,12 @@ impl World {
         })?;
         // It is enough that the cluster is still the same one, because every step has checked that
         // it lost no acknowledged write.
-        let is_whole = self.formed.first() == cluster_id.as_ref()
+        let is_intact = self.formed.first() == cluster_id.as_ref()
             && self.current_cluster().is_some_and(|cluster| {
                 cluster.works(self.tick)
                     && cluster.members.len() == usize::from(self.model.target.members)
             });
-        if is_whole {
+        if is_intact {
             Ok(())
         } else {
             Err("the verdict is healthy, and the cluster is not whole".into())
@@ -116,10 +116,10 @@ impl World {
                 return Ok(());
             }
         }
-        let said: Vec<String> =
+        let conditions: Vec<String> =
             self.conditions().iter().map(ToString::to_string).collect();
         Err(format!(
-            "not done after {ticks} ticks, with {:?}: {said:?}",
+            "not done after {ticks} ticks, with {:?}: {conditions:?}",
             self.permanent.by_agent
         ))
     }

@@ -10,18 +10,18 @@ impl World {
     /// Cuts the power of one host, or of all hosts together with the Mesos masters.
     pub(super) fn cut_the_power(&mut self) {
         self.faults.power_cuts -= 1;
-        let one = self.pick(self.agents.len() as u64);
+        let agent = self.pick(self.agents.len() as u64);
         if self.chance.once_in(2) {
-            let all_move = self.chance.once_in(3);
-            self.power_off_all(|chance| all_move || chance.once_in(3));
+            let all_change_address = self.chance.once_in(3);
+            self.power_off_all(|rng| all_change_address || rng.once_in(3));
         } else {
-            let moves = self.chance.once_in(2);
-            self.power_off(one, moves);
+            let changes_address = self.chance.once_in(2);
+            self.power_off(agent, changes_address);
         }
         if self.faults.losses > 0 && self.chance.once_in(3) {
             self.faults.losses -= 1;
-            self.note(|| format!("agent-{one} has a new disk for its volumes"));
-            let reserved = self.agents[one].reserved.values_mut();
+            self.note(|| format!("agent-{agent} has a new disk for its volumes"));
+            let reserved = self.agents[agent].reserved.values_mut();
             reserved
                 .flat_map(|held| held.volumes.values_mut())
                 .for_each(|disk| *disk = Disk::default());
@@ -30,10 +30,13 @@ impl World {
 
     /// Switches off all hosts and the Mesos masters. The scheduler survives half of the time, as if
     /// it ran elsewhere.
-    pub(super) fn power_off_all(&mut self, moves: impl Fn(&mut Chance) -> bool) {
+    pub(super) fn power_off_all(
+        &mut self,
+        changes_address: impl Fn(&mut Chance) -> bool,
+    ) {
         for number in 0..self.agents.len() {
-            let moves = moves(&mut self.chance);
-            self.power_off(number, moves);
+            let changes_address = changes_address(&mut self.chance);
+            self.power_off(number, changes_address);
         }
         self.masters_off_until = self.tick + 5 + self.chance.below(40);
         self.connected = false;
@@ -45,14 +48,14 @@ impl World {
         }
     }
 
-    pub(super) fn power_off(&mut self, number: usize, moves: bool) {
+    pub(super) fn power_off(&mut self, number: usize, changes_address: bool) {
         let (tick, until) = (self.tick, self.tick + 10 + self.chance.below(40));
         let agent = &mut self.agents[number];
         if agent.is_dead {
             return;
         }
         (agent.down_until, agent.offered) = (until, None);
-        if moves {
+        if changes_address {
             agent.address = format!("10.{tick}.0.{number}");
         }
         if self.chance.once_in(3) {
@@ -74,6 +77,6 @@ impl World {
         if has_new_id {
             self.agents[number].id = AgentId(format!("agent-{number}-since-{tick}"));
         }
-        self.note(|| format!("agent-{number} is off until {until}, moves: {moves}, new id: {has_new_id}"));
+        self.note(|| format!("agent-{number} is off until {until}, moves: {changes_address}, new id: {has_new_id}"));
     }
 }

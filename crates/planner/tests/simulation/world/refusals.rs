@@ -24,7 +24,7 @@ impl World {
     pub(super) fn check_refusals(&self, pod: Pod) -> Result<(), String> {
         let refusal =
             |command: Command| command.validate(&self.model, String::new()).err();
-        let tried = [
+        let attempts = [
             Action::ReplacePod {
                 pod,
                 elsewhere: false,
@@ -32,12 +32,15 @@ impl World {
             Action::RestartPod { pod },
             Action::Reseed { pod },
         ];
-        let tried = tried
+        let attempts = attempts
             .iter()
             .filter_map(command_for)
             .chain([Command::PausePod { pod: pod.0 }]);
-        for text in tried.filter_map(refusal).map(|refusal| refusal.to_string()) {
-            for typed in text
+        for text in attempts
+            .filter_map(refusal)
+            .map(|refusal| refusal.to_string())
+        {
+            for quoted_command in text
                 .split('`')
                 .skip(1)
                 .step_by(2)
@@ -45,18 +48,17 @@ impl World {
             {
                 if NOT_FOR_THE_PLANNER
                     .iter()
-                    .any(|start| typed.starts_with(start))
+                    .any(|start| quoted_command.starts_with(start))
                 {
                     continue;
                 }
                 let action = self
                     .all_actions()
                     .into_iter()
-                    .find(|action| action.to_string() == typed);
-                let command = action
-                    .as_ref()
-                    .and_then(command_for)
-                    .ok_or_else(|| format!("{typed} is no command, in: {text}"))?;
+                    .find(|action| action.to_string() == quoted_command);
+                let command = action.as_ref().and_then(command_for).ok_or_else(|| {
+                    format!("{quoted_command} is no command, in: {text}")
+                })?;
                 if let Some(why) = refusal(command) {
                     return Err(format!("the advice of {text:?} is refused: {why}"));
                 }

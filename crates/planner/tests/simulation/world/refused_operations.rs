@@ -62,6 +62,8 @@ impl World {
         true
     }
 
+    /// Returns the ID under which the failure of `operation` is reported. A launch has none, and
+    /// gets a failed task status instead.
     fn refuse_one(&mut self, operation: &OfferOperation) -> Option<OperationId> {
         match operation {
             OfferOperation::Reserve(placement) => Some(placement.reserve_operation()),

@@ -22,6 +22,7 @@ const QUIET_TICKS: u64 = 8;
 enum SpareAgent {
     Missing,
     Free,
+    /// A spare agent exists, but has no free resources.
     Full,
 }
 
@@ -268,12 +269,13 @@ impl World {
         case: ReplacementCase,
     ) -> Result<(), String> {
         let pod = self.prepare_replacement(case)?;
-        let own = self.stored.slots()[pod]
+        let own_agent = self.stored.slots()[pod]
             .placement()
             .and_then(|placement| self.agent_number(&placement.agent_id));
-        let used: BTreeSet<usize> = self.tasks.values().map(|task| task.agent).collect();
+        let used_agents: BTreeSet<usize> =
+            self.tasks.values().map(|task| task.agent).collect();
         let free = (0..self.agents.len())
-            .filter(|agent| !used.contains(agent) && Some(*agent) != own);
+            .filter(|agent| !used_agents.contains(agent) && Some(*agent) != own_agent);
         let destination = free.max().filter(|_| case.has_destination);
         let host = destination.map(|agent| self.agents[agent].host.to_string());
         let command = match host.clone() {
@@ -285,7 +287,7 @@ impl World {
             None => Command::ReplacePod { pod, how: case.how },
         };
         let (event, preview) = match command.validate(&self.model, "alice".to_owned()) {
-            Ok((event, said)) => (event, said.unwrap_or_default()),
+            Ok((event, preview)) => (event, preview.unwrap_or_default()),
             Err(_) if may_be_refused(case) => return Ok(()),
             Err(refusal) => return Err(refusal.to_string()),
         };
@@ -327,16 +329,16 @@ impl World {
             }
             None => preview,
         };
-        if let Some(named) = preview
+        if let Some(agents_sentence) = preview
             .split(". ")
             .find(|sentence| sentence.starts_with("Agents that "))
             && let Some(new) = outcome
                 .new
                 .as_ref()
                 .filter(|_| outcome.has_moved() && !case.is_queued())
-            && !named.contains(&self.agents[new.agent].host.to_string())
+            && !agents_sentence.contains(&self.agents[new.agent].host.to_string())
         {
-            return Err(format!("{named:?} was previewed: {outcome:?}"));
+            return Err(format!("{agents_sentence:?} was previewed: {outcome:?}"));
         }
         if outcome.has_moved() && !preview.contains("address") {
             return Err(format!(

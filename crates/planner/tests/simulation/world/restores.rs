@@ -43,7 +43,7 @@ impl World {
     /// Applies an event to the planner's model, and records which data the operator gives up with
     /// it. Only a command with `--discard-unsaved` can release a volume that may have unsaved data.
     pub(super) fn apply_event(&mut self, event: Event) {
-        let before = matches!(
+        let unsaved_before = matches!(
             event,
             Event::Command {
                 command: Command::DiscardVolumes { .. },
@@ -81,8 +81,8 @@ impl World {
         self.model
             .set_calendar(self.now, self.liar.calendar(self.now));
         self.model.apply(event, self.now);
-        if let Some(before) = before {
-            for volume in &before - &self.shown_as_unsaved() {
+        if let Some(unsaved_before) = unsaved_before {
+            for volume in &unsaved_before - &self.shown_as_unsaved() {
                 self.note_released(volume);
             }
         }
@@ -124,18 +124,18 @@ impl World {
         let is_reported = |pod: &SlotName| {
             let state = &self.model.state;
             let slot = &state.slots()[*pod];
-            let place = slot.placement();
+            let placement = slot.placement();
             let held = self
                 .agents
                 .iter()
                 .filter(|agent| !agent.gone && !agent.is_dead);
             let mut disks = held
-                .filter_map(|agent| agent.reserved.get(&place?.reservation_id))
+                .filter_map(|agent| agent.reserved.get(&placement?.reservation_id))
                 .flat_map(|held| held.volumes.values());
             let is_intact =
                 disks.any(|disk| disk.wal.as_ref().is_some_and(|wal| !wal.is_damaged));
             is_intact
-                || place.is_none()
+                || placement.is_none()
                 || slot.notes().host_gone
                 || matches!(
                     state.volume_fault(*pod),
@@ -147,13 +147,13 @@ impl World {
             .clusters
             .get(&cluster_id)
             .map_or(0, |cluster| cluster.committed);
-        let left = self
+        let surviving_writes = self
             .surviving_wals(cluster_id)
             .map(|wal| wal.log)
             .max()
             .unwrap_or(0);
         if is_promised
-            && left < acknowledged
+            && surviving_writes < acknowledged
             && self
                 .model
                 .state
@@ -162,7 +162,7 @@ impl World {
                 .all(|pod| is_reported(&pod))
         {
             return Err(format!(
-                "a safety backup is promised, and volumes have {left} of {acknowledged} writes"
+                "a safety backup is promised, and volumes have {surviving_writes} of {acknowledged} writes"
             ));
         }
         Ok(())
@@ -203,7 +203,7 @@ impl World {
         } else {
             self.restores.choices.clear();
         }
-        let live = |state: &PersistedState| {
+        let live_cluster_id = |state: &PersistedState| {
             let is_live = matches!(
                 state.cluster().phase(),
                 MembersPhase::Forming | MembersPhase::Formed
@@ -214,8 +214,9 @@ impl World {
         // That cluster no longer counts as replaced.
         self.restores
             .protected
-            .retain(|cluster, _| Some(*cluster) != live(next));
-        let Some(cluster) = live(&self.stored).filter(|old| Some(*old) != live(next))
+            .retain(|cluster, _| Some(*cluster) != live_cluster_id(next));
+        let Some(cluster) = live_cluster_id(&self.stored)
+            .filter(|old| Some(*old) != live_cluster_id(next))
         else {
             return;
         };
@@ -251,13 +252,13 @@ impl World {
         if wal.term == 1 || wal.is_damaged {
             return;
         }
-        let left = self
+        let surviving_writes = self
             .surviving_wals(cluster)
             .map(|it| it.log)
             .fold(*saved, u64::max);
-        if left < wal.log {
+        if surviving_writes < wal.log {
             self.broken = Some(format!(
-                "{left} of {} writes of {cluster} are left after a deletion",
+                "{surviving_writes} of {} writes of {cluster} are left after a deletion",
                 wal.log
             ));
         }
@@ -276,7 +277,7 @@ impl World {
     /// matches the launch.
     pub(super) fn set_aside(&mut self, id: &TaskId) {
         let spec = self.tasks[id].spec.clone();
-        let is_first = self.tasks[id].seen_log.is_none();
+        let is_first_start = self.tasks[id].seen_log.is_none();
         let Some(disk) = self.disk_of(id).filter(|_| !spec.paused) else {
             return;
         };
@@ -293,11 +294,11 @@ impl World {
                 && lost_state::cluster_and_member_ids(found)
                     != lost_state::cluster_and_member_ids(&spec.identity)
         };
-        let staged = disk.staged.take_if(|_| is_first);
+        let staged = disk.staged.take_if(|_| is_first_start);
         let staged = staged.filter(|it| it.identity == spec.identity);
-        let (mut old, mut reseeded) = (None, None);
+        let (mut former_wal, mut reseeded) = (None, None);
         if disk.guard.take_if(|(found, _)| is_former(found)).is_some() {
-            old = disk.wal.take();
+            former_wal = disk.wal.take();
         }
         let is_source = |wal: &&Wal| {
             spec.reseed_from.is_some_and(|from| {
@@ -308,12 +309,12 @@ impl World {
                 .contains(&from)
             })
         };
-        let source = old
+        let source = former_wal
             .iter()
             .chain(disk.kept.iter().rev())
             .find(is_source)
             .cloned();
-        if let Some(wal) = source.filter(|_| is_first && disk.wal.is_none()) {
+        if let Some(wal) = source.filter(|_| is_first_start && disk.wal.is_none()) {
             reseeded = Some((wal.identity.cluster_id, wal.log));
             disk.wal = Some(Wal::new(spec.identity.clone(), wal.log, wal.data));
             disk.guard = Some((spec.identity.clone(), true));
@@ -321,7 +322,7 @@ impl World {
         let is_kept = |wal: &mut Wal| {
             wal.identity.cluster_id != spec.identity.cluster_id && wal.term > 1
         };
-        disk.kept.extend(old.take_if(is_kept));
+        disk.kept.extend(former_wal.take_if(is_kept));
         if let Some((cluster, log)) = reseeded {
             self.last_copies.note_continued(cluster, log);
             self.restores
@@ -329,7 +330,7 @@ impl World {
                 .entry(cluster)
                 .and_modify(|saved| *saved = log.max(*saved));
         }
-        if let Some(wal) = old {
+        if let Some(wal) = former_wal {
             self.check_deleted(&wal);
         }
         let differs = |it: &etcd_launch::volume_jobs::Stage| {
@@ -500,11 +501,15 @@ impl World {
 
     fn report_volume(&mut self, id: &TaskId) {
         let spec = &self.tasks[id].spec;
-        let (pod, generation, own) = (spec.pod, spec.generation, spec.identity.clone());
+        let (pod, generation, own_identity) =
+            (spec.pod, spec.generation, spec.identity.clone());
         let is_reader = generation.is_reader();
         let is_settled = |disk: &&mut Disk| {
             let guard = disk.guard.as_ref();
-            is_reader || guard.is_some_and(|(found, _)| own.is_unknown() || *found == own)
+            is_reader
+                || guard.is_some_and(|(found, _)| {
+                    own_identity.is_unknown() || *found == own_identity
+                })
         };
         let kept: Option<Vec<KeptData>> =
             self.disk_of(id).filter(is_settled).map(|disk| {

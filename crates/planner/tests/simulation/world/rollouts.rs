@@ -38,17 +38,17 @@ impl World {
         for _ in 0..ENDS_WITHIN_TICKS {
             self.step()?;
             for (id, task) in &self.tasks {
-                let (pod, of_member) = (
+                let (pod, member_tasks) = (
                     task.spec.pod,
                     tasks.entry(task.spec.identity.member_id).or_default(),
                 );
-                if !of_member.insert(id.clone()) || !pods.contains(&pod) {
+                if !member_tasks.insert(id.clone()) || !pods.contains(&pod) {
                     continue;
                 }
                 if !observed.order.contains(&pod) {
                     observed.order.push(pod);
                 }
-                match of_member.len() - 1 {
+                match member_tasks.len() - 1 {
                     0 => observed.replaced.push(pod),
                     restarts => {
                         observed.restart_rounds = observed.restart_rounds.max(restarts)

@@ -46,8 +46,8 @@ pub(super) struct Saves {
 /// again.
 fn has_lost_backup(row: &volumes::Row) -> bool {
     let mut copies = row.volume.contents().copies.iter().zip(&row.copies);
-    copies.any(|(copy, shown)| {
-        copy.backup_id().is_some() && shown.custody == Some(Custody::Unsaved)
+    copies.any(|(copy, copy_row)| {
+        copy.backup_id().is_some() && copy_row.custody == Some(Custody::Unsaved)
     })
 }
 
@@ -170,11 +170,12 @@ impl World {
         }
         self.finish_uploads();
         if self.tick.is_multiple_of(RETENTION_EVERY) {
-            let named: BTreeSet<&String> = self.model.state.backups_of_copies().collect();
+            let referenced: BTreeSet<&String> =
+                self.model.state.backups_of_copies().collect();
             for (id, _) in self
                 .saves
                 .catalog
-                .extract_if(.., |id, _| !named.contains(id))
+                .extract_if(.., |id, _| !referenced.contains(id))
             {
                 self.store.delete(&id);
             }
@@ -215,7 +216,7 @@ impl World {
             return Ok(());
         }
         for row in volumes::rows(&self.model) {
-            let (claim, named) = match row.state {
+            let (claim, reported_backups) = match row.state {
                 VolumeState::Saved(backups) => ("saved", backups),
                 VolumeState::Empty => ("empty", Vec::new()),
                 VolumeState::Failed(_) | VolumeState::BackupLost(_) => {
@@ -226,7 +227,7 @@ impl World {
             };
             self.saves.seen.insert(claim);
 
-            let backups: Vec<&Backup> = named
+            let backups: Vec<&Backup> = reported_backups
                 .iter()
                 .filter_map(|backup| self.saves.catalog.get(&backup.id))
                 .collect();

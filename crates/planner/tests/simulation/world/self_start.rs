@@ -108,23 +108,23 @@ impl World {
             .filter(|(_, task)| task.spec.identity.cluster_id == newest)
             .map(|(id, task)| (id.clone(), task.spec.identity.member_id))
             .collect();
-        let recorded = copy.state.cluster().incarnation().ok_or("no cluster")?;
-        let recorded = recorded.cluster_id;
+        let persisted_cluster = copy.state.cluster().incarnation().ok_or("no cluster")?;
+        let persisted_cluster = persisted_cluster.cluster_id;
         let is_known = |member: MemberId| {
             let mut slots = copy.state.slots().values();
             slots.any(|slot| slot.membership().member_id() == Some(member))
         };
         // The scheduler must halt only if a member runs that the outdated state does not know. If
         // the cluster has merely shrunk since the copy, the scheduler carries on.
-        let must_hold = serving.iter().any(|(_, member)| !is_known(*member));
+        let must_halt = serving.iter().any(|(_, member)| !is_known(*member));
 
-        let current = (self.model.target_id.clone(), self.model.target.clone());
+        let current_target = (self.model.target_id.clone(), self.model.target.clone());
         self.stored = copy.state;
-        if must_hold && self.chance.once_in(2) {
+        if must_halt && self.chance.once_in(2) {
             self.model.target_id = self.stored.target().clone();
             self.model.target = copy.target;
         } else {
-            self.store_target_of_start(current.0.clone());
+            self.store_target_of_start(current_target.0.clone());
         }
         self.lineage.is_state_outdated = true;
         self.formed.clear();
@@ -148,16 +148,16 @@ impl World {
         }
         let conditions = self.conditions();
         let status = format!("{conditions:?}");
-        let is_held = conditions
+        let is_halted = conditions
             .iter()
             .any(|condition| condition.code == Code::OtherCluster);
-        let shows_clusters = [recorded, newest]
+        let shows_clusters = [persisted_cluster, newest]
             .iter()
             .all(|id| status.contains(&id.to_string()));
-        if is_held != must_hold || is_held && !shows_clusters {
+        if is_halted != must_halt || is_halted && !shows_clusters {
             return Err(format!("`status` is wrong about the older state: {status}"));
         }
-        (self.model.target_id, self.model.target) = current;
+        (self.model.target_id, self.model.target) = current_target;
         Ok(())
     }
 }

@@ -51,12 +51,12 @@ impl World {
             self.shut_out.is_auth_enabled = true;
             return;
         }
-        let is_all = self.chance.once_in(2);
+        let blocks_all_agents = self.chance.once_in(2);
         if self.chance.once_in(2) {
             self.shut_out.messages_lost_until = self.tick + 20 + self.chance.below(200);
         }
         for agent in 0..self.agents.len() {
-            if is_all || self.chance.once_in(2) {
+            if blocks_all_agents || self.chance.once_in(2) {
                 let until = self.tick + 20 + self.chance.below(200);
                 self.note(|| {
                     format!("a wall before etcd on agent-{agent} until {until}")
@@ -77,8 +77,8 @@ impl World {
         if self.hidden.expired.contains(&agent) {
             return Some("invalid peer certificate: Expired".into());
         }
-        let wall = self.shut_out.firewalled_until.get(&agent);
-        if wall.is_some_and(|until| *until > self.tick) {
+        let blocked_until = self.shut_out.firewalled_until.get(&agent);
+        if blocked_until.is_some_and(|until| *until > self.tick) {
             return Some("no route to host".into());
         }
         self.shut_out.is_auth_enabled.then(|| NoAnswer {
@@ -151,7 +151,7 @@ impl World {
         let is_advised =
             restore.is_some_and(|restore| restore.by.to_string() == ADVISED_OPERATOR);
         let backup = self.shut_out.backups.get(&replaced).map(|end| end.index);
-        let kept = match from {
+        let preserved_writes = match from {
             RestoreSource::Backup { .. } if is_protected && !is_advised => return Ok(()),
             RestoreSource::Backup { .. } => self.best_backup(replaced),
             RestoreSource::Reseed(MemberData { identity, .. })
@@ -164,10 +164,10 @@ impl World {
                     .iter()
                     .filter(|agent| agent.is_dead && self.lineage.is_checked);
                 let off = off.flat_map(|agent| lineage::wals(agent, true));
-                let own = self.surviving_wals(replaced).chain(off).find(is_source);
+                let source_wal = self.surviving_wals(replaced).chain(off).find(is_source);
                 // The source's data has vanished too recently for the scheduler to know. It will
                 // have to choose another copy as the source.
-                if own.is_none()
+                if source_wal.is_none()
                     && is_protected
                     && !self
                         .hidden
@@ -175,7 +175,7 @@ impl World {
                 {
                     return Ok(());
                 }
-                own.map_or(0, |wal| wal.log)
+                source_wal.map_or(0, |wal| wal.log)
             }
         };
         let newest = self
@@ -183,10 +183,10 @@ impl World {
             .map(|wal| wal.log)
             .max()
             .max(backup);
-        match newest.filter(|newest| *newest > kept) {
-            Some(newest) => {
-                Err(format!("{kept} of {newest} acknowledged writes are left"))
-            }
+        match newest.filter(|newest| *newest > preserved_writes) {
+            Some(newest) => Err(format!(
+                "{preserved_writes} of {newest} acknowledged writes are left"
+            )),
             None => Ok(()),
         }
     }

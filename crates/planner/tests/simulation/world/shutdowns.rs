@@ -42,7 +42,7 @@ impl World {
         if !decision.state.is_stopped() {
             return Ok(());
         }
-        let launched =
+        let is_launched =
             |task: &etcd_planner::model::offer::TaskId| {
                 decision.state.slots().values().any(|slot| {
                     slot.launch().is_some_and(|launch| launch.task_id == *task)
@@ -50,7 +50,7 @@ impl World {
             };
         for effect in &decision.effects {
             let is_allowed = match effect {
-                Effect::Kill { task_id, .. } => launched(task_id),
+                Effect::Kill { task_id, .. } => is_launched(task_id),
                 Effect::Decline { .. }
                 | Effect::Suppress
                 | Effect::Revive

@@ -27,12 +27,12 @@ pub(super) struct SoundMembers {
 
 impl World {
     pub(super) fn check_sound_members(&mut self) -> Result<(), String> {
-        let mut before = std::mem::take(&mut self.sound.since);
+        let mut previous_since = std::mem::take(&mut self.sound.since);
         if self.sound.epoch != self.epoch || self.sound.checked_at + 1 != self.tick {
-            before.clear();
+            previous_since.clear();
         }
         (self.sound.epoch, self.sound.checked_at) = (self.epoch, self.tick);
-        let mut doubted = Vec::new();
+        let mut suspected_pods = Vec::new();
         for (pod, slot) in self.model.state.slots().iter() {
             let Some((id, task)) = slot
                 .running()
@@ -43,7 +43,7 @@ impl World {
             if !slot.membership().has_vote() || !self.is_sound_and_seen(task) {
                 continue;
             }
-            let since = before.get(id).copied().unwrap_or(self.tick);
+            let since = previous_since.get(id).copied().unwrap_or(self.tick);
             self.sound.since.insert(id.clone(), since);
             // Computing the conditions is expensive, so skip members that both Mesos and the
             // scheduler consider running. Other checks cover them.
@@ -51,25 +51,28 @@ impl World {
             let is_reached = state == Some(TaskState::Running)
                 && member_status::of(&self.model, pod).is_serving();
             if self.tick >= since + REPORTED_WITHIN && !is_reached {
-                doubted.push(pod);
+                suspected_pods.push(pod);
             }
         }
-        if doubted.is_empty() {
+        if suspected_pods.is_empty() {
             return Ok(());
         }
         let faults = self.injected_faults();
-        doubted.retain(|pod| !faults.iter().any(|fault| fault.pod() == Some(*pod)));
+        suspected_pods
+            .retain(|pod| !faults.iter().any(|fault| fault.pod() == Some(*pod)));
         let conditions = self.conditions();
         // `NoRoomToGrow` is exempt: a member whose agent is too small for new options has to move
         // even if it is healthy.
         let mut faults = conditions.iter().filter(|condition| {
             condition.is_fault() && condition.code != Code::NoRoomToGrow
         });
-        match faults
-            .find(|condition| doubted.iter().any(|pod| advises_stopping(condition, *pod)))
-        {
+        match faults.find(|condition| {
+            suspected_pods
+                .iter()
+                .any(|pod| advises_stopping(condition, *pod))
+        }) {
             Some(condition) => Err(format!(
-                "one of {doubted:?} is sound and serves, and is to be stopped: {condition}"
+                "one of {suspected_pods:?} is sound and serves, and is to be stopped: {condition}"
             )),
             None => Ok(()),
         }
@@ -83,7 +86,7 @@ impl World {
         else {
             return false;
         };
-        let is_sound = matches!(task.phase, TaskPhase::Up { .. })
+        let is_healthy = matches!(task.phase, TaskPhase::Up { .. })
             && self.answer_of(identity).is_some_and(|answer| answer.linearizable)
             && !self.permanent.has_fault(task.agent)
             && !self.sources.is_silent(Source::Executor, task.agent)
@@ -93,7 +96,7 @@ impl World {
             self.injected_probe_error(agent).is_none()
                 && !self.sources.is_silent(Source::Probe, agent)
         };
-        let is_followed = || {
+        let is_reported_as_leader = || {
             let mut tasks = self.tasks.values();
             cluster.leader == Some(identity.member_id)
                 && tasks.any(|other| {
@@ -103,10 +106,10 @@ impl World {
                             .is_some_and(|answer| answer.linearizable)
                 })
         };
-        let is_seen = self.view.lets_probes_through()
-            && (is_probed(task.agent) || is_followed())
+        let is_observable = self.view.lets_probes_through()
+            && (is_probed(task.agent) || is_reported_as_leader())
             || self.connected && self.hears_executor(task.agent);
-        is_sound && is_seen
+        is_healthy && is_observable
     }
 }
 

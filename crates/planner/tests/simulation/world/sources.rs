@@ -26,6 +26,7 @@ pub(super) struct SourceFault {
     pub(super) source: Source,
     /// The agent that the fault affects, or `None` for all agents.
     pub(super) agent: Option<usize>,
+    /// Whether the source repeats a stale value instead of going silent.
     pub(super) repeats: bool,
     pub(super) until: u64,
 }

@@ -151,7 +151,7 @@ impl World {
         }
         let is_same_scheduler =
             std::mem::replace(&mut self.reader.epoch, self.epoch) == self.epoch;
-        let hears_all = is_same_scheduler
+        let receives_all_reports = is_same_scheduler
             && self.sources.fault.is_none()
             && self
                 .agents
@@ -164,7 +164,7 @@ impl World {
             .formed
             .first()
             .and_then(|id| self.etcd.clusters.get(id));
-        let is_wrong = claimed > 0
+        let is_overstated = claimed > 0
             && Verdict::of(&conditions) != Verdict::Down
             && cluster.is_some_and(|cluster| {
                 !cluster.tolerates(claimed, &self.etcd.blocks, self.tick)
@@ -179,7 +179,7 @@ impl World {
                 .max()
         });
         let is_settled = started_at.is_none_or(|at| self.tick > at + SEEN_WITHIN_TICKS);
-        self.reader.overstated = if is_wrong && hears_all {
+        self.reader.overstated = if is_overstated && receives_all_reports {
             self.reader.overstated + u32::from(is_settled)
         } else {
             0
@@ -188,18 +188,23 @@ impl World {
             return Err(format!("not true of etcd: tolerates {claimed} failures"));
         }
 
-        let before = std::mem::take(&mut self.reader.missed);
+        let previously_missed = std::mem::take(&mut self.reader.missed);
         // An outdated state describes other pods than the serving ones, so it cannot be expected to
         // report their faults.
-        let hears_all = hears_all && !self.lineage.is_state_outdated;
-        for fault in self.injected_faults().into_iter().filter(|_| hears_all) {
+        let receives_all_reports =
+            receives_all_reports && !self.lineage.is_state_outdated;
+        for fault in self
+            .injected_faults()
+            .into_iter()
+            .filter(|_| receives_all_reports)
+        {
             if conditions
                 .iter()
                 .any(|condition| fault.is_reported_by(condition))
             {
                 continue;
             }
-            let missed_checks = before
+            let missed_checks = previously_missed
                 .get(&fault)
                 .map_or(1, |missed_checks| missed_checks + 1);
             if missed_checks >= MAX_MISSED_CHECKS {

@@ -377,23 +377,23 @@ impl World {
         let acknowledged = self.acknowledged_in(wal);
         let on_volumes = self.agents.iter().flat_map(|agent| wals(agent, true));
         let of_cluster = on_volumes.filter(|other| other.identity.cluster_id == cluster);
-        let elsewhere = of_cluster
+        let writes_elsewhere = of_cluster
             .map(|other| other.log)
             .fold(self.last_copies.continued(cluster), u64::max);
         let covers =
             |backup: &&Backup| backup.cluster == cluster && backup.writes >= acknowledged;
         let backups: Vec<&Backup> = self.store.backups.values().filter(covers).collect();
-        if elsewhere >= acknowledged || backups.is_empty() {
+        if writes_elsewhere >= acknowledged || backups.is_empty() {
             return;
         }
 
-        let must_stay = self.faults.is_store_in_sandbox
+        let must_keep_spare_copy = self.faults.is_store_in_sandbox
             && deleter == Deleter::Executor
             && self.store.last_replaced == Some(cluster)
             && !self.is_space_needed(volume);
-        let counts = |backup: &&Backup| match backup.state {
+        let is_reliable = |backup: &&Backup| match backup.state {
             BackupState::Deleted => true,
-            _ if must_stay && backup.is_pinned => false,
+            _ if must_keep_spare_copy && backup.is_pinned => false,
             BackupState::Stored => true,
             BackupState::Missing => false,
             BackupState::Lost(at) => self.store.last.is_some_and(|listing| {
@@ -402,7 +402,7 @@ impl World {
                     && self.now.since(listing.began_at).as_secs() < PROOF_SECONDS
             }),
         };
-        if backups.iter().any(counts) {
+        if backups.iter().any(is_reliable) {
             self.store.seen.insert("deleted");
         } else {
             self.broken = Some(format!(
@@ -420,10 +420,10 @@ impl World {
         cluster: ClusterId,
         deleter: Deleter,
     ) -> bool {
-        let Some(row) = self.stored.volume(volume) else {
+        let Some(stored_volume) = self.stored.volume(volume) else {
             return false;
         };
-        let copies = row.contents().copies.iter();
+        let copies = stored_volume.contents().copies.iter();
         // A volume can have several copies of one cluster's data. Use the earliest of their
         // backups.
         let stored_at = copies

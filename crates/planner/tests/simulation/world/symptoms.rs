@@ -73,10 +73,10 @@ impl World {
     /// Updates how long each symptom has lasted. Called in each tick in which the scheduler runs.
     pub(super) fn track_symptoms(&mut self) {
         let tick = self.tick;
-        let mut before = std::mem::take(&mut self.symptoms);
+        let mut previous = std::mem::take(&mut self.symptoms);
         let has_just_started = self.model.observed.mesos == MesosLink::default();
-        if before.epoch != self.epoch || has_just_started {
-            before = Symptoms::default();
+        if previous.epoch != self.epoch || has_just_started {
+            previous = Symptoms::default();
         }
         self.symptoms.epoch = self.epoch;
         let state = &self.model.state;
@@ -95,10 +95,10 @@ impl World {
         let is_outage = !cluster.takes_writes()
             && self.is_anything_heard(cluster)
             && !are_probes_stale;
-        if before.are_probes_stale && !are_probes_stale {
+        if previous.are_probes_stale && !are_probes_stale {
             // Restart the timers, because the scheduler counts from the first fresh probe answer.
             // Until then, it relied on the client check.
-            before.unavailable_since.clear();
+            previous.unavailable_since.clear();
         }
         let members = cluster.members.iter();
         let busy: BTreeSet<MemberId> = members
@@ -107,8 +107,8 @@ impl World {
             .collect();
         // Restart the timer of a member that begins to defragment, since that can happen in the
         // very tick in which the member would serve again.
-        for id in busy.difference(&before.busy) {
-            before.unavailable_since.remove(id);
+        for id in busy.difference(&previous.busy) {
+            previous.unavailable_since.remove(id);
         }
         let (mut unavailable, mut silent) = (BTreeMap::new(), BTreeMap::new());
         for (pod, slot) in state
@@ -128,7 +128,7 @@ impl World {
             }
             let task_id = slot.running().map(|launch| &launch.task_id);
             if cluster.leader.is_none() || !member.serves(tick) {
-                let since = before
+                let since = previous
                     .unavailable_since
                     .get(id)
                     .map_or(tick, |(since, ..)| *since);
@@ -140,14 +140,14 @@ impl World {
                     .into_iter()
                     .any(|source| self.sources.is_silent(source, task.agent))
             {
-                let since = before.silent_source_since.get(id).unwrap_or(&tick);
+                let since = previous.silent_source_since.get(id).unwrap_or(&tick);
                 silent.insert(id.clone(), *since);
             }
         }
         let has_leader = cluster.leader.is_some();
-        let outage_since = before
+        let outage_since = previous
             .outage_since
-            .filter(|_| before.has_leader == has_leader);
+            .filter(|_| previous.has_leader == has_leader);
         self.symptoms.has_leader = has_leader;
         self.symptoms.outage_since = is_outage.then(|| outage_since.unwrap_or(tick));
         self.symptoms.unavailable_since = unavailable;
@@ -158,12 +158,13 @@ impl World {
     pub(super) fn check_symptoms(&self, conditions: &[Condition]) -> Result<(), String> {
         let has_lasted = |since: u64, ticks| self.tick - since >= ticks;
         let verdict = Verdict::of(conditions);
-        let is_called_fine = verdict <= Verdict::Changing;
+        let is_verdict_benign = verdict <= Verdict::Changing;
         let has_next_step = most_urgent(conditions).is_some();
-        let missed = |what: String| {
-            let said: Vec<String> = conditions.iter().map(Condition::statement).collect();
+        let missed_fault_error = |what: String| {
+            let statements: Vec<String> =
+                conditions.iter().map(Condition::statement).collect();
             Err(format!(
-                "missed fault: {what}, and the verdict is {verdict:?} with {said:?}"
+                "missed fault: {what}, and the verdict is {verdict:?} with {statements:?}"
             ))
         };
         let symptoms = &self.symptoms;
@@ -171,21 +172,25 @@ impl World {
             && has_lasted(since, REPORTED_WITHIN)
             && verdict != Verdict::Down
         {
-            return missed(format!("no member has taken a write since tick {since}"));
+            return missed_fault_error(format!(
+                "no member has taken a write since tick {since}"
+            ));
         }
         for (since, pod, has_served) in symptoms.unavailable_since.values() {
-            if *has_served && has_lasted(*since, REPORTED_WITHIN) && is_called_fine {
-                return missed(format!("{pod} has not served since tick {since}"));
+            if *has_served && has_lasted(*since, REPORTED_WITHIN) && is_verdict_benign {
+                return missed_fault_error(format!(
+                    "{pod} has not served since tick {since}"
+                ));
             }
             if has_lasted(*since, ADVISED_WITHIN) && !has_next_step {
-                return missed(format!(
+                return missed_fault_error(format!(
                     "{pod} has no next step, and has not served since tick {since}"
                 ));
             }
         }
         match symptoms.silent_source_since.values().min() {
             Some(since) if has_lasted(*since, ADVISED_WITHIN) && !has_next_step => {
-                missed(format!("{:?} has no next step", self.sources.fault))
+                missed_fault_error(format!("{:?} has no next step", self.sources.fault))
             }
             _ => Ok(()),
         }

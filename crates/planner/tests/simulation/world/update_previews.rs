@@ -48,13 +48,13 @@ struct ObservedUpdate {
 fn expect_equal<T: PartialEq + Debug>(
     claim: &str,
     previewed: T,
-    seen: T,
+    actual: T,
 ) -> Result<(), String> {
-    if previewed == seen {
+    if previewed == actual {
         return Ok(());
     }
     Err(format!(
-        "{claim}: the preview had {previewed:?}, and it was {seen:?}"
+        "{claim}: the preview had {previewed:?}, and it was {actual:?}"
     ))
 }
 
@@ -171,28 +171,32 @@ impl World {
         let by_id = agents.into_iter().map(|agent| (agent.id.clone(), agent));
         model.observed.agents = Some(by_id.collect());
         let order = restart_order(&self.model);
-        let circumstances = PreviewContext {
+        let context = PreviewContext {
             previous_members: self.model.target.members,
             restart_order: order,
             totals,
         };
-        rollout::preview(&model, &circumstances)
+        rollout::preview(&model, &context)
     }
 
-    fn compare_update(&mut self, target: Target, is_at_rest: bool) -> Result<(), String> {
+    fn compare_update(
+        &mut self,
+        target: Target,
+        was_converged: bool,
+    ) -> Result<(), String> {
         let preview = self.preview_of(&target);
         self.note(|| format!("preview: {preview:?}"));
         let has_misfit = !preview.misfits.is_empty();
         self.submit(target);
-        let history =
+        let observed =
             self.record_history(if has_misfit { STUCK_AFTER } else { ENDS_WITHIN })?;
-        let mut result = self.compare_misfits(&preview, &history);
-        if history.has_ended {
+        let mut result = self.compare_misfits(&preview, &observed);
+        if observed.has_ended {
             result = result
-                .and_then(|()| compare_members(&preview, &history, is_at_rest))
-                .and_then(|()| self.compare_effects(&preview, &history, is_at_rest));
+                .and_then(|()| compare_members(&preview, &observed, was_converged))
+                .and_then(|()| self.compare_effects(&preview, &observed, was_converged));
         }
-        result.map_err(|error| format!("{error}\n{preview:?}\n{history:?}"))
+        result.map_err(|error| format!("{error}\n{preview:?}\n{observed:?}"))
     }
 
     /// Returns the voting member of each pod. While a pod has two voters during a replacement, the
@@ -214,19 +218,19 @@ impl World {
     }
 
     fn record_history(&mut self, ticks: u64) -> Result<ObservedUpdate, String> {
-        let mut history = ObservedUpdate {
+        let mut observed = ObservedUpdate {
             voters_before: self.voters_by_pod(),
             ..ObservedUpdate::default()
         };
         let snapshot = self.stored.snapshot().cloned();
         let mut known_tasks: BTreeSet<TaskId> = self.tasks.keys().cloned().collect();
         let mut launched: BTreeSet<MemberId> =
-            history.voters_before.values().copied().collect();
+            observed.voters_before.values().copied().collect();
         for (id, task) in &self.tasks {
             let member = task.spec.identity.member_id;
             launched.insert(member);
             if !matches!(task.phase, TaskPhase::Stopping(_)) {
-                history.tasks.entry(member).or_default().insert(id.clone());
+                observed.tasks.entry(member).or_default().insert(id.clone());
             }
         }
         // An outage counts only after the cluster has served once, so that an outage begun by the
@@ -240,15 +244,15 @@ impl World {
                 if !known_tasks.insert(id.clone()) {
                     continue;
                 }
-                history.tasks.entry(member).or_default().insert(id.clone());
+                observed.tasks.entry(member).or_default().insert(id.clone());
                 if !launched.insert(member) {
-                    history.relaunched.insert(member);
+                    observed.relaunched.insert(member);
                 }
-                if !history.order.contains(&pod) {
-                    history.order.push(pod);
+                if !observed.order.contains(&pod) {
+                    observed.order.push(pod);
                 }
             }
-            history.has_lacked_quorum |= has_served && !self.has_serving_quorum();
+            observed.has_lacked_quorum |= has_served && !self.has_serving_quorum();
             has_served |= self.has_serving_quorum();
             quiet_ticks = if self.is_converged() {
                 quiet_ticks + 1
@@ -256,13 +260,13 @@ impl World {
                 0
             };
             if quiet_ticks > QUIET_TICKS {
-                history.has_ended = true;
+                observed.has_ended = true;
                 break;
             }
         }
-        history.voters_after = self.voters_by_pod();
-        history.has_taken_backup = self.stored.snapshot() != snapshot.as_ref();
-        Ok(history)
+        observed.voters_after = self.voters_by_pod();
+        observed.has_taken_backup = self.stored.snapshot() != snapshot.as_ref();
+        Ok(observed)
     }
 
     /// Checks that an update gets stuck exactly if the preview warned that it does not fit, and
@@ -270,7 +274,7 @@ impl World {
     fn compare_misfits(
         &mut self,
         preview: &Rollout,
-        history: &ObservedUpdate,
+        observed: &ObservedUpdate,
     ) -> Result<(), String> {
         let is_about_count =
             |misfit: &Misfit| matches!(misfit, Misfit::TooFewAgents { .. });
@@ -282,28 +286,28 @@ impl World {
             .any(|condition| condition.code == Code::NoSpareAgent);
         expect_equal("too few agents", lacks_agents, is_reported)?;
         let is_stuck = lacks_resources || (lacks_agents && !preview.added.is_empty());
-        expect_equal("the update is stuck", is_stuck, !history.has_ended)
+        expect_equal("the update is stuck", is_stuck, !observed.has_ended)
     }
 
     fn compare_effects(
         &self,
         preview: &Rollout,
-        history: &ObservedUpdate,
-        is_at_rest: bool,
+        observed: &ObservedUpdate,
+        was_converged: bool,
     ) -> Result<(), String> {
         // If a member is already restarting for the previous update, the predicted outage may not
         // happen a second time.
-        let may_be_spared = !is_at_rest && preview.outage == RolloutOutage::Certain;
-        if preview.outage != RolloutOutage::Possible && !may_be_spared {
+        let may_avoid_outage = !was_converged && preview.outage == RolloutOutage::Certain;
+        if preview.outage != RolloutOutage::Possible && !may_avoid_outage {
             expect_equal(
                 "outage",
                 preview.outage == RolloutOutage::Certain,
-                history.has_lacked_quorum,
+                observed.has_lacked_quorum,
             )?;
         }
         let (overrides, target) = (self.stored.overrides(), Some(&self.model.target_id));
-        for (wait, has_happened) in [
-            (Prerequisite::Backup, history.has_taken_backup),
+        for (prerequisite, has_happened) in [
+            (Prerequisite::Backup, observed.has_taken_backup),
             (
                 Prerequisite::CanaryApproval,
                 overrides.update_approved.as_ref() == target,
@@ -314,8 +318,8 @@ impl World {
             ),
         ] {
             expect_equal(
-                wait.describe(),
-                preview.prerequisites.contains(&wait),
+                prerequisite.describe(),
+                preview.prerequisites.contains(&prerequisite),
                 has_happened,
             )?;
         }
@@ -325,14 +329,14 @@ impl World {
 
 fn compare_members(
     preview: &Rollout,
-    history: &ObservedUpdate,
-    is_at_rest: bool,
+    observed: &ObservedUpdate,
+    was_converged: bool,
 ) -> Result<(), String> {
-    let (before, after) = (&history.voters_before, &history.voters_after);
+    let (before, after) = (&observed.voters_before, &observed.voters_after);
     let mut removed: Vec<SlotName> = before.keys().rev().copied().collect();
     removed.retain(|pod| !after.contains_key(pod));
     expect_equal("removed", &preview.removed, &removed)?;
-    if is_at_rest {
+    if was_converged {
         expect_equal("undecided", preview.undecided.as_slice(), &[])?;
     }
 
@@ -342,7 +346,7 @@ fn compare_members(
         let is_replaced = change.is_some_and(|change| change.is_replaced);
         let is_added = preview.added.contains(pod);
         let is_new = before.get(pod) != Some(member);
-        let stops = history.tasks[member].len() - 1;
+        let stops = observed.tasks[member].len() - 1;
         rounds = rounds.max(stops);
         if is_new && preview.undecided.contains(pod) {
             continue;
@@ -369,7 +373,7 @@ fn compare_members(
             // A member that the previous update had already stopped is launched again without
             // another stop, which counts as its restart.
             let completes_restart =
-                change.is_some() && history.relaunched.contains(member);
+                change.is_some() && observed.relaunched.contains(member);
             let restarts = stops > 0 || completes_restart;
             expect_equal(&format!("{pod} restarts"), change.is_some(), restarts)?;
         }
@@ -377,20 +381,24 @@ fn compare_members(
 
     // The only member of a one-member cluster is the last of each restart round, so one restart may
     // complete several rounds.
-    let most = preview.restart_rounds();
-    let fewest = if after.len() == 1 { most.min(2) } else { most };
+    let max_rounds = preview.restart_rounds();
+    let min_rounds = if after.len() == 1 {
+        max_rounds.min(2)
+    } else {
+        max_rounds
+    };
     // When an update is cancelled midway, a restart that is in progress can already revert the
     // member, which saves one round.
-    let fewest = fewest.saturating_sub(usize::from(!is_at_rest));
-    if !(fewest..=most).contains(&rounds) {
+    let min_rounds = min_rounds.saturating_sub(usize::from(!was_converged));
+    if !(min_rounds..=max_rounds).contains(&rounds) {
         return Err(format!(
-            "the preview had {most} rounds, and there were {rounds}"
+            "the preview had {max_rounds} rounds, and there were {rounds}"
         ));
     }
     if preview.is_order_known {
         let order: Vec<SlotName> =
             preview.members.iter().map(|change| change.pod).collect();
-        expect_equal("order", &order, &history.order)?;
+        expect_equal("order", &order, &observed.order)?;
     }
     Ok(())
 }

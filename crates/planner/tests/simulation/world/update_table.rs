@@ -119,11 +119,11 @@ pub(crate) struct Case {
 impl Case {
     pub(crate) fn of(seed: u64) -> Self {
         let seed = usize::try_from(seed).unwrap();
-        let (lap, seed) = (seed / 1000, seed % 1000);
+        let (seed_block, seed) = (seed / 1000, seed % 1000);
         // 37 is coprime to the number of slots, so even a few seeds are spread over the whole
         // table, and no row is skipped.
         let spread = |index: usize, slots: usize| index * 37 % slots;
-        let (edits, size, cancel_at) = match seed % 4 {
+        let (edits, size_index, cancel_at) = match seed % 4 {
             0 | 1 => {
                 let (pairs, slot) =
                     (pairs(), spread(seed / 4 * 2 + seed % 4, PAIR_SEEDS));
@@ -151,7 +151,7 @@ impl Case {
         } else {
             [(3, 1), (1, 1), (3, 0), (5, 1)]
         };
-        let (members, spare_agents) = sizes[(size + lap) % sizes.len()];
+        let (members, spare_agents) = sizes[(size_index + seed_block) % sizes.len()];
         Case {
             members,
             spare_agents: spare_agents + if grows { 2 } else { 0 },

@@ -248,7 +248,7 @@ impl World {
         let previous = self.model.target.clone();
         let mut target = previous.clone();
         target.update_rollback = !self.chance.once_in(4);
-        let (option, value, is_tried) = change_option(seed, &mut target);
+        let (option, value, has_trial) = change_option(seed, &mut target);
 
         let mut preview = self.model.clone();
         preview.target = target.clone();
@@ -264,7 +264,7 @@ impl World {
         let guarded = self
             .tasks
             .iter()
-            .filter(|_| is_tried)
+            .filter(|_| has_trial)
             .map(|(id, task)| (task.spec.pod, id.clone()));
         self.updates = Updates {
             value,
@@ -317,16 +317,16 @@ impl World {
         let is_irreversible =
             has_launched && remaining.len() == 1 && minor(&target) != minor(&previous);
         let may_halt = is_irreversible || (has_launched && !target.update_rollback);
-        let needed = usize::from(target.members) - usize::from(may_halt);
+        let required_voters = usize::from(target.members) - usize::from(may_halt);
 
         self.run_until(ENDS_WITHIN, |world| {
-            world.advises_cancel(option) && world.serving_voters() >= needed
+            world.advises_cancel(option) && world.serving_voters() >= required_voters
         })?;
         for _ in 0..15 {
             let until = self.tick + 10;
             self.run_until(10, |world| world.tick >= until)?;
             if !self.advises_cancel(option)
-                || self.serving_voters() < needed
+                || self.serving_voters() < required_voters
                 || tasks_of_others(self) != untouched
             {
                 return Err(format!(

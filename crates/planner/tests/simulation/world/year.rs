@@ -47,16 +47,16 @@ impl World {
             .placement()
             .cloned()
             .unwrap();
-        let is_there = |it: &Agent| it.domain == placement.domain && !it.is_dead;
+        let is_in_zone = |it: &Agent| it.domain == placement.domain && !it.is_dead;
         let mut zone: Vec<usize> = (0..self.agents.len()).collect();
-        zone.retain(|number| is_there(&self.agents[*number]));
+        zone.retain(|number| is_in_zone(&self.agents[*number]));
         zone.iter().for_each(|number| self.kill_host(*number));
-        let named = format!("Zone {} is lost", placement.domain.unwrap().zone);
-        self.wait_for(&named, |world| {
+        let expected_cause = format!("Zone {} is lost", placement.domain.unwrap().zone);
+        self.wait_for(&expected_cause, |world| {
             status(&world.model, &SchedulerFacts::default())
                 .conditions
                 .iter()
-                .any(|it| it.cause.starts_with(&named))
+                .any(|it| it.cause.starts_with(&expected_cause))
         })?;
         for number in zone {
             self.agents[number].is_dead = false;
@@ -89,11 +89,11 @@ impl World {
         is_met: impl Fn(&World) -> bool,
     ) -> Result<(), String> {
         let alive = self.agents.iter().filter(|agent| !agent.is_dead);
-        let back = alive
+        let last_return_tick = alive
             .map(|agent| agent.down_until)
             .max()
             .unwrap_or_default();
-        for _ in self.tick..self.tick.max(back) + RECOVERY_TIMEOUT_TICKS {
+        for _ in self.tick..self.tick.max(last_return_tick) + RECOVERY_TIMEOUT_TICKS {
             self.step()?;
             if is_met(self) {
                 return Ok(());
